@@ -1,5 +1,13 @@
 //! Every bound and default of henge, each with its reason. Any module may read this one; it imports nothing.
 
+mod http;
+mod resp;
+mod server;
+
+pub use http::*;
+pub use resp::*;
+pub use server::*;
+
 /// Longest key, in bytes: a key travels in every message and stays in memory, so it must stay small.
 pub const KEY_BYTES_MAX: usize = 4_096;
 /// Largest value, in bytes, until large values are streamed: one value must fit a frame and a batch of the log.
@@ -124,57 +132,6 @@ pub const SCAN_PAGE_KEYS_MAX: usize = 1_000;
 /// A wall clock further ahead of ours than this is reported and not followed by the hybrid-logical clock (milliseconds).
 pub const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
 
-/// Bytes a link to a peer may hold unsent before its messages are dropped: a stuck peer must not take our memory.
-pub const LINK_QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Client connections of one peer.
-pub const CLIENT_CONNECTIONS_MAX: usize = 4_096;
-/// Connections of each further door (HTTP, RESP). Browsers and pools of applications hold many, mostly idle.
-pub const GATEWAY_CONNECTIONS_MAX: usize = 2_048;
-/// Largest command of a Redis client, in bytes: an MSET of a dozen of the largest values fits, and it is in memory as a whole.
-pub const RESP_COMMAND_BYTES_MAX: usize = 16 << 20;
-/// Most words of one command: each costs some 100 bytes while the command is under way, whatever it holds.
-pub const RESP_WORDS_MAX: usize = 131_072;
-/// Longest line of a command that is typed by hand, and of nothing else, in bytes.
-pub const RESP_LINE_BYTES_MAX: usize = 64 << 10;
-/// Words of a command before `AUTH` has succeeded: what `HELLO` may have, and some more.
-pub const RESP_WORDS_BEFORE_AUTH_MAX: usize = 10;
-/// Longest word before `AUTH` has succeeded, in bytes: a stranger gets no more of our memory.
-pub const RESP_WORD_BYTES_BEFORE_AUTH_MAX: usize = 16 << 10;
-/// A Redis client that has to show a token and has not done so after this long is closed (milliseconds): strangers must not fill the door.
-/// People who type it have time enough.
-pub const RESP_AUTH_DEADLINE_MS: u64 = 60_000;
-/// Commands of one Redis connection that may be under way, or wait behind others on the same key: deep pipelines fit. One with several keys counts as
-/// so many.
-pub const RESP_IN_FLIGHT_MAX: usize = 128;
-/// Requests of all Redis connections of a peer that its coordinator has at a time; others wait at the door. Many more at once are no faster, and
-/// on a busy machine some would not be done within their deadline, which counts from when the coordinator has them.
-pub const RESP_REQUESTS_MAX: usize = 2_048;
-/// Bytes of a Redis connection's commands under way, and of their answers, as far as they can be foreseen; at least one command always fits.
-pub const RESP_IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
-/// Keys of one command (MGET, MSET, DEL …) that are asked for at the same time: enough to keep three disks busy, and the door open for others.
-pub const RESP_KEYS_AT_ONCE: usize = 64;
-/// Largest answer to a Redis client, in bytes (MGET, KEYS, SMEMBERS): it is in memory as a whole.
-pub const RESP_ANSWER_BYTES_MAX: usize = 64 << 20;
-/// Cursors of SCAN that one peer remembers; of more, those that rest longest are forgotten. Each may hold a key.
-pub const RESP_CURSORS_MAX: usize = 4_096;
-/// Keys that DBSIZE counts one by one; beyond it, it estimates: some ten pages of a scan are soon read.
-pub const RESP_COUNTED_KEYS_MAX: usize = 10_000;
-/// A connection that has not said hello after this long is closed (milliseconds).
-pub const HELLO_DEADLINE_MS: u64 = 5_000;
-/// A connection that we end is still read from, and what comes thrown away, for this long (milliseconds): some round trips, so that who is in the middle
-/// of sending gets to read the last answer, and tells why.
-pub const LINGER_MS: u64 = 1_000;
-/// No more than this is thrown away then (bytes): some of the largest requests. Who sends more would only keep us busy.
-pub const LINGER_BYTES_MAX: usize = 64 << 20;
-/// How long a dial may take, hello included (milliseconds): far above any round trip, below a person's patience.
-pub const CONNECT_TIMEOUT_MS: u64 = 2_000;
-/// A link that broke is dialled again after about this long, doubling (milliseconds).
-pub const REDIAL_MS_MIN: u64 = 50;
-/// A peer that is away is dialled about this often (milliseconds): it is met soon after it is back, and costs next to nothing.
-pub const REDIAL_MS_MAX: u64 = 1_000;
-/// The member with the larger id dials only after there has been no link for this long (milliseconds): the smaller has had its tries by then, and
-/// perhaps does not know where the other is now.
-pub const REDIAL_OUT_OF_TURN_MS: u64 = 3_000;
 /// Frames that one connection may have stepped before others get their turn.
 pub const FRAMES_PER_TURN_MAX: usize = 128;
 /// Messages and requests that a peer takes at once, before it settles them and answers. Few enough that what they have brought is still in the
@@ -186,22 +143,6 @@ pub const INPUTS_WORTH_A_TURN: usize = 16;
 pub const READ_BYTES_PER_TURN: usize = 128 << 10;
 /// Largest frame of a client, in bytes: the largest value, context and key, and room for what stands around them.
 pub const REQUEST_FRAME_BYTES_MAX: usize = VALUE_BYTES_MAX + CONTEXT_BYTES_MAX + (64 << 10);
-/// A frame has to be complete this long after its first byte (milliseconds): unfinished ones hold memory.
-pub const FRAME_DEADLINE_MS: u64 = 30_000;
-/// A client's unfinished frame below this size (bytes) is always read on; all connections together stay below 256 MiB by it.
-pub const UNFINISHED_BYTES_SMALL: usize = 64 << 10;
-/// Unfinished frames of all clients together (bytes): above it, larger ones wait until others are complete, or given up.
-pub const UNFINISHED_BYTES_MAX: usize = 256 << 20;
-/// Unsent answers of all clients together (bytes): above it, nobody is read from who has any.
-pub const UNSENT_BYTES_MAX: usize = 512 << 20;
-/// File handles kept for the log and for what the process itself needs, out of those that the system allows.
-pub const HANDLES_RESERVED: u64 = 256;
-/// Requests of one client connection that may be under way; it is not read from while it has more. Deep pipelines fit.
-pub const CLIENT_IN_FLIGHT_MAX: usize = 1_024;
-/// A client connection with more unsent bytes than this is not read from until they have gone.
-pub const CLIENT_PAUSE_BYTES: usize = 4 << 20;
-/// A connection whose other side takes no byte for this long, while there are some for it, is closed (milliseconds).
-pub const DRAIN_DEADLINE_MS: u64 = 10_000;
 /// Bytes handed to the log but not yet written before requests are refused as `Overloaded`.
 pub const LOG_PENDING_BYTES_MAX: usize = 64 << 20;
 /// Longest sync interval (milliseconds): a power cut must not cost more than a minute of writes.
@@ -210,13 +151,6 @@ pub const SYNC_INTERVAL_MS_MAX: u32 = 60_000;
 pub const LOG_PENDING_BYTES_FULL: usize = 4 << 20;
 /// A request that takes longer is told of (milliseconds): a fifth of its deadline, long after a hedge should have helped.
 pub const SLOW_REQUEST_MS_DEFAULT: u64 = 1_000;
-/// Memory that the process of a peer may take unless it is told otherwise (bytes): some ten million keys fit, and a handful of peers on somebody's
-/// laptop do, too. A fixed size and no share of the machine: others live there, and a container does not see how little of it is its own.
-pub const MEMORY_BYTES_DEFAULT: u64 = 1 << 30;
-/// The least that a peer can be told (bytes): a frame and a record of the largest kind fit beside the process itself.
-pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
-/// What a process takes with no key and no connection, about (bytes): its code, its stacks, the first buffers.
-pub const MEMORY_BYTES_OF_PROCESS: usize = 24 << 20;
 
 /// Keys of a partition for which nobody has asked in so long, or up to twice that, go from memory (milliseconds): who comes back after such a pause does not
 /// mind the few milliseconds that it takes to load them.
@@ -350,26 +284,3 @@ pub const ANSWERS_MAX: usize = 16;
 pub const LATE_KEYS_MAX: usize = 16_384;
 /// Bytes of keys or of half bytes in one front-coded row, as they come out.
 pub const FRONT_CODED_BYTES_MAX: usize = 4 << 20;
-
-/// Longest head of an HTTP request, in bytes: a key with every byte written as a percent code, a context, and what browsers add.
-pub const HTTP_HEAD_BYTES_MAX: usize = 128 << 10;
-/// Longest context in a header of an answer, in characters: common clients refuse lines from 64 KiB on. A longer one is handed out by `/batch/get`.
-pub const HTTP_CONTEXT_CHARS_MAX: usize = 48 << 10;
-/// An HTTP connection that has sent no whole head of a request for this long is closed (milliseconds). Pools of clients keep theirs about as long,
-/// and one that sends its head slowly costs no more than one that is idle.
-pub const HTTP_HEAD_DEADLINE_MS: u64 = 60_000;
-/// The body of an HTTP request has to be complete this long after its head (milliseconds): unfinished ones hold memory.
-pub const HTTP_BODY_DEADLINE_MS: u64 = 30_000;
-/// A body of an HTTP request takes room in steps of so many bytes, as they arrive: who only announces a large one takes none. The first step is free, so
-/// that small requests pass whatever others do.
-pub const HTTP_BODY_BYTES_STEP: usize = 64 << 10;
-/// Room for all bodies of HTTP requests beyond their first steps, in bytes; when it is taken, larger ones are `Overloaded`.
-pub const HTTP_BODIES_BYTES_MAX: usize = 128 << 20;
-/// Most entries of one batch.
-pub const BATCH_ENTRIES_MAX: usize = 1_000;
-/// Largest body of a batch, in bytes: some of the largest values.
-pub const BATCH_BYTES_MAX: usize = 8 << 20;
-/// Largest answer to a batch of reads, in bytes, about; what does not fit is to be asked for again.
-pub const BATCH_ANSWER_BYTES_MAX: usize = 16 << 20;
-/// Entries of one batch that are asked for at once: enough to keep a peer busy, too few to fill its queues.
-pub const BATCH_IN_FLIGHT_MAX: usize = 64;
