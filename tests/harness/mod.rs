@@ -8,6 +8,7 @@
 pub mod folder;
 pub mod peer;
 pub mod process;
+pub mod tools;
 pub mod values;
 
 pub use folder::{Folder, free_base_port, free_ports};
