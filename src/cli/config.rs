@@ -69,7 +69,7 @@ fn show(in_force: &InForce, file: Option<&Path>, json: bool) -> Result<(), Exit>
 /// Everything that can be known before a peer starts: the names and values of the options, the files that they name, the addresses.
 async fn check_file(file: &Path, global: &Global) -> Result<(), Exit> {
     let in_force = InForce::of_file(Told::from_file(file)?)?;
-    let (config, gateways) = prepare(&in_force.told)?;
+    let (config, _, gateways) = prepare(&in_force.told)?;
     check(&config, &gateways)
         .await
         .map_err(|error| Exit::new(code(&error), format!("the configuration {}: {error}", file.display())))?;

@@ -26,6 +26,9 @@ pub struct Told {
     /// Where other peers and clients reach this one [default: where it listens]
     #[arg(long, env = "HENGE_ADVERTISE", value_name = "HOST:PORT")]
     pub advertise: Option<String>,
+    /// Extra addresses to dial while a member is unreachable, for example after all peers have moved
+    #[arg(long, env = "HENGE_SEEDS", value_name = "HOST:PORT,...", value_delimiter = ',')]
+    pub seeds: Option<Vec<String>>,
     /// What people call it [default: the last part of the folder]
     #[arg(long, env = "HENGE_NAME")]
     pub name: Option<String>,
@@ -192,6 +195,7 @@ impl InForce {
         let shown = |value: &Value| match value {
             Value::Null => None,
             Value::String(text) => Some(text.clone()),
+            Value::Array(items) => Some(items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")),
             other => Some(other.to_string()),
         };
         Ok(self.sources.iter().map(|(name, source)| (name.clone(), shown(&map[name]), *source)).collect())

@@ -7,10 +7,11 @@ use crate::client::{Client, Options};
 use crate::gateway::{Token, http, resp};
 use crate::limits;
 use crate::ring::{Change, Founder};
-use crate::server::{Config, Gateway, Replacement, ServeError, serve};
+use crate::server::{Config, Gateway, Replacement, ServeError, ServeOptions, check_dial_address, serve_with};
 use crate::vclock::Start;
 use crate::wire::Secret;
 use clap::ArgMatches;
+use std::collections::BTreeSet;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -43,14 +44,14 @@ pub struct Args {
 /// Runs one peer until it is told to stop (SIGTERM, Ctrl-C).
 pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<(), Exit> {
     let InForce { told, .. } = InForce::settle(args.told, global, matches, args.config.as_deref())?;
-    let (mut config, gateways) = prepare(&told)?;
+    let (mut config, options, gateways) = prepare(&told)?;
     start_tracing(&told)?;
     config.replace = match (&args.replace, &args.from) {
         (Some(member), Some(from)) => Some(ask_for_members(member, from, config.secret.clone()).await?),
         _ => None,
     };
     (config.quarantine, config.stop_at_eof) = (args.quarantine, args.stop_at_eof);
-    let ended = serve(config, gateways, notify_ready).await;
+    let ended = serve_with(config, options, gateways, notify_ready).await;
     if let Err(ServeError::StartAnew { .. }) = &ended {
         begin_again();
     }
@@ -66,7 +67,7 @@ fn begin_again() {
 }
 
 /// What the server is told, and the doors that are to be opened. Reads the files that are named. Exit code 2 if something is missing or wrong.
-pub(super) fn prepare(told: &Told) -> Result<(Config, Vec<Gateway>), Exit> {
+pub(super) fn prepare(told: &Told) -> Result<(Config, ServeOptions, Vec<Gateway>), Exit> {
     let Some(dir) = told.dir.clone() else {
         return Err(Exit::new(Exit::USAGE, "which folder? Give --dir FOLDER (or HENGE_DIR, or `dir` in the file of --config)"));
     };
@@ -74,7 +75,7 @@ pub(super) fn prepare(told: &Told) -> Result<(Config, Vec<Gateway>), Exit> {
         name: told.name.clone().unwrap_or_else(|| name_of(&dir)),
         dir,
         listen: told.listen.clone().unwrap_or_default(),
-        advertise: told.advertise.clone(),
+        advertise: told.advertise.as_deref().map(|address| dial_address("--advertise", address)).transpose()?,
         zone: told.zone.clone().unwrap_or_default(),
         weight: told.weight.unwrap_or(1),
         secret: told.secret_file.as_deref().map(read_secret).transpose()?,
@@ -90,7 +91,27 @@ pub(super) fn prepare(told: &Told) -> Result<(Config, Vec<Gateway>), Exit> {
             .map_or(Duration::from_millis(limits::UNLOAD_AFTER_MS), |seconds| Duration::from_secs(seconds.into())),
         stop_at_eof: false,
     };
-    Ok((config, gateways(told)?))
+    Ok((config, ServeOptions { seeds: seeds(told)? }, gateways(told)?))
+}
+
+/// The items of a list option. Blank ones are dropped: templates produce empty variables and trailing commas.
+fn items(list: &Option<Vec<String>>) -> impl Iterator<Item = &str> {
+    list.iter().flatten().map(|item| item.trim()).filter(|item| !item.is_empty())
+}
+
+/// The validated `--seeds`, without duplicates.
+fn seeds(told: &Told) -> Result<Vec<String>, Exit> {
+    let seeds: BTreeSet<&str> = items(&told.seeds).collect();
+    if seeds.len() > limits::MEMBERS_MAX {
+        return Err(Exit::new(Exit::USAGE, format!("--seeds takes at most {} addresses", limits::MEMBERS_MAX)));
+    }
+    seeds.into_iter().map(|seed| dial_address("--seeds", seed)).collect()
+}
+
+fn dial_address(flag: &str, address: &str) -> Result<String, Exit> {
+    check_dial_address(address).map(|()| address.to_string()).map_err(|reason| {
+        Exit::new(Exit::USAGE, format!("invalid {flag} {address:?}: {reason}; use HOST:PORT, for example 10.0.0.1:7401"))
+    })
 }
 
 /// Tells a supervisor that waits for it (systemd's `Type=notify`) that clients are served from now on.

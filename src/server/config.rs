@@ -45,6 +45,14 @@ pub struct Config {
     pub stop_at_eof: bool,
 }
 
+/// Optional settings of [`serve_with`](super::serve_with). Start from `ServeOptions::default()` and assign fields; later versions may add more.
+#[derive(Clone, Default, Debug)]
+#[non_exhaustive]
+pub struct ServeOptions {
+    /// Extra `HOST:PORT` addresses to dial while a member is unreachable at its known addresses. May include this peer's own.
+    pub seeds: Vec<String>,
+}
+
 /// Whose place a fresh folder takes.
 #[derive(Clone)]
 pub struct Replacement {

@@ -5,6 +5,7 @@
 //! to the log and makes one write for each connection. So batches form by themselves under load, and a lone request waits for
 //! nobody. Only the disk's work leaves the thread; no request ever crosses one.
 
+mod address;
 mod clients;
 mod clock;
 mod config;
@@ -24,8 +25,9 @@ mod reader;
 mod run;
 mod timing;
 
-pub use config::{Config, Replacement, ServeError};
+pub use address::check_dial_address;
+pub use config::{Config, Replacement, ServeError, ServeOptions};
 pub use door::{Door, Gateway, Seat, Serve};
 pub use linger::linger;
 pub use reader::{READ_BYTES_MIN, next_read_bytes};
-pub use run::{check, serve};
+pub use run::{check, serve, serve_with};

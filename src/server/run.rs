@@ -1,7 +1,7 @@
 //! The server's life: start, serve, stop.
 
 use super::clock::{Clock, wall_ms};
-use super::config::{Config, Replacement, ServeError};
+use super::config::{Config, Replacement, ServeError, ServeOptions};
 use super::core::{Core, SharedCore, Signals, share_of_buffers};
 use super::disk::DiskThreads;
 use super::door::{Gateway, doors, serve_doors};
@@ -35,7 +35,17 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// Errors: it could not start; or it has stopped itself, because going on would risk data, or so that another process serves the folder
 /// ([`ServeError::StartAnew`]).
 pub async fn serve(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce()) -> Result<(), ServeError> {
-    LocalSet::new().run_until(serve_here(config, gateways, ready)).await
+    serve_with(config, ServeOptions::default(), gateways, ready).await
+}
+
+/// Like [`serve`], with optional settings.
+pub async fn serve_with(
+    config: Config,
+    options: ServeOptions,
+    gateways: Vec<Gateway>,
+    ready: impl FnOnce(),
+) -> Result<(), ServeError> {
+    LocalSet::new().run_until(serve_here(config, options, gateways, ready)).await
 }
 
 /// Whether [`serve`] would be able to listen where it is told to, as far as that can be known without trying.
@@ -50,7 +60,7 @@ pub async fn check(config: &Config, gateways: &[Gateway]) -> Result<(), ServeErr
     Ok(())
 }
 
-async fn serve_here(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce()) -> Result<(), ServeError> {
+async fn serve_here(config: Config, options: ServeOptions, gateways: Vec<Gateway>, ready: impl FnOnce()) -> Result<(), ServeError> {
     let reserved = reserve(&config).await?;
     let mut reserved_doors = Vec::new();
     for gateway in gateways {
@@ -72,6 +82,7 @@ async fn serve_here(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce()
     if config.found {
         found_alone(&core, &config);
     }
+    tracing::debug!(seeds = ?options.seeds, "dialling members");
     spawn_local(keep_links(core.clone(), own.clone()));
     let connections = connections(reserved_doors.len());
     let accepting = spawn_local(accept_all(core.clone(), listener, own, connections.own));
