@@ -11,6 +11,7 @@ mod context;
 mod doc;
 mod draining;
 mod health;
+mod host;
 mod insight;
 mod keys;
 mod kv;
@@ -25,6 +26,8 @@ mod representation;
 mod routes;
 mod serving;
 mod write;
+
+pub use host::{AllowedHost, AllowedHostError};
 
 use super::Token;
 use super::accept::accept_all;
@@ -43,9 +46,16 @@ pub struct Options {
 
 /// The door at this address.
 pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
+    gateway_with_hosts(listen, insecure, options, Vec::new())
+}
+
+/// Like [`gateway`], with the host names to accept besides `localhost` and IP addresses. Other names get status 421.
+///
+/// A non-empty list is always enforced. With an empty one, names are checked only on a loopback address without a token.
+pub fn gateway_with_hosts(listen: String, insecure: bool, options: Options, allowed_hosts: Vec<AllowedHost>) -> Gateway {
     const BUSY: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
     let serve = move |listener, door: Door, connections_max| {
-        let site = Rc::new(Site::new(Serving::new(door.clone(), options.token)));
+        let site = Rc::new(Site::new(Serving::new(door.clone(), options.token), allowed_hosts));
         let each = door.clone();
         let serving = accept_all(listener, door, connections_max, BUSY, move |stream, _| {
             let (site, door) = (site.clone(), each.clone());

@@ -78,7 +78,7 @@ impl Kind {
                 StatusCode::MISDIRECTED_REQUEST,
                 "misdirected",
                 "This peer does not go by that name",
-                "use localhost or the address; to serve other names, give the peer a token with --client-token-file",
+                "use localhost or an IP address, or add the name to the peer's --http-allowed-hosts",
             ),
             NoSuchPlace => (
                 StatusCode::NOT_FOUND,
