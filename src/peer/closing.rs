@@ -162,7 +162,9 @@ impl Peer {
         let is_somebodys = below == ENDED && self.is_present(actor);
         // What that start said and is still waiting for the disk would be taken in behind the promise. Whoever asks asks again.
         let is_waiting = self.replica.waits_with_words_of(member);
-        if self.placement.is_none() || is_mine || is_somebodys || is_waiting {
+        // A fence that cannot be written would hold up every scan behind it.
+        let is_log_full = !store.takes_removals();
+        if self.placement.is_none() || is_mine || is_somebodys || is_waiting || is_log_full {
             return;
         }
         let position = self.replica.store_mut().raise_fence(actor, member, below);

@@ -60,6 +60,16 @@ impl Identity {
         }
         Identity { start, past, ..self }
     }
+
+    /// Like [`Identity::begin`], but keeps the oldest remembered start. Peers recognise an old copy only while its history reaches back before
+    /// the starts it missed, so a supervisor's restart loop must not push that history out.
+    pub(super) fn begin_after_refusal(self, start: Start) -> Identity {
+        let mut begun = self.begin(start);
+        if let [.., oldest @ Start(1..)] = self.past {
+            begun.past[PAST_STARTS - 1] = oldest;
+        }
+        begun
+    }
 }
 
 /// Why the identity cannot be read.

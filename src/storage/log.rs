@@ -121,7 +121,7 @@ pub(super) struct Resume {
     pub firsts: BTreeMap<u32, Position>,
     /// The number of the newest segment of any kind.
     pub newest: u32,
-    /// Ready and never written to: the log goes on in the first of them.
+    /// Ready and never written to: the log goes on in the first of them. Empty if the disk is full.
     pub ready: Vec<SegmentInfo>,
     /// The last record that was recovered.
     pub last: Position,
@@ -233,7 +233,7 @@ impl Log {
     /// True if [`take_idle_mark`](Log::take_idle_mark) would have something to do.
     pub fn needs_idle_mark(&self) -> bool {
         let idle = self.in_flight.is_none() && self.pending.is_empty() && self.stop == Stop::Running && !self.failed;
-        idle && self.durable == self.last && self.marked < self.last
+        idle && self.durable == self.last && self.marked < self.last && self.current.id <= self.supply.ready()
     }
 
     /// Takes in what became of a batch. After an error the log gives out nothing any more: the peer has to stop, since it cannot
@@ -388,7 +388,8 @@ impl Log {
     pub fn survey_job(&self, segment: u32) -> Option<SurveySegment> {
         let later: Vec<_> = self.supply.from(segment + 1).collect();
         let is_followed = later.first().is_some_and(|later| later.id == segment + 1);
-        let segment = self.supply.get(segment)?;
+        // A segment that is only planned has no file yet.
+        let segment = self.supply.get(segment).filter(|segment| segment.id <= self.supply.ready())?;
         (self.stop == Stop::Running).then_some(SurveySegment {
             segment,
             later,

@@ -1,14 +1,14 @@
 //! Opening a store's log: the same sequence under the server and under the simulator.
 
 use super::checkpoint::IMAGE_DIR;
-use super::disk::{Disk, DiskError};
+use super::disk::{Disk, DiskError, Reason};
 use super::identity::{Identity, IdentityError, load_identity, next_start, store_identity};
 use super::job::{PrepareSegment, prepare_segment};
 use super::location::Location;
 use super::log::{Log, Resume};
 use super::record::Record;
 use super::recovery::{Known, Recovered, RecoveryError, read_log};
-use super::renewal::{move_aside, renew};
+use super::renewal::{REFUSED_FILE, exists, move_aside, renew};
 use super::segment::{COLD_DIR, LOG_DIR, SegmentInfo, TMP_DIR, cold_segments, number, parse_file_name};
 use crate::broken::{Rule, is_broken};
 use crate::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
@@ -142,7 +142,8 @@ pub(super) fn complete<D: Disk>(disk: &D, options: &OpenOptions, begun: Begun, r
     let Begun { identity, previous, mut random } = begun;
     let (segments, ready) = segments_to_go_on(disk, &recovered, options, &mut random)?;
     // The second slot takes the start number too. And from now on the log is known to have this segment.
-    let identity = store_identity(disk, Identity { segment: ready[0].id, ..identity })?;
+    let segment = ready.first().map_or(identity.segment, |segment| segment.id);
+    let identity = store_identity(disk, Identity { segment, ..identity })?;
     let log = Log::resume(Resume {
         start: identity.start,
         segments,
@@ -172,7 +173,8 @@ fn begin_start<D: Disk>(disk: &D, options: &OpenOptions, random: &mut ChaCha8Rng
         Some(known) if is_broken(Rule::NoStart) => known.start,
         _ => next_start(identity.start, options.wall_ms).ok_or(OpenError::Starts)?,
     };
-    let identity = store_identity(disk, identity.begin(start))?;
+    let identity = if exists(disk, REFUSED_FILE)? { identity.begin_after_refusal(start) } else { identity.begin(start) };
+    let identity = store_identity(disk, identity)?;
     Ok((loaded.map(|identity| identity.start), identity))
 }
 
@@ -187,7 +189,8 @@ pub(super) fn newest_segment<D: Disk>(disk: &D) -> Result<u32, DiskError> {
     Ok(of_log.max(cold_segments(disk)?.last().copied().map(number)).unwrap_or(0))
 }
 
-/// All segments, and those of them that can be written to: what was prepared and never used, else a new one.
+/// All segments, and those of them that can be written to: what was prepared and never used, else a new one. On a full disk there may be
+/// none: the log then starts in disk-full mode and creates its segment once there is space.
 fn segments_to_go_on<D: Disk>(
     disk: &D,
     recovered: &Recovered,
@@ -200,7 +203,14 @@ fn segments_to_go_on<D: Disk>(
     }
     let id = newest_segment(disk)? + 1;
     let segment = SegmentInfo { id, salt: random.next_u64(), size: options.segment_bytes_min };
-    prepare_segment(disk, &PrepareSegment { segment, wall_ms: options.wall_ms, of: None, leaves: 0, with_zeros: true })?;
+    match prepare_segment(disk, &PrepareSegment { segment, wall_ms: options.wall_ms, of: None, leaves: 0, with_zeros: true }) {
+        Err(error) if error.reason == Reason::Full && !segments.is_empty() => return Ok((segments, Vec::new())),
+        prepared => prepared?,
+    }
     segments.push(segment);
     Ok((segments, vec![segment]))
 }
+
+#[cfg(test)]
+#[path = "open_tests.rs"]
+mod tests;

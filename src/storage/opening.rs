@@ -161,6 +161,7 @@ impl Store {
             store.checkpoints.renew(usize::from(partition.0) + 1, Position(store.appended().0 + 1));
             store.begin_with(partition, remains);
         }
+        store.note_fullness(false);
         let (records, cut_bytes) = (opened.recovered.records, opened.recovered.cut_bytes);
         let was_clean = opened.stopped_cleanly;
         Ok((store, Found { records, cut_bytes, was_clean, has_images, is_checkpoint_hurt, lost_partitions }))

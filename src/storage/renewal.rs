@@ -162,7 +162,7 @@ pub(super) fn move_aside<D: Disk>(disk: &D, identity: &Identity, with_refusal: b
     quarantine(disk, identity.start, &old)
 }
 
-fn exists<D: Disk>(disk: &D, path: &str) -> Result<bool, DiskError> {
+pub(super) fn exists<D: Disk>(disk: &D, path: &str) -> Result<bool, DiskError> {
     match disk.open(path, Mode::Read) {
         Ok(_) => Ok(true),
         Err(error) if error.reason == Reason::NotFound => Ok(false),

@@ -69,7 +69,10 @@ impl Store {
         let prepare = self.log.take_prepare(monotonic_ms, wall_ms)?;
         // Where hardly anything is synced by itself, zeros would be written for nothing.
         let with_zeros = self.sync == SyncMode::Always;
-        Some(DiskJob::Prepare(PrepareSegment { leaves: self.segment_bytes(), with_zeros, ..prepare }))
+        // After a start on a full disk the first segment may use the reserve: neither removals nor compaction can proceed without it.
+        let is_first = self.log.supply.first_of(prepare.segment.id).is_some_and(|first| first.0 == self.durable().0 + 1);
+        let leaves = if is_first { 0 } else { self.segment_bytes() };
+        Some(DiskJob::Prepare(PrepareSegment { leaves, with_zeros, ..prepare }))
     }
 
     /// A segment is ready, or there was no room for it.
@@ -106,7 +109,7 @@ impl Store {
         self.note_fullness(was_full);
     }
 
-    fn note_fullness(&mut self, was_full: bool) {
+    pub(super) fn note_fullness(&mut self, was_full: bool) {
         match (was_full, self.is_full()) {
             (false, true) => {
                 self.compaction.hurry();

@@ -46,27 +46,26 @@ const FULL_RETRY_MS: u64 = 1_000;
 const SPARE_MAX: usize = 2;
 
 impl Supply {
-    /// What recovery has found, and the segment in which the log goes on.
+    /// What recovery has found, and the segment in which the log goes on. If none is ready, the disk is full and that segment is only planned.
     pub fn resume(resume: Resume) -> (Supply, SegmentInfo) {
-        let mut ahead: VecDeque<SegmentInfo> = resume.ready.into();
-        let current = ahead.pop_front().expect("recovery leaves a segment to go on in");
-        let mut firsts = resume.firsts;
-        firsts.insert(current.id, Position(resume.last.0 + 1));
-        let next_size = (current.size * 2).clamp(resume.segment_bytes_min, resume.segment_bytes_max);
-        let supply = Supply {
+        let ahead: VecDeque<SegmentInfo> = resume.ready.into();
+        let next_size =
+            ahead.front().map_or(0, |current| current.size * 2).clamp(resume.segment_bytes_min, resume.segment_bytes_max);
+        let mut supply = Supply {
             segments: resume.segments.into_iter().map(|segment| (segment.id, segment)).collect(),
-            firsts,
+            firsts: resume.firsts,
             spare: Vec::new(),
-            ready: ahead.back().map_or(current.id, |segment| segment.id),
+            ready: ahead.back().map_or(resume.newest, |segment| segment.id),
+            full_until: ahead.is_empty().then_some(0),
             ahead,
             to_prepare: VecDeque::new(),
             preparing: None,
             asked_ms: 0,
-            full_until: None,
             next: (resume.newest + 1, next_size),
             bytes_max: resume.segment_bytes_max,
             random: ChaCha8Rng::seed_from_u64(resume.seed),
         };
+        let current = supply.go_on(Position(resume.last.0 + 1), 0);
         (supply, current)
     }
 
