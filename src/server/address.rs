@@ -1,15 +1,16 @@
 //! Syntax of the `HOST:PORT` addresses that peers advertise and dial.
 
+use crate::limits::MEMBER_ADDRESS_BYTES_MAX;
 use std::net::SocketAddr;
-
-/// Longest DNS name, with its optional trailing dot (RFC 1035, section 2.3.4).
-const HOST_BYTES_MAX: usize = 254;
 
 /// Checks that another process could dial `address`. A host name is not resolved: its record may not exist yet, or not be visible from here.
 ///
 /// # Errors
 /// The reason, if the host or the port is missing or malformed, or the port is 0.
 pub fn check_dial_address(address: &str) -> Result<(), &'static str> {
+    if address.len() > MEMBER_ADDRESS_BYTES_MAX || address.contains(char::is_control) {
+        return Err("it is too long or contains control characters");
+    }
     let port = match address.parse::<SocketAddr>() {
         Ok(socket) => Some(socket.port()),
         Err(_) => {
@@ -24,11 +25,19 @@ pub fn check_dial_address(address: &str) -> Result<(), &'static str> {
     port.filter(|port| *port > 0).map(drop).ok_or("the port must be a number from 1 to 65535")
 }
 
+/// The address to advertise by default. A host name in `listen` is kept, because it may resolve differently later or elsewhere.
+pub(super) fn advertised(listen: &str, bound: SocketAddr) -> String {
+    match listen.rsplit_once(':') {
+        Some((host, _)) if !host.contains(':') => format!("{host}:{}", bound.port()),
+        _ => bound.to_string(),
+    }
+}
+
 fn is_host(host: &str) -> bool {
     // Underscores are not valid in host names, but container platforms generate them and resolvers accept them.
     let is_label =
         |label: &str| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    let is_name = host.len() <= HOST_BYTES_MAX && host.strip_suffix('.').unwrap_or(host).split('.').all(is_label);
+    let is_name = host.strip_suffix('.').unwrap_or(host).split('.').all(is_label);
     // The resolver also accepts an IPv6 address without brackets, with an optional interface.
     is_name || host.split('%').next().is_some_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok())
 }
@@ -36,6 +45,12 @@ fn is_host(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_listen_name_is_advertised_with_the_bound_port() {
+        assert_eq!(advertised("db-1:0", "10.0.0.1:99".parse().unwrap()), "db-1:99");
+        assert_eq!(advertised("::1:0", "[::1]:99".parse().unwrap()), "[::1]:99");
+    }
 
     #[test]
     fn dial_addresses_need_a_host_and_a_port() {

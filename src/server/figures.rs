@@ -4,6 +4,7 @@
 //! asked for. Names follow Prometheus' conventions: base units (seconds, bytes), `_total` for what only grows, one label per way of telling apart.
 
 use super::disk::DiskFigures;
+use super::names::DisplayNames;
 use super::timing::{Durations, Ended, Labels, Series, Timing};
 use crate::message::{Status, ViewState};
 use crate::peer::{Load, Now, Peer};
@@ -94,7 +95,9 @@ impl Page {
 /// All figures, as text.
 pub(super) fn text(peer: &Peer, now: Now, timing: &Timing, queues: &Queues, disk: Option<&DiskFigures>) -> String {
     let mut page = Page { registry: Registry::with_prefix("henge") };
-    let status = peer.status(now);
+    let mut status = peer.status(now);
+    // Members with one name would overwrite each other's series.
+    DisplayNames::new(peer.founders()).apply(&mut status);
     requests(&mut page, timing);
     waiting(&mut page, queues, &status, peer.load(), peer.store().pending_bytes());
     contents(&mut page, &status);

@@ -1,13 +1,17 @@
 //! The disk as it is: a folder of the file system.
+//!
+//! `preadv2`, `fadvise` and `fallocate` are used on Linux only. Other platforms get the default methods of [`Disk`].
 
+use super::data_dir::{self, DIR_MODE, FILE_MODE};
 use crate::storage::{Call, Disk, DiskError, Mode, Reason};
+#[cfg(target_os = "linux")]
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
+#[cfg(target_os = "linux")]
 use rustix::io::{Errno, ReadWriteFlags, preadv2, retry_on_intr};
 use std::collections::HashMap;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, ErrorKind, IoSliceMut, Read, Seek, Write};
-use std::num::NonZeroU64;
-use std::os::unix::fs::FileExt;
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
@@ -65,9 +69,10 @@ impl FileDisk {
     /// Takes the folder, making it if needed, and holds it until the disk is dropped.
     pub fn open(root: &Path) -> Result<FileDisk, FileDiskError> {
         let failed = |error| FileDiskError::Io { root: root.into(), error };
-        fs::create_dir_all(root).map_err(failed)?;
+        data_dir::create(root).map_err(failed)?;
         let path = root.join("LOCK");
-        let mut lock = File::options().read(true).write(true).create(true).truncate(false).open(path).map_err(failed)?;
+        let mut lock =
+            File::options().read(true).write(true).create(true).truncate(false).mode(FILE_MODE).open(path).map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -78,8 +83,12 @@ impl FileDisk {
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
-        lock.set_len(0).and_then(|()| lock.rewind()).map_err(failed)?;
-        writeln!(lock, "{}", std::process::id()).map_err(failed)?;
+        // Overwritten in place, which needs no new block. The pid is informational, so a full disk does not prevent the start.
+        let pid = format!("{}\n", std::process::id());
+        match lock.write_all_at(pid.as_bytes(), 0).and_then(|()| lock.set_len(pid.len() as u64)) {
+            Err(error) if is_full(&error) => drop(lock.set_len(0)),
+            written => written.map_err(failed)?,
+        }
         Ok(FileDisk { root: root.into(), shared: Mutex::default(), _lock: lock })
     }
 
@@ -94,10 +103,14 @@ impl FileDisk {
     }
 }
 
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
 fn error(call: Call, path: &str, error: io::Error) -> DiskError {
     let reason = match error.kind() {
         ErrorKind::NotFound => Reason::NotFound,
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Reason::Full,
+        _ if is_full(&error) => Reason::Full,
         _ => Reason::Other,
     };
     DiskError { call, path: path.into(), reason, message: error.to_string() }
@@ -107,7 +120,7 @@ impl Disk for FileDisk {
     type File = OpenFile;
 
     fn make_dir(&self, path: &str) -> Result<(), DiskError> {
-        fs::create_dir_all(self.root.join(path)).map_err(|e| error(Call::MakeDir, path, e))
+        fs::DirBuilder::new().recursive(true).mode(DIR_MODE).create(self.root.join(path)).map_err(|e| error(Call::MakeDir, path, e))
     }
 
     fn open(&self, path: &str, mode: Mode) -> Result<OpenFile, DiskError> {
@@ -120,11 +133,12 @@ impl Disk for FileDisk {
         match mode {
             Mode::Read => options.read(true),
             Mode::Write => options.read(true).write(true),
-            Mode::Create => options.read(true).write(true).create(true).truncate(true),
+            Mode::Create => options.read(true).write(true).create(true).truncate(true).mode(FILE_MODE),
         };
         let file = Arc::new(options.open(self.root.join(path)).map_err(|e| error(Call::Open, path, e))?);
         if mode == Mode::Write {
             // Of a file that is written in place single records are read, anywhere: what lies beside them is of no use. Advice need not be taken.
+            #[cfg(target_os = "linux")]
             let _ = fadvise(&*file, 0, None, Advice::Random);
             self.shared().insert(path.into(), Arc::downgrade(&file));
         }
@@ -144,21 +158,24 @@ impl Disk for FileDisk {
         Ok(done)
     }
 
+    #[cfg(target_os = "linux")]
     fn read_in_memory(&self, file: &OpenFile, offset: u64, into: &mut [u8]) -> Result<usize, DiskError> {
-        let mut into = [IoSliceMut::new(into)];
+        let mut into = [io::IoSliceMut::new(into)];
         // Whatever it says instead, the ordinary way says it better.
         Ok(preadv2(&*file.file, &mut into, offset, ReadWriteFlags::NOWAIT).unwrap_or(0))
     }
 
+    #[cfg(target_os = "linux")]
     fn begin_read(&self, file: &OpenFile, offset: u64, bytes: usize) {
         // No more than a hint.
-        let _ = fadvise(&*file.file, offset, NonZeroU64::new(bytes as u64), Advice::WillNeed);
+        let _ = fadvise(&*file.file, offset, std::num::NonZeroU64::new(bytes as u64), Advice::WillNeed);
     }
 
     fn write_at(&self, file: &OpenFile, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         file.file.write_all_at(bytes, offset).map_err(|e| error(Call::Write, &file.path, e))
     }
 
+    #[cfg(target_os = "linux")]
     fn set_aside(&self, file: &OpenFile, size: u64) -> Result<bool, DiskError> {
         // Some file systems give up when the process gets a signal.
         match retry_on_intr(|| fallocate(&*file.file, FallocateFlags::empty(), 0, size)) {
@@ -222,15 +239,18 @@ impl Disk for FileDisk {
 }
 
 #[cfg(test)]
+mod portable_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::storage::{DiskJob, OpenOptions, Record, execute, open, read_at_once};
 
     /// A folder of its own for a test, removed in the end.
-    struct Folder(PathBuf);
+    pub(super) struct Folder(pub(super) PathBuf);
 
     impl Folder {
-        fn new(name: &str) -> Folder {
+        pub(super) fn new(name: &str) -> Folder {
             let path = std::env::temp_dir().join(format!("henge-file-disk-{}-{name}", std::process::id()));
             let _ = fs::remove_dir_all(&path);
             Folder(path)

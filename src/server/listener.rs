@@ -37,7 +37,7 @@ const BACKLOG: u32 = 1_024;
 /// Reserves the port. Nothing of the peer's folder is touched before this has succeeded.
 pub(super) async fn reserve(config: &Config) -> Result<Reserved, ServeError> {
     let (socket, at) = bind(address_of(config).await?)?;
-    let address = config.advertise.clone().unwrap_or_else(|| at.to_string());
+    let address = config.advertise.clone().unwrap_or_else(|| super::address::advertised(&config.listen, at));
     Ok(Reserved { socket, at, address })
 }
 

@@ -5,19 +5,21 @@ use super::config::{Config, Replacement, ServeError, ServeOptions};
 use super::core::{Core, SharedCore, Signals, share_of_buffers};
 use super::disk::DiskThreads;
 use super::door::{Gateway, doors, serve_doors};
-use super::file_disk::FileDisk;
+use super::file_disk::{FileDisk, FileDiskError, is_full};
 use super::handles::connections;
 use super::handshake::Credentials;
 use super::links::keep_links;
-use super::listener::{Reserved, accept_all, address_of, address_of_door, reserve, reserve_door};
+use super::listener::{Reserved, accept_all, reserve, reserve_door};
 use super::timing::Timing;
+use super::{check, data_dir, refusal};
 use crate::limits;
 use crate::message::{Form, Request};
 use crate::peer::{Input, Origin, Peer, PeerConfig};
 use crate::ring::{Change, ClusterId, Founder};
-use crate::storage::{DiskDone, OpenOptions, Store, StoreBounds, StoreOptions, replace, store_refusal};
+use crate::storage::{
+    DiskDone, OpenError, OpenOptions, Reason, RecoveryError, Store, StoreBounds, StoreOpenError, StoreOptions, replace,
+};
 use std::cell::RefCell;
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,19 +50,10 @@ pub async fn serve_with(
     LocalSet::new().run_until(serve_here(config, options, gateways, ready)).await
 }
 
-/// Whether [`serve`] would be able to listen where it is told to, as far as that can be known without trying.
-///
-/// # Errors
-/// An address is none, or must not be listened on with these options.
-pub async fn check(config: &Config, gateways: &[Gateway]) -> Result<(), ServeError> {
-    address_of(config).await?;
-    for gateway in gateways {
-        address_of_door(gateway).await?;
-    }
-    Ok(())
-}
-
 async fn serve_here(config: Config, options: ServeOptions, gateways: Vec<Gateway>, ready: impl FnOnce()) -> Result<(), ServeError> {
+    let mut calls_to_stop = CallsToStop::listen(&config);
+    check(&config, &gateways).await?;
+    let connections = connections(gateways.len());
     let reserved = reserve(&config).await?;
     let mut reserved_doors = Vec::new();
     for gateway in gateways {
@@ -84,20 +77,18 @@ async fn serve_here(config: Config, options: ServeOptions, gateways: Vec<Gateway
     }
     tracing::debug!(seeds = ?options.seeds, "dialling members");
     spawn_local(keep_links(core.clone(), own.clone()));
-    let connections = connections(reserved_doors.len());
     let accepting = spawn_local(accept_all(core.clone(), listener, own, connections.own));
     spawn_local(serve_doors(core.clone(), calls));
     let serving = open_doors(&core, reserved_doors, connections.each_gateway)?;
     tracing::info!(name = %config.name, %address, member = %introduction.member, start = introduction.start.0, dir = %config.dir.display(), "ready");
     ready();
-    let mut calls_to_stop = CallsToStop::listen(&config);
     let is_called = tokio::select! {
         () = signals.stop.notified() => false,
         () = calls_to_stop.next() => true,
     };
     if signals.is_copy.get()
         && let Some(reason) = signals.halted()
-        && let Err(error) = store_refusal(&*kept, &reason)
+        && let Err(error) = refusal::record(&kept, &reason)
     {
         tracing::error!(%error, "it could not be noted that the others have refused this folder");
     }
@@ -143,15 +134,19 @@ fn open_doors(
 
 /// Opens the folder. Blocking: nobody is served before it is done.
 fn open_peer(config: &Config, address: String) -> Result<(Peer, Arc<FileDisk>, Clock), ServeError> {
-    let refused = |error: &dyn std::fmt::Display| ServeError::Store { reason: error.to_string() };
-    check_folder(&config.dir)?;
-    let disk = Arc::new(FileDisk::open(&config.dir).map_err(|error| refused(&error))?);
+    let disk = Arc::new(FileDisk::open(&config.dir).map_err(|error| match error {
+        FileDiskError::Io { error, .. } if is_full(&error) => disk_full(&error),
+        error => ServeError::Store { reason: error.to_string() },
+    })?);
+    data_dir::warn_if_exposed(&config.dir);
+    refusal::discard_if_stale(&disk).map_err(OpenError::from).map_err(open_error)?;
     let log = OpenOptions { quarantine: config.quarantine, ..OpenOptions::new(wall_ms(), rand::random()) };
     if let Some(Replacement { member, last, changes }) = &config.replace {
-        replace(&*disk, &log, (*member, *last), changes).map_err(|error| refused(&error))?;
+        replace(&*disk, &log, (*member, *last), changes).map_err(open_error)?;
     }
     let options = StoreOptions { sync: config.sync, cache_bytes: config.memory_bytes, log };
-    let (mut store, found) = Store::open(&*disk, &options).map_err(|error| refused(&error))?;
+    let (mut store, found) = Store::open(&*disk, &options).map_err(open_error)?;
+    refusal::clear(&disk).map_err(OpenError::from).map_err(open_error)?;
     let unload_after_ms = config.unload_after.as_millis() as u64;
     store.set_bounds(StoreBounds { memory_bytes: config.memory_bytes, unload_after_ms, ..StoreBounds::default() });
     if found.records > 0 {
@@ -169,21 +164,20 @@ fn open_peer(config: &Config, address: String) -> Result<(Peer, Arc<FileDisk>, C
     Ok((peer, disk, clock))
 }
 
-/// A folder with files of somebody else and none of a peer's is refused before anything is written into it.
-fn check_folder(dir: &Path) -> Result<(), ServeError> {
-    // What cannot be listed is reported by whoever opens it.
-    let Ok(entries) = std::fs::read_dir(dir) else { return Ok(()) };
-    let names: Vec<String> = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    let ours = names.is_empty() || names.iter().any(|name| name.starts_with("NODE.") || name == "LOCK");
-    if ours {
-        return Ok(());
+/// A full disk is reported as a failure that supervisors retry. Other errors need an operator.
+fn open_error(error: impl Into<StoreOpenError>) -> ServeError {
+    match error.into() {
+        StoreOpenError::Log(OpenError::Disk(error) | OpenError::Recovery(RecoveryError::Disk(error)))
+            if error.reason == Reason::Full =>
+        {
+            disk_full(&error)
+        }
+        error => ServeError::Store { reason: error.to_string() },
     }
-    let some = names.iter().take(3).cloned().collect::<Vec<_>>().join(", ");
-    let reason = format!(
-        "the folder {} holds files, and none of them is a peer's ({some}); give --dir an empty folder, or one that does not exist yet",
-        dir.display()
-    );
-    Err(ServeError::Store { reason })
+}
+
+fn disk_full(error: &dyn std::fmt::Display) -> ServeError {
+    ServeError::Halted { reason: format!("the disk is too full to start ({error}); free some space and start the peer again") }
 }
 
 /// Feeds what the disk has done to the peer.
@@ -332,6 +326,7 @@ async fn wait_until(done: impl Fn() -> bool) {
 async fn stop(core: &SharedCore) -> Result<(), ServeError> {
     let signals = core.borrow().signals.clone();
     if let Some(reason) = signals.halted() {
+        let reason = if signals.is_copy.get() { format!("{reason}. {}", refusal::BACKUP_WARNING) } else { reason };
         return Err(ServeError::Halted { reason });
     }
     core.borrow_mut().finish();

@@ -1,5 +1,6 @@
 //! What is tried: each target reads as the peer, the client or the command line does, and no other way.
 
+mod address;
 mod disk;
 mod frames;
 mod msgpack;
@@ -14,7 +15,7 @@ use std::sync::LazyLock;
 
 /// All targets.
 pub fn all() -> Vec<Target> {
-    [frames::targets(), values::targets(), texts::targets(), disk::targets(), resp::targets()].concat()
+    [frames::targets(), values::targets(), texts::targets(), disk::targets(), address::targets(), resp::targets()].concat()
 }
 
 /// The target of this name.

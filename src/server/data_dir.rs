@@ -1,0 +1,68 @@
+//! Validating and creating a data directory.
+
+use super::file_disk::FileDiskError;
+use rustix::fs::{Access, access};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::Path;
+
+/// Only the owner has access: the log holds the cluster's key as well as the data.
+pub(super) const DIR_MODE: u32 = 0o700;
+pub(super) const FILE_MODE: u32 = 0o600;
+
+/// Entries that file systems and operating systems put into an otherwise empty volume.
+const VOLUME_ENTRIES: [&str; 8] =
+    ["lost+found", ".snapshot", ".snapshots", ".zfs", ".DS_Store", ".fseventsd", ".Spotlight-V100", ".Trashes"];
+
+/// Checks, without writing, that `dir` is a peer's directory, is empty, or can be created. The error is a message for the operator.
+pub(super) fn check(dir: &Path) -> Result<(), String> {
+    let names = list_writable(dir).map_err(|error| FileDiskError::Io { root: dir.into(), error }.to_string())?;
+    if names.is_empty() || names.iter().any(|name| name.starts_with("NODE.") || name == "LOCK") {
+        return Ok(());
+    }
+    Err(format!(
+        "the folder {} holds files, and none of them is a peer's ({}); give --dir an empty folder, or one that does not exist yet",
+        dir.display(),
+        names[..names.len().min(3)].join(", ")
+    ))
+}
+
+/// The entries of `dir` that count. Fails unless it, or else its nearest existing ancestor, is writable.
+fn list_writable(dir: &Path) -> io::Result<Vec<String>> {
+    let dir = std::path::absolute(dir)?;
+    let mut names: Vec<String> = match fs::read_dir(&dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        entries => entries?.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect(),
+    };
+    names.retain(|name| !VOLUME_ENTRIES.contains(&name.as_str()));
+    let existing = dir.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(&dir);
+    access(existing, Access::WRITE_OK | Access::EXEC_OK)?;
+    Ok(names)
+}
+
+/// Creates `dir` as a private directory, and missing ancestors as ordinary ones. An existing directory keeps its mode.
+///
+/// Syncs the parent of each: otherwise a power cut could lose the directory with all the synced files in it.
+pub(crate) fn create(dir: &Path) -> io::Result<()> {
+    let dir = std::path::absolute(dir)?;
+    let missing = dir.ancestors().take_while(|path| !path.exists()).count();
+    dir.parent().map_or(Ok(()), fs::create_dir_all)?;
+    DirBuilder::new().recursive(true).mode(DIR_MODE).create(&dir)?;
+    // An existing directory may have been created a moment ago, but may also be a mount point whose parent cannot be synced.
+    for parent in dir.ancestors().skip(1).take(missing.max(1)) {
+        match File::open(parent).and_then(|parent| parent.sync_all()) {
+            Err(error) if missing > 0 && error.kind() != ErrorKind::PermissionDenied => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Warns if every user can reach the log. Modes are not changed: a backup job may rely on them.
+pub(super) fn warn_if_exposed(dir: &Path) {
+    let is_open = |path: &Path| fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o001 != 0);
+    if is_open(dir) && is_open(&dir.join("log")) {
+        tracing::warn!(dir = %dir.display(), "the data directory holds the cluster's key and is open to other users; run chmod 700 on it");
+    }
+}

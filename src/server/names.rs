@@ -1,0 +1,53 @@
+//! Unique display names. Member names are fixed when a cluster is formed and may repeat.
+
+use crate::message::Status;
+use crate::ring::{Founder, MemberId};
+use std::collections::BTreeMap;
+
+/// A distinct name for each member, the same on every peer: a shared name gets the start of the member id appended.
+pub(crate) struct DisplayNames(BTreeMap<MemberId, String>);
+
+impl DisplayNames {
+    pub(crate) fn new(members: &[Founder]) -> DisplayNames {
+        let mut names: BTreeMap<MemberId, String> = members.iter().map(|founder| (founder.member, founder.name.clone())).collect();
+        // The second pass, with whole ids, resolves collisions that the first one leaves.
+        for digits in [8, 32] {
+            let mut uses = BTreeMap::<String, usize>::new();
+            names.values().for_each(|name| *uses.entry(name.clone()).or_default() += 1);
+            for (member, name) in names.iter_mut().filter(|(_, name)| uses[name.as_str()] > 1) {
+                *name = format!("{name}-{:.digits$}", member.to_string());
+            }
+        }
+        DisplayNames(names)
+    }
+
+    pub(crate) fn of(&self, member: MemberId) -> String {
+        self.0.get(&member).cloned().unwrap_or_else(|| member.to_string())
+    }
+
+    /// Renames the other members that `status` mentions.
+    pub(crate) fn apply(&self, status: &mut Status) {
+        status.links.iter_mut().for_each(|link| link.name = self.of(link.member));
+        status.member.debts.iter_mut().for_each(|debt| debt.name = self.of(debt.member));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_shared_names_change_and_all_end_up_distinct() {
+        let members = [(9, "solo"), (0xa << 124, "data"), (1, "data"), (2, "data")].map(|(id, name)| Founder {
+            member: MemberId(id),
+            name: name.into(),
+            address: String::new(),
+            zone: String::new(),
+            weight: 1,
+        });
+        let names = DisplayNames::new(&members);
+        let names = members.map(|founder| names.of(founder.member));
+        assert_eq!(names[..2], ["solo", "data-a0000000"]);
+        assert_ne!(names[2], names[3]);
+    }
+}
