@@ -2,6 +2,7 @@
 
 use super::{Exit, Global, output};
 use crate::server::file_disk::FileDisk;
+use crate::server::refusal;
 use crate::storage::{Checked, OpenOptions, check, repair};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -37,6 +38,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
         if !global.json {
             print(&args.dir, &checked)?;
         }
+        refusal::discard_if_stale(&disk).map_err(|error| Exit::new(Exit::REFUSED, error.to_string()))?;
         let wall_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
         repair(&disk, &OpenOptions::new(wall_ms, rand::random()))
             .map_err(|error| Exit::new(Exit::REFUSED, format!("the folder cannot be repaired: {error}")))?

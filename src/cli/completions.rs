@@ -1,6 +1,6 @@
 //! `henge completions`: what a shell needs to complete henge's commands and flags.
 
-use super::Cli;
+use super::{Cli, Exit, output};
 use clap::CommandFactory;
 
 /// The flags of `henge completions`.
@@ -11,6 +11,9 @@ pub struct Args {
 }
 
 /// Prints the script. Source it, or put it where the shell looks for such scripts.
-pub fn run(args: &Args) {
-    clap_complete::generate(args.shell, &mut Cli::command(), "henge", &mut std::io::stdout());
+pub fn run(args: &Args) -> Result<(), Exit> {
+    // The generator panics if its writer fails.
+    let mut script = Vec::new();
+    clap_complete::generate(args.shell, &mut Cli::command(), "henge", &mut script);
+    output::print(&script)
 }

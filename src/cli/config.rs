@@ -2,7 +2,7 @@
 
 use super::options::{InForce, Source, Told};
 use super::serve::{code, prepare};
-use super::{Exit, Global};
+use super::{Exit, Global, output};
 use crate::server::check;
 use clap::ArgMatches;
 use comfy_table::Table;
@@ -34,7 +34,9 @@ enum Command {
 /// Prints the options in force, or checks a file.
 pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<(), Exit> {
     match args.command {
-        Some(Command::Check { file }) => check_file(&file, global).await,
+        Some(Command::Check { file }) => {
+            check_file(&InForce::settle(args.told, global, matches, Some(&file))?, &file, global).await
+        }
         None => show(&InForce::settle(args.told, global, matches, args.config.as_deref())?, args.config.as_deref(), global.json),
     }
 }
@@ -42,6 +44,8 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<()
 fn show(in_force: &InForce, file: Option<&Path>, json: bool) -> Result<(), Exit> {
     let from = |name: &str, source: Source| match source {
         Source::Flag => format!("--{name}"),
+        Source::Environment if name == "log" => "HENGE_LOG_FORMAT".to_string(),
+        Source::Environment if name == "log-filter" => "HENGE_LOG".to_string(),
         Source::Environment => format!("HENGE_{}", name.replace('-', "_").to_uppercase()),
         Source::File => file.map_or_else(String::new, |file| file.display().to_string()),
         Source::Default => "default".to_string(),
@@ -49,10 +53,9 @@ fn show(in_force: &InForce, file: Option<&Path>, json: bool) -> Result<(), Exit>
     let rows = in_force.rows()?;
     if json {
         for (name, value, source) in rows {
-            println!(
-                "{}",
-                serde_json::json!({ "option": name, "value": value, "source": source.to_string(), "from": from(&name, source) })
-            );
+            output::print_line(
+                serde_json::json!({ "option": name, "value": value, "source": source.to_string(), "from": from(&name, source) }),
+            )?;
         }
         return Ok(());
     }
@@ -62,22 +65,22 @@ fn show(in_force: &InForce, file: Option<&Path>, json: bool) -> Result<(), Exit>
         let from = from(&name, source);
         table.add_row([name, value.unwrap_or_else(|| "-".to_string()), from]);
     }
-    println!("{table}");
+    output::print_line(table)?;
     Ok(())
 }
 
-/// Everything that can be known before a peer starts: the names and values of the options, the files that they name, the addresses.
-async fn check_file(file: &Path, global: &Global) -> Result<(), Exit> {
-    let in_force = InForce::of_file(Told::from_file(file)?)?;
+/// Everything that can be known before a peer starts: the names and values of the options, the files that they name, the addresses and
+/// the data directory. The environment applies, as it does to `serve`.
+async fn check_file(in_force: &InForce, file: &Path, global: &Global) -> Result<(), Exit> {
     let (config, _, gateways) = prepare(&in_force.told)?;
     check(&config, &gateways)
         .await
         .map_err(|error| Exit::new(code(&error), format!("the configuration {}: {error}", file.display())))?;
-    let set = in_force.sources.iter().filter(|(_, source)| *source == Source::File).count();
+    let set = Told::from_file(file)?.count()?;
     if global.json {
-        println!("{}", serde_json::json!({ "file": file.display().to_string(), "sound": true, "options": set }));
+        output::print_line(serde_json::json!({ "file": file.display().to_string(), "sound": true, "options": set }))?;
     } else {
-        println!("{} is sound: it sets {set} options, and the defaults do for the others.", file.display());
+        output::print_line(format!("{} is sound: it sets {set} options, and the defaults do for the others.", file.display()))?;
     }
     Ok(())
 }

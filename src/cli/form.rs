@@ -1,10 +1,11 @@
 //! `henge form`: makes a cluster of peers that stand by.
 
-use super::{Exit, Global};
+use super::{Exit, Global, output};
 use crate::client::{Client, Options};
 use crate::limits;
 use crate::message::Description;
 use crate::ring::{Change, ClusterId, Founder};
+use crate::server::names::DisplayNames;
 use std::collections::BTreeMap;
 
 /// The flags of `henge form`.
@@ -25,22 +26,49 @@ pub struct Args {
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let formed = form(&args.founders, args.replicas, args.partitions, global.options()?).await?;
     let Change::Formed { cluster, partitions, replicas, founders, .. } = &formed.change;
+    let names = DisplayNames::new(founders);
+    if let Some(twin) = founders.iter().find(|founder| formed.new && names.of(founder.member) != founder.name) {
+        let (name, shown) = (&twin.name, names.of(twin.member));
+        output::remark(format!(
+            "warning: several peers are named {name:?} (see `serve --name`); status and metrics show them like {shown:?}"
+        ));
+    }
+    let is_split = formed.taken_in.is_empty() && has_missing_links(&args.founders, global.options()?).await;
+    if is_split {
+        output::remark(format!(
+            "warning: some of these peers are not linked; if their addresses have changed, restart them with `henge serve --seeds {}`",
+            args.founders.join(",")
+        ));
+    }
     if global.json {
-        println!(
-            "{}",
-            serde_json::json!({
-                "cluster": cluster.to_string(), "replicas": replicas, "partitions": partitions,
-                "peers": founders.len(), "new": formed.new, "taken_in": formed.taken_in,
-            })
-        );
+        output::print_line(serde_json::json!({
+            "cluster": cluster.to_string(), "replicas": replicas, "partitions": partitions,
+            "peers": founders.len(), "new": formed.new, "taken_in": formed.taken_in,
+        }))?;
         return Ok(());
     }
     match (formed.new, formed.taken_in.len()) {
-        (true, count) => println!("cluster {cluster} formed: {count} peers, {replicas} replicas, {partitions} partitions"),
-        (false, 0) => println!("cluster {cluster} had been formed already; nothing to do"),
-        (false, _) => println!("cluster {cluster} had been formed already; now also known at {}", formed.taken_in.join(", ")),
+        (true, count) => {
+            output::print_line(format!("cluster {cluster} formed: {count} peers, {replicas} replicas, {partitions} partitions"))?
+        }
+        (false, 0) if is_split => output::print_line(format!("cluster {cluster} had been formed already"))?,
+        (false, 0) => output::print_line(format!("cluster {cluster} had been formed already; nothing to do"))?,
+        (false, _) => output::print_line(format!(
+            "cluster {cluster} had been formed already; now also known at {}",
+            formed.taken_in.join(", ")
+        ))?,
     }
     Ok(())
+}
+
+/// True if two of these peers answer but have no link to each other.
+async fn has_missing_links(addresses: &[String], options: Options) -> bool {
+    let Ok(client) = Client::connect(addresses, options).await else { return false };
+    let mut links = BTreeMap::new();
+    for address in addresses {
+        links.extend(client.status_at(address).await.map(|status| (status.member.member, status.links)));
+    }
+    links.values().flatten().any(|link| !link.up && links.contains_key(&link.member))
 }
 
 /// What forming came to.

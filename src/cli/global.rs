@@ -43,6 +43,12 @@ pub(super) fn read_secret(file: &Path) -> Result<Secret, Exit> {
 pub(super) fn read_short(file: &Path) -> std::io::Result<Vec<u8>> {
     use std::io::Read;
     let mut contents = Vec::new();
-    std::fs::File::open(file)?.take(SECRET_BYTES_MAX as u64 * 2).read_to_end(&mut contents)?;
+    let explain = |error: std::io::Error| match error.kind() {
+        kind @ std::io::ErrorKind::PermissionDenied => {
+            std::io::Error::new(kind, format!("{error}; make it readable by uid {}", rustix::process::geteuid().as_raw()))
+        }
+        _ => error,
+    };
+    std::fs::File::open(file).map_err(explain)?.take(SECRET_BYTES_MAX as u64 * 2).read_to_end(&mut contents)?;
     Ok(contents)
 }

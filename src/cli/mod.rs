@@ -1,6 +1,7 @@
 //! The command line: one file per command, each with its `Args` and `run`.
 
 mod bench;
+mod cgroup;
 mod check;
 mod completions;
 mod config;
@@ -22,11 +23,13 @@ mod patch;
 mod put;
 mod query;
 mod receipt;
+mod reexec;
 mod request_flags;
 mod ring;
 mod scan;
 mod serve;
 mod shell;
+mod signals;
 mod size;
 mod status;
 mod typed_value;
@@ -110,7 +113,7 @@ pub fn main() -> u8 {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("henge: the operating system gives no event loop: {error}");
+            output::remark(format!("henge: the operating system gives no event loop: {error}"));
             return Exit::UNAVAILABLE;
         }
     };
@@ -118,7 +121,7 @@ pub fn main() -> u8 {
         Ok(()) => 0,
         Err(exit) => {
             if let Some(message) = exit.message {
-                eprintln!("henge: {message}");
+                output::remark(format!("henge: {message}"));
             }
             exit.code
         }
@@ -142,16 +145,13 @@ async fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Exit> {
         Command::Del(args) => del::run(args, global).await,
         Command::Incr(args) => incr::run(args, global).await,
         Command::Expire(args) => expire::run(args, global).await,
-        Command::Scan(args) => scan::run(args, global).await,
+        Command::Scan(args) => output::streaming(scan::run(args, global)).await,
         Command::Status(args) => status::run(args, global).await,
         Command::Ring(args) => ring::run(args, global).await,
         Command::Load(args) => load::run(args, global).await,
-        Command::Shell(args) => shell::run(args, global).await,
+        Command::Shell(args) => output::streaming(shell::run(args, global)).await,
         Command::Bench(args) => bench::run(args, global).await,
         Command::Gen(args) => r#gen::run(&args).map_err(Exit::from),
-        Command::Completions(args) => {
-            completions::run(&args);
-            Ok(())
-        }
+        Command::Completions(args) => completions::run(&args),
     }
 }

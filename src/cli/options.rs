@@ -3,7 +3,7 @@
 //! Each option stands once, in [`Told`]: its flag, its variable `HENGE_…`, and its name in the file, which is that of the flag.
 
 use super::size::{parse_size, show_size};
-use super::{Exit, Global};
+use super::{Exit, Global, cgroup};
 use crate::limits;
 use crate::message::SyncMode;
 use clap::ArgMatches;
@@ -32,6 +32,9 @@ pub struct Told {
     /// What people call it [default: the last part of the folder]
     #[arg(long, env = "HENGE_NAME")]
     pub name: Option<String>,
+    /// The name to use if --name is set nowhere; the shipped systemd unit and container image pass the host name
+    #[arg(long, env = "HENGE_DEFAULT_NAME", value_name = "NAME")]
+    pub default_name: Option<String>,
     /// Its failure zone: peers of one zone are expected to fail together [default: default]
     #[arg(long, env = "HENGE_ZONE")]
     pub zone: Option<String>,
@@ -46,7 +49,7 @@ pub struct Told {
     #[arg(long, env = "HENGE_SYNC", value_name = "MODE", value_parser = parse_sync)]
     #[serde(serialize_with = "put_sync", deserialize_with = "take_sync")]
     pub sync: Option<SyncMode>,
-    /// Memory that the whole process may take, for example 4GiB: keys and recently used values [default: 1GiB]
+    /// Memory that the whole process may take, for example 4GiB: keys and recently used values [default: 1GiB, less under a cgroup limit]
     #[arg(long, env = "HENGE_MEMORY", value_name = "SIZE", value_parser = parse_memory)]
     #[serde(serialize_with = "put_memory", deserialize_with = "take_memory")]
     pub memory: Option<u64>,
@@ -124,7 +127,7 @@ impl Told {
             weight: Some(1),
             found: Some(false),
             sync: Some(SyncMode::Always),
-            memory: Some(limits::MEMORY_BYTES_DEFAULT),
+            memory: Some(cgroup::default_memory(cgroup::memory_limit(), 1)),
             unload_after: Some((limits::UNLOAD_AFTER_MS / 1_000) as u32),
             insecure: Some(false),
             no_hedge: Some(false),
@@ -140,6 +143,11 @@ impl Told {
         let refused = |reason: String| Exit::new(Exit::USAGE, format!("the configuration {}: {reason}", file.display()));
         let text = std::fs::read_to_string(file).map_err(|error| refused(format!("it cannot be read: {error}")))?;
         toml::from_str(&text).map_err(|error| refused(error.to_string().trim_end().to_string()))
+    }
+
+    /// The number of options that are set.
+    pub fn count(&self) -> Result<usize, Exit> {
+        Ok(self.map()?.values().filter(|value| !value.is_null()).count())
     }
 
     /// Each option that is told, by its name.
@@ -159,11 +167,6 @@ impl InForce {
         let typed = Told { secret_file: global.secret_file.clone(), ..told };
         let filed = file.map_or_else(|| Ok(Told::default()), Told::from_file)?;
         InForce::overlay(&typed, &filed, |name| matches.value_source(name) == Some(ValueSource::EnvVariable))
-    }
-
-    /// What a file says over the defaults.
-    pub fn of_file(filed: Told) -> Result<InForce, Exit> {
-        InForce::overlay(&Told::default(), &filed, |_| false)
     }
 
     fn overlay(typed: &Told, filed: &Told, is_from_environment: impl Fn(&str) -> bool) -> Result<InForce, Exit> {

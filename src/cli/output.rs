@@ -6,13 +6,22 @@ use crate::gateway::json::{ConflictShown, ValueShown};
 use crate::message::{Conflict, Value};
 use std::io::{ErrorKind, IsTerminal, Write};
 
-/// Writes to standard output and makes sure that it is out. A reader that goes away early, such as `head`, ends the command
-/// quietly.
+tokio::task_local! {
+    static STREAMING: ();
+}
+
+/// Runs a command with unbounded output. It ends quietly, with exit code 0, when a reader such as `head` closes the pipe.
+pub(super) async fn streaming(command: impl Future<Output = Result<(), Exit>>) -> Result<(), Exit> {
+    STREAMING.scope((), command).await
+}
+
+/// Writes to standard output and flushes. Outside [`streaming`], a closed pipe only discards the output, so that the command finishes its
+/// work and returns its real exit code.
 pub(super) fn print(bytes: &[u8]) -> Result<(), Exit> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(()),
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Exit::silent(0)),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => STREAMING.try_with(|()| Err(Exit::silent(0))).unwrap_or(Ok(())),
         Err(error) => Err(Exit::new(Exit::REFUSED, format!("standard output cannot be written: {error}"))),
     }
 }

@@ -2,19 +2,20 @@
 
 use super::global::{read_secret, read_short};
 use super::options::{InForce, LogFormat, Told};
-use super::{Exit, Global};
+use super::reexec::{Reexec, is_restart};
+use super::signals::{StartupGuard, ignore_reload_signals};
+use super::{Exit, Global, cgroup};
 use crate::client::{Client, Options};
 use crate::gateway::{Token, http, resp};
 use crate::limits;
 use crate::ring::{Change, Founder};
+use crate::server::names::DisplayNames;
 use crate::server::{Config, Gateway, Replacement, ServeError, ServeOptions, check_dial_address, serve_with};
 use crate::vclock::Start;
 use crate::wire::Secret;
 use clap::ArgMatches;
 use std::collections::BTreeSet;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
@@ -43,27 +44,35 @@ pub struct Args {
 
 /// Runs one peer until it is told to stop (SIGTERM, Ctrl-C).
 pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<(), Exit> {
+    ignore_reload_signals(|message| tracing::info!("{message}"))?;
+    let startup = StartupGuard::arm()?;
+    let reexec = Reexec::prepare();
     let InForce { told, .. } = InForce::settle(args.told, global, matches, args.config.as_deref())?;
     let (mut config, options, gateways) = prepare(&told)?;
     start_tracing(&told)?;
-    config.replace = match (&args.replace, &args.from) {
-        (Some(member), Some(from)) => Some(ask_for_members(member, from, config.secret.clone()).await?),
-        _ => None,
+    if let Some(limit) = cgroup::memory_limit().filter(|limit| *limit <= config.memory_bytes as u64) {
+        tracing::warn!(
+            limit,
+            memory = config.memory_bytes,
+            "--memory is not below the cgroup's limit; the kernel may kill this process"
+        );
+    }
+    config.stop_at_eof = args.stop_at_eof;
+    if !is_restart() {
+        config.quarantine = args.quarantine;
+        if let (Some(member), Some(from)) = (&args.replace, &args.from) {
+            config.replace = Some(ask_for_members(member, from, config.secret.clone()).await?);
+        }
+    }
+    let ready = || {
+        drop(startup);
+        notify_ready();
     };
-    (config.quarantine, config.stop_at_eof) = (args.quarantine, args.stop_at_eof);
-    let ended = serve_with(config, options, gateways, notify_ready).await;
+    let ended = serve_with(config, options, gateways, ready).await;
     if let Err(ServeError::StartAnew { .. }) = &ended {
-        begin_again();
+        reexec.exec();
     }
     ended.map_err(|error| Exit::new(code(&error), error.to_string()))
-}
-
-/// Runs the same command anew in the place of this process. Returns only if the system does not let us: then a supervisor has to do it, or a person.
-fn begin_again() {
-    let mut words = std::env::args_os().skip(1);
-    let program = std::env::current_exe();
-    let error = program.map_or_else(|error| error, |program| Command::new(program).args(&mut words).exec());
-    tracing::error!(%error, "the system does not let this process begin anew by itself");
 }
 
 /// What the server is told, and the doors that are to be opened. Reads the files that are named. Exit code 2 if something is missing or wrong.
@@ -71,12 +80,13 @@ pub(super) fn prepare(told: &Told) -> Result<(Config, ServeOptions, Vec<Gateway>
     let Some(dir) = told.dir.clone() else {
         return Err(Exit::new(Exit::USAGE, "which folder? Give --dir FOLDER (or HENGE_DIR, or `dir` in the file of --config)"));
     };
+    log_filter(told)?;
     let config = Config {
-        name: told.name.clone().unwrap_or_else(|| name_of(&dir)),
+        name: name(told, &dir)?,
         dir,
         listen: told.listen.clone().unwrap_or_default(),
         advertise: told.advertise.as_deref().map(|address| dial_address("--advertise", address)).transpose()?,
-        zone: told.zone.clone().unwrap_or_default(),
+        zone: label("--zone", told.zone.as_deref().unwrap_or_default(), limits::ZONE_BYTES_MAX)?,
         weight: told.weight.unwrap_or(1),
         secret: told.secret_file.as_deref().map(read_secret).transpose()?,
         found: told.found.unwrap_or_default(),
@@ -152,8 +162,10 @@ async fn ask_for_members(member: &str, from: &str, secret: Option<Secret>) -> Re
         let message = format!("{from} does not show its cluster's secret to this machine without proof: use --secret-file");
         return Err(Exit::new(Exit::REFUSED, message));
     }
-    let is_meant =
-        |founder: &&Founder| [&founder.name, &founder.address, &founder.member.to_string()].contains(&&member.to_string());
+    let names = DisplayNames::new(founders);
+    let is_meant = |founder: &&Founder| {
+        [&founder.name, &names.of(founder.member), &founder.address, &founder.member.to_string()].contains(&&member.to_string())
+    };
     let meant: Vec<&Founder> = founders.iter().filter(is_meant).collect();
     match meant.as_slice() {
         [founder] if founder.member == description.founder.member => {
@@ -165,7 +177,8 @@ async fn ask_for_members(member: &str, from: &str, secret: Option<Secret>) -> Re
             Ok(Replacement { member: founder.member, last, changes: description.changes.clone() })
         }
         _ => {
-            let known: Vec<String> = founders.iter().map(|founder| format!("{} ({})", founder.name, founder.address)).collect();
+            let known: Vec<String> =
+                founders.iter().map(|founder| format!("{} ({})", names.of(founder.member), founder.address)).collect();
             let message = format!("{member} names {} members of the cluster; there are: {}", meant.len(), known.join(", "));
             Err(Exit::new(Exit::USAGE, message))
         }
@@ -188,16 +201,38 @@ pub(super) fn code(error: &ServeError) -> u8 {
 /// Events go to stderr, as the options say. Exit code 2 if the filter is none.
 fn start_tracing(told: &Told) -> Result<(), Exit> {
     use std::io::IsTerminal;
-    let filter = told.log_filter.as_deref().unwrap_or("info");
-    let filter: Targets =
-        filter.parse().map_err(|error| Exit::new(Exit::USAGE, format!("the filter {filter:?} of the log is none: {error}")))?;
-    let events = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false);
+    // Reporting a failed write would panic when standard error is a closed pipe or on a full disk.
+    let events = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false).log_internal_errors(false);
     let events = match told.log {
         Some(LogFormat::Json) => events.json().boxed(),
         _ => events.with_ansi(std::io::stderr().is_terminal()).boxed(),
     };
-    tracing_subscriber::registry().with(filter).with(events).init();
+    tracing_subscriber::registry().with(log_filter(told)?).with(events).init();
     Ok(())
+}
+
+fn log_filter(told: &Told) -> Result<Targets, Exit> {
+    let filter = told.log_filter.as_deref().unwrap_or("info");
+    filter.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --log-filter {filter:?}: {error}")))
+}
+
+/// The peer's name. A default that is too long is shortened; an explicit name is refused.
+fn name(told: &Told, dir: &Path) -> Result<String, Exit> {
+    let given = |name: &Option<String>| name.clone().filter(|name| !name.is_empty());
+    let mut default = given(&told.default_name).unwrap_or_else(|| name_of(dir));
+    default.truncate(default.floor_char_boundary(limits::MEMBER_NAME_BYTES_MAX));
+    label("--name", &given(&told.name).unwrap_or(default), limits::MEMBER_NAME_BYTES_MAX)
+}
+
+/// Refuses a name or zone that the member list would reject later.
+fn label(flag: &str, text: &str, bytes_max: usize) -> Result<String, Exit> {
+    if text.len() > bytes_max || text.contains(char::is_control) {
+        return Err(Exit::new(
+            Exit::USAGE,
+            format!("invalid {flag} {text:?}: use at most {bytes_max} bytes and no control characters"),
+        ));
+    }
+    Ok(text.to_string())
 }
 
 /// The last part of the folder's path.

@@ -6,6 +6,8 @@ use crate::client::Client;
 use crate::gateway::json::{state_text, status_json};
 use crate::limits::HINT_AGE_WARNING_MS;
 use crate::message::{Failure, GossipStatus, MemberStatus, Status, ViewState};
+use crate::ring::Founder;
+use crate::server::names::DisplayNames;
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use serde_json::json;
@@ -29,7 +31,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
 
 /// Asks every member, on a connection that is there.
 pub(super) async fn run_on(_: Args, client: &Client, json: bool) -> Result<(), Exit> {
-    let mut asked = ask(client).await?;
+    let mut asked = ask(client, json).await?;
     // As people count: peer-2 before peer-10.
     asked.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
     if json {
@@ -43,7 +45,7 @@ pub(super) async fn run_on(_: Args, client: &Client, json: bool) -> Result<(), E
             Ok(status) if status.member.cluster.is_none() => {
                 output::print_line(format!("{name} waits to be formed; see `henge form`"))?
             }
-            Ok(status) => told(name, &status.member).into_iter().try_for_each(output::print_line)?,
+            Ok(status) => told(name, status).into_iter().try_for_each(output::print_line)?,
         }
     }
     said_of_others(&asked).into_iter().try_for_each(output::print_line)?;
@@ -84,11 +86,15 @@ fn debts_in_words(status: &Status) -> Vec<String> {
 }
 
 /// What there is to know of a member beside its figures: what it misses and how far it is, and its alarms.
-fn told(name: &str, member: &MemberStatus) -> Vec<String> {
+fn told(name: &str, Status { member, comparisons, .. }: &Status) -> Vec<String> {
     let mut lines = Vec::new();
     if member.incomplete_partitions > 0 {
+        let percent = 100 * u64::from(member.comparisons_done) / u64::from(member.comparisons_needed).max(1);
+        let keys: u64 = comparisons.iter().map(|comparison| comparison.keys).sum();
+        let bytes = output::bytes_text(comparisons.iter().map(|comparison| comparison.received_bytes).sum());
         lines.push(format!(
-            "{name}: {} of {} partitions incomplete: compared with {} of {} owners; until then they count for no read",
+            "{name}: {} of {} partitions incomplete: compared with {} of {} owners; until then they count for no read; \
+             repair is at {percent} %, with {keys} keys ({bytes}) fetched",
             member.incomplete_partitions, member.partitions, member.comparisons_done, member.comparisons_needed
         ));
     }
@@ -103,10 +109,10 @@ fn told(name: &str, member: &MemberStatus) -> Vec<String> {
     lines
 }
 
-/// All at once: one that is down must not make the others wait.
-async fn ask(client: &Client) -> Result<Vec<Asked>, Exit> {
-    let members: Vec<(String, String)> = match client.ring_table().await {
-        Ok(table) => table.members.iter().map(|founder| (founder.name.clone(), founder.address.clone())).collect(),
+/// All at once: one that is down must not make the others wait. JSON keeps the names as they were given; text makes them distinct.
+async fn ask(client: &Client, json: bool) -> Result<Vec<Asked>, Exit> {
+    let members = match client.ring_table().await {
+        Ok(table) => table.members.clone(),
         // Not formed yet: whoever answers is all there is.
         Err(_) => {
             let status = client.status().await?;
@@ -118,8 +124,9 @@ async fn ask(client: &Client) -> Result<Vec<Asked>, Exit> {
         }
     };
     let answers: Vec<_> = members
-        .into_iter()
-        .map(|(name, address)| {
+        .iter()
+        .cloned()
+        .map(|Founder { name, address, .. }| {
             let client = client.clone();
             tokio::spawn(async move {
                 let answer = client.status_at(&address).await;
@@ -130,6 +137,16 @@ async fn ask(client: &Client) -> Result<Vec<Asked>, Exit> {
     let mut asked = Vec::new();
     for answer in answers {
         asked.push(answer.await.map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))?);
+    }
+    if !json {
+        let names = DisplayNames::new(&members);
+        for (asked, founder) in asked.iter_mut().zip(&members) {
+            asked.name = names.of(founder.member);
+            if let Ok(status) = &mut asked.answer {
+                names.apply(status);
+                status.member.name.clone_from(&asked.name);
+            }
+        }
     }
     Ok(asked)
 }

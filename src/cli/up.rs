@@ -1,13 +1,15 @@
 //! `henge up`: a cluster on this machine, with one command.
 
 use super::form::{form, parse_partitions};
-use super::options::{parse_memory, parse_sync, show_sync};
+use super::options::{Told, parse_memory, parse_sync, show_sync};
+use super::signals::{StopSignals, ignore_reload_signals};
 use super::size::show_size;
-use super::{Exit, Global};
+use super::{Exit, Global, cgroup, output};
 use crate::client::{Client, Options};
 use crate::limits;
 use crate::message::{Status, SyncMode};
 use crate::ring::Change;
+use crate::server::data_dir;
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use std::fs::{File, OpenOptions};
@@ -16,7 +18,6 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::process::{Child, ChildStdin, Command};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The flags of `henge up`.
@@ -40,7 +41,7 @@ pub struct Args {
     /// When the logs are synced: always, interval:MS, never
     #[arg(long, default_value = "always", value_parser = parse_sync)]
     sync: SyncMode,
-    /// Memory that each peer may take, for example 4GiB [default: 1GiB]
+    /// Memory that each peer may take, for example 4GiB [default: 1GiB, less under a cgroup limit]
     #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
     memory: Option<u64>,
     /// Reads never ask one replica more than they need, however late the others are
@@ -56,7 +57,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const STOP_DEADLINE: Duration = Duration::from_secs(15);
 
 /// Starts the peers, forms them, shows them, and watches over them until Ctrl-C or SIGTERM.
-pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
+pub async fn run(mut args: Args, global: &Global) -> Result<(), Exit> {
+    let mut stop_signals = StopSignals::install()?;
+    ignore_reload_signals(output::remark)?;
+    args.memory = args.memory.or_else(|| memory_share(args.peers));
     let options = global.options()?;
     let program = std::env::current_exe()
         .map_err(|error| Exit::new(Exit::UNAVAILABLE, format!("the program's own file is not found: {error}")))?;
@@ -71,11 +75,19 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     }
     let end = tokio::select! {
         started = start(&args, &mut peers, options, global.json) => started,
-        () = asked_to_stop() => Ok(()),
+        _ = stop_signals.next() => Ok(()),
     };
     // After a failed start the peers that could not start either would only repeat what is said already.
     stop_all(&mut peers, end.is_ok()).await;
     end
+}
+
+/// Each peer's share of the cgroup that they all run in. `None` if the usual default fits, or the peers inherit a setting.
+fn memory_share(peers: u16) -> Option<u64> {
+    let file = std::env::var_os("HENGE_CONFIG").and_then(|file| Told::from_file(Path::new(&file)).ok());
+    let is_inherited = std::env::var_os("HENGE_MEMORY").is_some() || file.is_some_and(|file| file.memory.is_some());
+    let share = cgroup::default_memory(cgroup::memory_limit(), peers);
+    (share < limits::MEMORY_BYTES_DEFAULT && !is_inherited).then_some(share)
 }
 
 /// What is known of a peer before it runs.
@@ -131,6 +143,8 @@ impl Plan {
         Command::new(&self.program)
             .args(&self.arguments)
             .arg("--stop-at-eof")
+            // Inherited settings would give all peers one name and address.
+            .envs([("HENGE_NAME", &self.name), ("HENGE_ADVERTISE", &self.address)])
             .stdin(Stdio::piped())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log)
@@ -158,10 +172,10 @@ async fn start(args: &Args, peers: &mut [Running], options: Options, json: bool)
     check_as_formed(&formed.change, &addresses)?;
     let client = Client::connect(&addresses, options).await?;
     let statuses = all_linked(&client, peers, &addresses, deadline).await?;
-    if json {
-        show_json(&statuses, peers);
-    } else {
-        show(args, &statuses, formed.new);
+    let shown = if json { show_json(&statuses, peers) } else { show(args, &statuses, formed.new) };
+    // The cluster is useful without its banner.
+    if let Err(Exit { message: Some(message), .. }) = shown {
+        output::remark(message);
     }
     watch(peers).await;
     Ok(())
@@ -237,12 +251,12 @@ async fn watch(peers: &mut [Running]) {
         let status = running.wait().await;
         *child = None;
         let how = status.map_or_else(|error| error.to_string(), describe);
-        eprintln!(
+        output::remark(format!(
             "\n{} has ended ({how}); its events are in {}; bring it back with:\n  {}",
             plan.name,
             plan.log.display(),
             plan.serve_line()
-        );
+        ));
     });
     let mut all: Vec<_> = watching.map(Box::pin).collect();
     std::future::poll_fn(|context| {
@@ -261,17 +275,6 @@ fn describe(status: ExitStatus) -> String {
     }
 }
 
-/// Completes at Ctrl-C or SIGTERM.
-async fn asked_to_stop() {
-    let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt())) else {
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-}
-
 /// Stops the children gracefully, all at once: each stops when its standard input ends. Whoever does not is killed.
 async fn stop_all(peers: &mut [Running], tell: bool) {
     peers.iter_mut().for_each(|peer| drop(peer.pipe.take()));
@@ -279,15 +282,17 @@ async fn stop_all(peers: &mut [Running], tell: bool) {
     if running.is_empty() {
         return;
     }
-    eprintln!("stopping {}", count_of_peers(running.len()));
+    output::remark(format!("stopping {}", count_of_peers(running.len())));
     let deadline = Instant::now() + STOP_DEADLINE;
     for (plan, child) in running {
         match timeout(deadline.saturating_duration_since(Instant::now()), child.wait()).await {
             Ok(Ok(status)) if status.success() || !tell => {}
-            Ok(Ok(status)) => eprintln!("{} did not stop cleanly ({}); see {}", plan.name, describe(status), plan.log.display()),
-            Ok(Err(error)) => eprintln!("{} cannot be waited for: {error}", plan.name),
+            Ok(Ok(status)) => {
+                output::remark(format!("{} did not stop cleanly ({}); see {}", plan.name, describe(status), plan.log.display()))
+            }
+            Ok(Err(error)) => output::remark(format!("{} cannot be waited for: {error}", plan.name)),
             Err(_) => {
-                eprintln!("{} did not stop in time and is killed; nothing acknowledged is lost", plan.name);
+                output::remark(format!("{} did not stop in time and is killed; nothing acknowledged is lost", plan.name));
                 let _ = child.kill().await;
             }
         }
@@ -311,7 +316,7 @@ fn check_ports(plan: &[Plan]) -> Result<(), Exit> {
 fn make_folder(dir: &Path) -> Result<(), Exit> {
     let failed =
         |error| Exit::new(Exit::REFUSED, format!("the folder {} cannot be made: {error}; choose another --dir", dir.display()));
-    std::fs::create_dir_all(dir).map_err(failed)
+    data_dir::create(dir).map_err(failed)
 }
 
 /// The file for what a peer says; it is begun anew when it has grown long.
@@ -345,7 +350,7 @@ fn quoted(word: &str) -> String {
     if !word.is_empty() && word.bytes().all(plain) { word.to_string() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
-fn show(args: &Args, statuses: &[Status], new: bool) {
+fn show(args: &Args, statuses: &[Status], new: bool) -> Result<(), Exit> {
     let mut table = Table::new();
     table.load_preset(UTF8_FULL_CONDENSED).set_header([
         "peer",
@@ -370,31 +375,32 @@ fn show(args: &Args, statuses: &[Status], new: bool) {
             show_sync(member.sync),
         ]);
     }
-    println!("{table}");
+    output::print_line(table)?;
     let what = if new { "formed" } else { "back" };
-    println!("The cluster is {what}: {}, data in {}.", count_of_peers(statuses.len()), args.dir.display());
+    output::print_line(format!("The cluster is {what}: {}, data in {}.", count_of_peers(statuses.len()), args.dir.display()))?;
     let peer = match args.base_port {
         7400 => String::new(),
         base => format!(" --peer 127.0.0.1:{}", base + 1),
     };
-    println!("\nTry, in another terminal:");
+    output::print_line("\nTry, in another terminal:")?;
     for line in ["put ada '{\"name\": \"Ada\", \"born\": 1815}'", "query ada.name", "status"] {
-        println!("  henge{peer} {line}");
+        output::print_line(format!("  henge{peer} {line}"))?;
     }
-    println!("  redis-cli -p {} get ada", args.base_port + 201);
-    println!("  curl http://127.0.0.1:{}/doc/ada/name", args.base_port + 101);
-    println!("\nCtrl-C stops all peers; the same command starts them again with their data.");
+    output::print_line(format!("  redis-cli -p {} get ada", args.base_port + 201))?;
+    output::print_line(format!("  curl http://127.0.0.1:{}/doc/ada/name", args.base_port + 101))?;
+    output::print_line("\nCtrl-C stops all peers; the same command starts them again with their data.")
 }
 
-fn show_json(statuses: &[Status], peers: &[Running]) {
+fn show_json(statuses: &[Status], peers: &[Running]) -> Result<(), Exit> {
     for (Status { member, links, .. }, Running { plan, .. }) in statuses.iter().zip(peers) {
         let up = links.iter().filter(|link| link.up).count();
         let line = serde_json::json!({
             "name": member.name, "address": member.address, "http": plan.http, "resp": plan.resp, "member": member.member.to_string(),
             "start": member.start.0, "partitions": member.partitions, "keys": member.keys, "links_up": up,
         });
-        println!("{line}");
+        output::print_line(line)?;
     }
+    Ok(())
 }
 
 #[cfg(test)]

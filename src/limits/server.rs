@@ -39,8 +39,10 @@ pub const CLIENT_PAUSE_BYTES: usize = 4 << 20;
 /// A connection whose other side takes no byte for this long, while there are some for it, is closed (milliseconds).
 pub const DRAIN_DEADLINE_MS: u64 = 10_000;
 /// Memory that the process of a peer may take unless it is told otherwise (bytes): some ten million keys fit, and a handful of peers on somebody's
-/// laptop do, too. A fixed size and no share of the machine: others live there, and a container does not see how little of it is its own.
+/// laptop do, too. A fixed size and no share of the machine: others live there. A cgroup limit lowers it.
 pub const MEMORY_BYTES_DEFAULT: u64 = 1 << 30;
+/// Share of a cgroup's memory limit that the default may take (percent). The page cache and socket buffers count against the same limit.
+pub const MEMORY_PERCENT_OF_CGROUP: u64 = 75;
 /// The least that a peer can be told (bytes): a frame and a record of the largest kind fit beside the process itself.
 pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
 /// What a process takes with no key and no connection, about (bytes): its code, its stacks, the first buffers.
