@@ -120,16 +120,19 @@ fn slot(number: u64) -> Slot {
     Slot { hash, segment: number as u32, offset: hash as u32, count: number as u32, author: 1, class: 2, flags: 0 }
 }
 
-/// Seconds of CPU time of this process (the kernel's clock ticks are 100 a second).
+/// Seconds of CPU time of this process (the kernel's clock ticks are 100 a second). Wall-clock time where there is no `/proc`.
 fn cpu_seconds() -> f64 {
-    let stat = std::fs::read_to_string("/proc/self/stat").expect("/proc/self/stat can be read");
+    let Ok(stat) = std::fs::read_to_string("/proc/self/stat") else {
+        return std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs_f64();
+    };
     let fields: Vec<&str> = stat[stat.rfind(')').expect("the name is in brackets") + 2..].split(' ').collect();
     (fields[11].parse::<f64>().expect("user ticks") + fields[12].parse::<f64>().expect("system ticks")) / 100.0
 }
 
 fn resident_bytes() -> f64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").expect("/proc/self/statm can be read");
-    statm.split(' ').nth(1).expect("resident pages").parse::<f64>().expect("a number") * 4_096.0
+    let ps =
+        std::process::Command::new("ps").args(["-o", "rss=", "-p", &std::process::id().to_string()]).output().expect("ps runs");
+    String::from_utf8_lossy(&ps.stdout).trim().parse::<f64>().expect("a number of KiB") * 1_024.0
 }
 
 /// In the child: builds one structure, asks it for every key in another order, prints the figures.

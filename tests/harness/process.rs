@@ -112,14 +112,13 @@ pub async fn run(command: &mut Command) -> Ended {
 
 /// Kills a process whose parent is a process of ours.
 pub fn kill_grandchild(id: u32, parent: u32) {
-    let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).expect("it runs");
-    // The name before it, in parentheses, may hold anything.
-    let mut behind_name = stat.rsplit(')').next().expect("one part at least").split_whitespace();
-    assert_eq!(behind_name.nth(1), Some(parent.to_string().as_str()), "process {id} is no child of {parent}");
+    let ps = Command::new("ps").args(["-o", "ppid=", "-p", &id.to_string()]).output().expect("ps runs");
+    assert_eq!(String::from_utf8_lossy(&ps.stdout).trim(), parent.to_string(), "process {id} is no child of {parent}");
     kill_process(pid(id), Signal::KILL).expect("it can be killed");
 }
 
-fn command(program: &str) -> Command {
+/// A command without the `HENGE_` variables of the caller.
+pub fn command(program: &str) -> Command {
     let mut command = Command::new(program);
     // What a developer has set for the shell is none of the test's business.
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HENGE_")) {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use henge::message::SyncMode;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
+#[cfg(target_os = "linux")]
 use rustix::fs::{Advice, fadvise};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -61,12 +62,19 @@ pub fn run(args: &Args) {
 }
 
 /// Lets the system forget what it has in memory of the files of a folder.
+#[cfg(target_os = "linux")]
 fn forget(folder: &Path) {
     for entry in std::fs::read_dir(folder).expect("it is there").flatten() {
         let file = File::open(entry.path()).expect("it can be read");
         file.sync_all().expect("it can be synced");
         fadvise(&file, 0, None, Advice::DontNeed).expect("the system takes advice");
     }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn forget(_: &Path) {
+    let purged = std::process::Command::new("purge").status().is_ok_and(|status| status.success());
+    assert!(purged, "cold reads need an empty page cache, and `purge` failed; run as root");
 }
 
 /// Files with their lengths.

@@ -15,12 +15,10 @@
 
 use super::keeper::{Keeper, run};
 use super::proxy::Way;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, UdpSocket};
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -317,8 +315,16 @@ impl Place {
         File::open("/proc/thread-self/ns/net").map(|file| Place(Arc::new(file)))
     }
 
+    #[cfg(target_os = "linux")]
     fn enter(&self) -> io::Result<()> {
+        use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+        use std::os::fd::AsFd;
         Ok(move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network))?)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn enter(&self) -> io::Result<()> {
+        Err(io::Error::new(ErrorKind::Unsupported, format!("cannot enter {:?}: network namespaces need Linux", self.0)))
     }
 
     /// Makes a socket there: it stays there, and this thread comes back.
