@@ -6,6 +6,7 @@ mod resp_client;
 
 mod comparing_bytes;
 mod damage;
+mod deployment;
 mod gossip;
 mod handoff;
 mod http;

@@ -1,0 +1,40 @@
+//! Running peers as operators do: options, volumes, signals, standard streams and the files in docs/deploy.
+
+mod data_dir;
+mod files;
+#[cfg(target_os = "linux")]
+mod linux;
+mod options;
+mod process;
+
+use crate::harness::process::Ended;
+use crate::harness::{Folder, Peer, henge};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// A running cluster of one peer in which `k` is `v`.
+async fn single_peer(folder: &Folder, configure: impl FnOnce(&mut Peer)) -> Peer {
+    let mut peer = Peer::new(folder.path(), "peer");
+    peer.arguments = vec!["--found".into()];
+    configure(&mut peer);
+    peer.start().await;
+    let put = ask(&peer, &["put", "k", "v"]).await;
+    assert_eq!(put.code, Some(0), "{put:?}");
+    peer
+}
+
+async fn ask(peer: &Peer, arguments: &[&str]) -> Ended {
+    henge(&[&["--peer", &peer.address], arguments].concat()).await
+}
+
+async fn assert_has_key(peer: &Peer) {
+    let get = ask(peer, &["get", "k"]).await;
+    assert_eq!(get.said, "v\n", "{get:?}");
+}
+
+async fn http_get(address: &str, host: &str, path: &str) -> Option<String> {
+    let mut stream = tokio::net::TcpStream::connect(address).await.ok()?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: {host}\r\n\r\n").as_bytes()).await.ok()?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.ok()?;
+    Some(response)
+}

@@ -1,0 +1,92 @@
+//! Options, addresses and names.
+
+use super::{ask, http_get, single_peer};
+use crate::harness::process::{PROGRAM, command, run};
+use crate::harness::{Cluster, Folder, Peer, free_ports, henge, says};
+use std::fs;
+
+#[tokio::test]
+async fn config_check_agrees_with_serve() {
+    let folder = Folder::new("deploy-check");
+    for dir in ["volume/lost+found", "home/letters"] {
+        fs::create_dir_all(folder.path().join(dir)).unwrap();
+    }
+    let listen = format!("127.0.0.1:{}", free_ports(1));
+    let cases = [
+        ("new/nested", "seeds = ['localhost:1', '']", 0, ""),
+        ("volume", "", 0, ""),
+        ("home", "", 4, "letters"),
+        ("henge.toml/below", "", 4, "is a file"),
+        ("unused", "advertise = 'localhost'", 2, "the port is missing"),
+        ("unused", "advertise = 'localhost:0'", 2, "--advertise"),
+        ("unused", "seeds = ['localhost']", 2, "--seeds"),
+        ("unused", "http-allowed-hosts = ['http://proxy']", 2, "--http-allowed-hosts"),
+        ("unused", "log-filter = 'henge=loud'", 2, "--log-filter"),
+        ("unused", &format!("name = '{}'", "n".repeat(65)), 2, "--name"),
+        ("unused", r#"zone = "a\nb""#, 2, "--zone"),
+        ("unused", &format!("http = '{listen}'"), 3, "shares its port"),
+    ];
+    for (dir, line, code, message) in cases {
+        fs::write(folder.path().join("henge.toml"), format!("listen = '{listen}'\n{line}")).unwrap();
+        for arguments in [&["config", "check"][..], &["serve", "--stop-at-eof", "--config"]] {
+            assert!(!folder.path().join(dir).join("LOCK").exists());
+            let ended =
+                run(command(PROGRAM).current_dir(folder.path()).env("HENGE_DIR", dir).args(arguments).arg("henge.toml")).await;
+            assert_eq!(ended.code, Some(code), "{arguments:?} {dir} {line}: {ended:?}");
+            says(&ended.complained, &[message]);
+        }
+    }
+    assert!(!folder.path().join("unused").exists());
+}
+
+#[tokio::test]
+async fn config_shows_lists_and_the_variables_they_came_from() {
+    let variables = [("HENGE_SEEDS", "a:1,b:2"), ("HENGE_LOG", "warn"), ("HENGE_LOG_FORMAT", "json")];
+    let shown = run(command(PROGRAM).envs(variables).args(["config", "--json"])).await.said;
+    let rows: Vec<serde_json::Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    for (variable, value) in variables {
+        assert!(rows.iter().any(|row| row["from"] == variable && row["value"] == value), "{variable}: {shown}");
+    }
+}
+
+#[tokio::test]
+async fn a_listen_name_is_advertised_unresolved() {
+    let folder = Folder::new("deploy-listen");
+    let peer = single_peer(&folder, |peer| peer.address = peer.address.replace("127.0.0.1", "localhost")).await;
+    assert_eq!(peer.status().await.unwrap().member.address, peer.address);
+}
+
+#[tokio::test]
+async fn peers_with_one_name_have_distinct_series() {
+    let folder = Folder::new("deploy-names");
+    let mut peers: Vec<Peer> = ["a", "b", "c"].map(|name| Peer::new(folder.path(), name)).into();
+    peers.iter_mut().for_each(|peer| peer.dir.push("data"));
+    let http = format!("127.0.0.1:{}", free_ports(1));
+    peers[0].arguments = vec!["--http".into(), http.clone()];
+    let mut cluster = Cluster::of(peers, folder).await;
+    let name = async |peer: &Peer| format!("data-{:.8}", peer.status().await.unwrap().member.member.to_string());
+    let (up, down) = (name(&cluster.peers[1]).await, name(&cluster.peers[2]).await);
+    cluster.peers[2].kill().await;
+    cluster.linked().await;
+    let metrics = http_get(&http, &http, "/metrics").await.unwrap();
+    says(&metrics, &[&format!("henge_link_up{{member=\"{up}\"}} 1"), &format!("henge_link_up{{member=\"{down}\"}} 0")]);
+    assert!(!metrics.contains("owner=\"data\"") && !metrics.contains("member=\"data\""), "{metrics}");
+    says(&ask(&cluster.peers[0], &["status"]).await.said, &[&format!("{down} is down")]);
+    says(&ask(&cluster.peers[0], &["status", "--json"]).await.said, &[r#""name":"data""#]);
+}
+
+#[tokio::test]
+async fn form_recommends_seeds_after_all_peers_have_moved() {
+    let mut cluster = Cluster::formed("deploy-moved", 2).await;
+    for peer in &mut cluster.peers {
+        peer.stop().await;
+        peer.address = format!("127.0.0.1:{}", free_ports(1));
+    }
+    for peer in &mut cluster.peers {
+        peer.start().await;
+    }
+    let addresses = cluster.addresses().join(",");
+    let formed = henge(&["form", &addresses]).await;
+    says(&formed.complained, &[&format!("--seeds {addresses}")]);
+    assert!(!formed.said.contains("nothing to do"), "{formed:?}");
+}
