@@ -60,6 +60,9 @@ pub struct Told {
     /// A door for HTTP clients
     #[arg(long, env = "HENGE_HTTP", value_name = "HOST:PORT")]
     pub http: Option<String>,
+    /// Host names that the HTTP listener accepts besides localhost and IP addresses, such as a reverse proxy's; * accepts any
+    #[arg(long, env = "HENGE_HTTP_ALLOWED_HOSTS", value_name = "NAME,...", value_delimiter = ',')]
+    pub http_allowed_hosts: Option<Vec<String>>,
     /// A door for Redis clients
     #[arg(long, env = "HENGE_RESP", value_name = "HOST:PORT")]
     pub resp: Option<String>,

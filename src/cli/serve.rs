@@ -135,7 +135,10 @@ fn notify_ready() {
 fn gateways(told: &Told) -> Result<Vec<Gateway>, Exit> {
     let token = told.client_token_file.as_deref().map(read_token).transpose()?;
     let insecure = told.insecure.unwrap_or_default();
-    let http = told.http.clone().map(|listen| http::gateway(listen, insecure, http::Options { token: token.clone() }));
+    let host = |host: &str| host.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --http-allowed-hosts: {error}")));
+    let hosts = items(&told.http_allowed_hosts).map(host).collect::<Result<Vec<http::AllowedHost>, Exit>>()?;
+    let http =
+        told.http.clone().map(|listen| http::gateway_with_hosts(listen, insecure, http::Options { token: token.clone() }, hosts));
     let resp = told.resp.clone().map(|listen| resp::gateway(listen, insecure, resp::Options { token }));
     Ok(http.into_iter().chain(resp).collect())
 }

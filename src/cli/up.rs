@@ -6,6 +6,7 @@ use super::signals::{StopSignals, ignore_reload_signals};
 use super::size::show_size;
 use super::{Exit, Global, cgroup, output};
 use crate::client::{Client, Options};
+use crate::gateway::http::AllowedHost;
 use crate::limits;
 use crate::message::{Status, SyncMode};
 use crate::ring::Change;
@@ -47,6 +48,9 @@ pub struct Args {
     /// Reads never ask one replica more than they need, however late the others are
     #[arg(long)]
     no_hedge: bool,
+    /// Host names that the HTTP listener accepts besides localhost and IP addresses, such as a reverse proxy's; * accepts any
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    http_allowed_hosts: Vec<AllowedHost>,
 }
 
 /// How long the peers may take to find each other once all of them answer.
@@ -128,6 +132,7 @@ impl Plan {
         if args.no_hedge {
             arguments.push("--no-hedge".to_string());
         }
+        arguments.extend(args.http_allowed_hosts.iter().map(|host| format!("--http-allowed-hosts={host}")));
         if let Some(file) = &global.secret_file {
             arguments.extend(["--secret-file".to_string(), file.display().to_string()]);
         }
