@@ -10,7 +10,7 @@ use crate::limits::RETRY_HINT_MS;
 use crate::message::{Applied, Attempt, FailureKind, Missing, Naming, OperationId, Position, Reply, Uncovered};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::RetryNote;
-use crate::vclock::{Dot, Entry, Path, Sealed, Seen, pack};
+use crate::vclock::{Dot, Entry, Kind, Path, Sealed, Seen, pack};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -52,6 +52,11 @@ impl Peer {
             Ok(_) if is_expiry && !everything.shows_any(&entry) => self.answer_missing(id, &entry, outbox),
             Ok(mut draft) => {
                 drafting.is_done_anew().into_iter().for_each(|covered| draft.cover_again(covered));
+                if is_expiry && (1..=now.wall_ms).contains(&drafting.expiry_ms) {
+                    // A counter's TTL hides only amounts written before it ends, so a time in the past must remove them.
+                    let amounts = entry.versions().iter().filter(|version| version.kind == Kind::Amount);
+                    draft.cover_again(&amounts.map(|version| version.dot).collect());
+                }
                 self.spread(now, id, draft, outbox);
             }
             Err(DraftError::Behind) if is_owner && !drafting.has_caught_up => self.catch_up(now, id, outbox),
