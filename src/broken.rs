@@ -200,6 +200,8 @@ pub enum Rule {
     // peer
     /// A retry is acknowledged though what the first try wrote lay in a record that was given up.
     LossesForgotten = 88,
+    /// A write with an absolute expiry time expires a millisecond late.
+    AbsoluteExpiryLate = 120,
     /// An owner says that it holds the same of a partition without looking at its sum.
     SumsUnread = 93,
 }
@@ -296,6 +298,7 @@ impl Rule {
         ("moved_unreplayed", "storage", Rule::MovedUnreplayed),
         ("freed_early", "storage", Rule::FreedEarly),
         ("losses_forgotten", "peer", Rule::LossesForgotten),
+        ("absolute_expiry_late", "peer", Rule::AbsoluteExpiryLate),
         ("sums_unread", "peer", Rule::SumsUnread),
     ];
 }

@@ -24,5 +24,5 @@ pub use reply::{
     MemberStatus, MemberView, Members, Missing, Receipt, Reply, RequestCounts, RingTable, Status, StoodIn, SyncMode, Typed,
     TypedError, Value, ViewState,
 };
-pub use request::{Attempt, Body, Expire, Form, Get, List, PatchBody, Put, Quorum, Remove, Request, Retry, Update};
+pub use request::{Attempt, Body, Expire, Form, Get, List, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, Update};
 pub use why::{Choice, Explained, Fate, Held, Holding, Judged, Replica, Says, Why, Would};

@@ -6,6 +6,11 @@ use crate::vclock::{Start, Typed, TypedError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+/// Set in the `ttl_ms` of a [`Put`] or [`Update`], makes the other bits an absolute time in Unix milliseconds.
+///
+/// Increments do not take it. They are refused with `BadRequest`, as is any such write by a coordinator that predates the flag.
+pub const TTL_ABSOLUTE: u64 = 1 << 63;
+
 /// A client's request, as any peer takes it.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request {

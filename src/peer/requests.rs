@@ -2,6 +2,7 @@
 
 use super::operation::{Drafting, Machine, Operation, ReplyTo, Wanted};
 use super::{Now, Output, Peer};
+use crate::broken::{Rule, is_broken};
 use crate::coordinator::{Demand, DraftError, Intent, Remembered, Scan, quorum_size};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_STAND_INS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
@@ -9,7 +10,7 @@ use crate::limits::{
 };
 use crate::message::{
     Body, Expire, Failure, FailureKind, Get, List, OperationId, PatchBody, Position, Put, Quorum, Remove, Reply, Request, Retry,
-    Update,
+    TTL_ABSOLUTE, Update,
 };
 use crate::ring::{PartitionId, group};
 use crate::storage::{RetryNote, Whereabouts};
@@ -47,7 +48,14 @@ impl Write<'_> {
             | Request::Update(Update { key, context, w, deadline_ms, retry, strict, .. })
             | Request::Expire(Expire { key, context, w, deadline_ms, retry, strict, .. }) => {
                 let (w, deadline_ms, retry, strict) = (*w, *deadline_ms, *retry, *strict);
-                let expiry_ms = if let Request::Expire(expire) = request { Some(expire.expiry_ms) } else { None };
+                let expiry_ms = match request {
+                    Request::Expire(expire) => Some(expire.expiry_ms),
+                    // A counter's TTL hides only earlier amounts, so an increment would outlive a time in the past.
+                    Request::Update(Update { patch: PatchBody::Increment { .. }, .. }) => None,
+                    _ if ttl_ms <= TTL_ABSOLUTE => None,
+                    _ if is_broken(Rule::AbsoluteExpiryLate) => Some(ttl_ms - TTL_ABSOLUTE + 1),
+                    _ => Some(ttl_ms - TTL_ABSOLUTE),
+                };
                 let is_removal = matches!(request, Request::Remove(_));
                 let wants_context = if let Request::Put(put) = request { put.wants_context } else { true };
                 Some(Write { key, context, w, deadline_ms, retry, strict, ttl_ms, expiry_ms, is_removal, wants_context })
@@ -210,7 +218,7 @@ impl Peer {
         let needs_owners = write.context.is_empty() && intent.removes();
         let demand = Demand { w, strict: write.strict, needs_owners };
         self.check_takers(partition, demand)?;
-        let is_expiry = write.expiry_ms.is_some();
+        let is_expiry = matches!(intent, Intent::Expire { .. });
         if !self.is_owner(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
             let message = "no owner of the key can be reached, and a change of a path without a context, or of an expiry, needs to see what \
                            is there: bring one back or try again later, or write the whole key";
@@ -221,7 +229,7 @@ impl Peer {
         if again.is_none() {
             self.check_memory(partition, write, &intent)?;
         }
-        self.check_ttl(write.ttl_ms, is_expiry)?;
+        self.check_ttl(write.ttl_ms, write.expiry_ms.is_some())?;
         let expiry_ms = self.expiry_of(now, write)?;
         // Whose expiry is to be set is read first, unless this is a retry, which spreads what is there.
         let catches_up = is_expiry && again.is_none();
@@ -270,11 +278,11 @@ impl Peer {
 
     /// A peer whose clock is far off would let values expire far too early, everywhere.
     /// Nor can it say what has expired already, and must not be given another expiry.
-    fn check_ttl(&self, ttl_ms: u64, is_expiry: bool) -> Result<(), Refusal> {
-        if ttl_ms > TTL_MS_MAX {
+    fn check_ttl(&self, ttl_ms: u64, is_absolute: bool) -> Result<(), Refusal> {
+        if ttl_ms > TTL_MS_MAX && !is_absolute {
             return Err(lives_too_long());
         }
-        if ttl_ms == 0 && !is_expiry {
+        if ttl_ms == 0 && !is_absolute {
             return Ok(());
         }
         match self.clock_trouble() {

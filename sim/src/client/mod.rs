@@ -18,7 +18,7 @@ use crate::tally::{self, Deed, Done};
 use crate::workload::{Wish, Workload};
 use crate::world::{Event, World};
 use bytes::Bytes;
-use henge::message::{Attempt, FailureKind, Reply, Request, Retry};
+use henge::message::{Attempt, FailureKind, Put, Reply, Request, Retry, TTL_ABSOLUTE};
 use henge::peer::Origin;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -255,6 +255,11 @@ impl World {
         let ttl_ms = wish.ttl_ms();
         // Not before this, whoever takes it: where no clock is ever wrong, but for the fraction of a millisecond that it loses when it is set.
         let at_ms = if plan.process.clock_interval.is_none() { EPOCH_MS + time / 1_000 + ttl_ms - 1 } else { 0 };
+        // Half of the expiring puts name that time instead, and must expire exactly then.
+        let is_absolute = at_ms > 0 && ttl_ms % 2 == 1 && matches!(wish.request, Request::Put(_));
+        if is_absolute && let Request::Put(Put { ttl_ms, .. }) = &mut wish.request {
+            *ttl_ms = TTL_ABSOLUTE | at_ms;
+        }
         let deed = tally::deed_of(&wish.request);
         let write = wish.scope.clone().map(|scope| {
             client.number += 1;
@@ -268,7 +273,7 @@ impl World {
                     Some(Deed::Add | Deed::PutIn(_)) => Some(Values::new()),
                     _ => token.as_ref().map(|token| token.covers.clone()),
                 },
-                expiry: Expiry { ttl_ms, at_ms: if ttl_ms > 0 { at_ms } else { 0 }, is_known: false },
+                expiry: Expiry { ttl_ms, at_ms: if ttl_ms > 0 { at_ms } else { 0 }, is_known: is_absolute },
                 invoked: time,
                 until: time,
                 is_retried: false,

@@ -33,6 +33,32 @@ fn keys(cluster: &Cluster) -> Vec<u64> {
 }
 
 #[test]
+fn an_absolute_expiry_is_exact_and_bounded() {
+    use crate::message::TTL_ABSOLUTE;
+    let mut cluster = Cluster::new(5);
+    let time = cluster.now.wall_ms + 5_000;
+    for at in 0..5 {
+        written(cluster.ask(at, put_for("k", "1", TTL_ABSOLUTE | time)));
+        assert!(matches!(cluster.get(0, "k"), Reply::Found(found) if found.expiry_ms == time));
+        cluster.wait(10);
+    }
+    let increment = Request::Update(Update { ttl_ms: TTL_ABSOLUTE | time, ..Update::increment(bytes("n"), "", 1) });
+    for request in [put_for("k", "1", TTL_ABSOLUTE), put_for("k", "1", u64::MAX), increment] {
+        assert!(matches!(cluster.ask(0, request), Reply::Failed(failure) if failure.kind == FailureKind::BadRequest));
+    }
+}
+
+#[test]
+fn an_expiry_in_the_past_ends_a_counter() {
+    let mut cluster = Cluster::new(3);
+    for at in 0..3 {
+        written(cluster.ask(at, Request::Update(Update::increment(bytes("n"), "", 1))));
+    }
+    written(cluster.ask(0, Request::Expire(crate::message::Expire::of(bytes("n"), 1))));
+    assert!((0..3).all(|at| matches!(cluster.get(at, "n"), Reply::Missing(_))));
+}
+
+#[test]
 fn a_value_is_hidden_when_its_time_has_come_and_dropped_a_minute_later() {
     let mut cluster = Cluster::new(3);
     written(cluster.ask(0, put_for("short", "1", 5_000)));
