@@ -1,6 +1,8 @@
 //! Letting callers in at a door, as many as it has room for.
 
 use crate::server::Door;
+use socket2::{SockRef, TcpKeepalive};
+use std::io::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -9,6 +11,10 @@ use tokio::time::sleep;
 
 /// After a failed accept (no more file handles, mostly) it is tried again after this long.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// Frees the slot of a client that vanished without closing, 90 s after its last packet.
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(10)).with_retries(3);
 
 /// Serves each caller in a task of his own until the peer is asked to stop, then waits for those who are still being served: `serve` is to
 /// watch [`Door::stopping`] too, and to end when the request under way is answered. When the peer hangs up, all connections are dropped.
@@ -31,9 +37,12 @@ pub(super) async fn accept_all<F>(
             accepted = listener.accept() => match accepted {
                 Ok((stream, address)) if served.len() >= connections_max => {
                     tracing::debug!(%address, connections_max, "turned a connection away: too many are open");
-                    let _ = stream.try_write(busy);
+                    // tokio's `try_write` sends nothing on a socket that it has not polled yet.
+                    let _ = stream.into_std().and_then(|mut stream| stream.write(busy));
                 }
                 Ok((stream, address)) => {
+                    // The connection works without it.
+                    let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
                     let (hung_up, seat, serving) = (door.hung_up(), door.sit_down(), serve(stream, address));
                     served.spawn_local(async move {
                         let _seat = seat;
