@@ -29,3 +29,7 @@ pub const RESP_ANSWER_BYTES_MAX: usize = 64 << 20;
 pub const RESP_CURSORS_MAX: usize = 4_096;
 /// Keys that DBSIZE counts one by one; beyond it, it estimates: some ten pages of a scan are soon read.
 pub const RESP_COUNTED_KEYS_MAX: usize = 10_000;
+/// Longest oversized word that is skipped and answered with an error (bytes). Redis accepts no more, so a larger length is a protocol error.
+pub const RESP_DISCARD_WORD_BYTES_MAX: usize = 512 << 20;
+/// Most words of an oversized command that is skipped and answered with an error. A larger count is a protocol error.
+pub const RESP_DISCARD_WORDS_MAX: usize = 16 << 20;

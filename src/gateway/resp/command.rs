@@ -99,6 +99,11 @@ pub(super) fn begin(gate: &Rc<Gate>, session: &mut Session, words: Words) -> Ste
     }
 }
 
+/// True for a line of an HTTP request. A web page can make a browser send one here, with commands in its body.
+pub(super) fn is_http(words: &Words) -> bool {
+    words[0].eq_ignore_ascii_case(b"POST") || words[0].get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"Host:"))
+}
+
 const BEHIND_MULTI: &str = "ERR not done: it stands behind a MULTI, which was refused; EXEC or DISCARD ends that";
 
 fn unknown(words: &Words) -> Answer {

@@ -1,15 +1,19 @@
 //! One client's connection: what it sends is cut into commands, they run in its queue, their answers go out in order, as many as there are with
 //! one write. Everything happens in one task.
+//!
+//! Many clients write a whole pipeline before they read a reply, so plain backpressure would deadlock with them. While replies are
+//! blocked, the connection reads ahead within the buffer budget. If that is not enough, it rejects the rest of the pipeline.
 
-use super::answer::Answer;
+use super::answer::{Answer, Protocol};
+use super::buffer::ChunkedBuffer;
 use super::command::{self, Step};
-use super::framing::{Bounds, Framing};
+use super::framing::{Bounds, Frame};
 use super::gate::{Gate, add};
+use super::input::Input;
 use super::queue::Queue;
 use super::session::Session;
 use crate::limits;
-use crate::server::{READ_BYTES_MIN, linger, next_read_bytes};
-use bytes::{Buf, BytesMut};
+use crate::server::linger;
 use std::future::poll_fn;
 use std::io::{ErrorKind, Result};
 use std::net::SocketAddr;
@@ -20,8 +24,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until};
 
-/// A buffer that has grown beyond this gives its memory back when it is empty (bytes).
-const BUFFER_BYTES_KEPT: usize = 1 << 20;
+/// The reply to each command of a pipeline that did not fit the buffer budget.
+const REJECTED: &str =
+    "ERR not executed: the pipeline exceeds this peer's client buffers; send smaller pipelines or raise --memory";
 /// Who has to wait for memory that others hold looks again this often.
 const MEMORY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -29,11 +34,11 @@ struct Connection {
     gate: Rc<Gate>,
     stream: TcpStream,
     session: Session,
-    framing: Framing,
-    inbox: BytesMut,
-    read_bytes: usize,
+    input: Input,
     queue: Queue,
-    out: BytesMut,
+    out: ChunkedBuffer,
+    /// Set while commands are rejected: the number of [`REJECTED`] replies that follow those in `queue`.
+    rejected: Option<u64>,
     /// Of the gate's bytes, those that this connection holds.
     held: usize,
     /// No more commands are taken: it ends when all answers are out.
@@ -64,11 +69,10 @@ pub(super) async fn serve(gate: Rc<Gate>, stream: TcpStream, address: SocketAddr
         session: Session::new(&gate, address, &stream),
         gate,
         stream,
-        framing: Framing::default(),
-        inbox: BytesMut::new(),
-        read_bytes: READ_BYTES_MIN,
+        input: Input::default(),
         queue: Queue::default(),
-        out: BytesMut::new(),
+        out: ChunkedBuffer::default(),
+        rejected: None,
         held: 0,
         closing: false,
         unfinished: None,
@@ -89,11 +93,15 @@ impl Connection {
             self.collect();
             self.write()?;
             self.count();
-            if self.closing && self.queue.is_empty() && self.out.is_empty() {
+            let is_drained = self.queue.is_empty() && self.out.is_empty();
+            if is_drained && self.rejected == Some(0) && starved {
+                self.rejected = None;
+            }
+            if is_drained && self.closing && self.rejected.is_none() {
                 return self.part().await;
             }
             let room = self.has_room();
-            if !starved && room {
+            if (!starved && room) || (is_drained && self.rejected.is_some()) {
                 // Others have their turn between two batches.
                 tokio::task::yield_now().await;
                 continue;
@@ -102,9 +110,11 @@ impl Connection {
                 // While we do not read for his answers' sake, it is not the client who is late.
                 self.unfinished = None;
             }
-            let reads = starved && room && !self.is_crowded();
             let takes = self.takes_answers();
-            let deadline = self.deadline(reads);
+            let wants_input = room || (!takes && !self.closing && !self.input.at_eof() && self.session.is_welcome());
+            let reads = wants_input && if room { self.may_read() } else { self.may_read_ahead() };
+            let lacks_memory = wants_input && !reads;
+            let deadline = self.deadline(lacks_memory);
             let event = tokio::select! {
                 biased;
                 () = poll_fn(|context| answered(&mut self.queue, takes, context)), if !self.queue.is_empty() => Event::Answered,
@@ -115,9 +125,20 @@ impl Connection {
             };
             match event {
                 Event::Answered | Event::Writable => {}
-                Event::Readable if self.read()? => {}
-                // At the end of what he sends he may still want his answers.
-                Event::Readable | Event::Stopping => self.closing = true,
+                Event::Readable => {
+                    let received = if room { self.input.read(&self.stream)? } else { self.input.read_ahead(&self.stream)? };
+                    if received {
+                        self.stuck = None;
+                    }
+                    if !room || self.rejected.is_some() || self.input.is_discarding() {
+                        // This input starts no command, so nothing else would make a fast sender share the thread.
+                        tokio::task::yield_now().await;
+                    }
+                }
+                Event::Stopping => self.closing = true,
+                Event::Late if lacks_memory && self.rejected.is_none() && is_over(self.stuck, limits::DRAIN_DEADLINE_MS) => {
+                    (self.rejected, self.stuck) = (Some(0), None);
+                }
                 Event::Late => {
                     if let Some(reason) = self.overdue() {
                         tracing::debug!(address = %self.session.visitor.address, reason, "closed a Redis connection");
@@ -130,55 +151,37 @@ impl Connection {
 
     /// Ends the connection behind the last answer, which the client gets to read though he may still be sending.
     async fn part(mut self) -> Result<()> {
-        self.inbox = BytesMut::new();
+        self.input = Input::default();
         self.count();
         self.stream.shutdown().await?;
         linger(&mut self.stream).await;
         Ok(())
     }
 
-    /// Takes what has arrived. False at its end.
-    fn read(&mut self) -> Result<bool> {
-        self.inbox.reserve(self.read_bytes);
-        let room = self.inbox.capacity() - self.inbox.len();
-        match self.stream.try_read_buf(&mut self.inbox) {
-            Ok(0) => Ok(false),
-            Ok(read) => {
-                self.read_bytes = next_read_bytes(self.read_bytes, read, room);
-                Ok(true)
-            }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(true),
-            Err(error) => Err(error),
-        }
-    }
-
     /// Begins what has arrived in whole, as far as there is room. True if it is for the client to go on.
     fn take_commands(&mut self) -> bool {
+        let mut taken = 0;
         while !self.closing {
-            if !self.has_room() {
+            if !self.has_room() || taken > limits::RESP_IN_FLIGHT_MAX {
                 return false;
             }
             let bounds = if self.session.is_welcome() { Bounds::CLIENT } else { Bounds::STRANGER };
-            match self.framing.take(&mut self.inbox, bounds) {
-                Ok(Some((words, bytes))) => {
+            match self.input.next_frame(bounds) {
+                Ok(Some(frame)) => {
+                    taken += 1;
                     self.unfinished = None;
-                    add(&self.gate.counts.commands, 1);
-                    match command::begin(&self.gate, &mut self.session, words) {
-                        Step::Answer(answer, protocol) => self.queue.answer(answer, protocol),
-                        Step::Work(work, touches) => self.queue.push(work, touches, self.session.protocol, bytes),
-                        Step::Close(answer, protocol) => {
-                            self.queue.answer(answer, protocol);
-                            self.closing = true;
-                        }
-                    }
+                    self.gate.release_overdraft(self.session.visitor.id);
+                    self.dispatch(frame);
                 }
+                // After its last command the client may still want its replies.
+                Ok(None) if self.input.at_eof() => self.closing = true,
                 Ok(None) => {
-                    match self.inbox.is_empty() {
-                        true => self.unfinished = None,
-                        false => drop(self.unfinished.get_or_insert_with(Instant::now)),
-                    }
+                    let is_partial = self.input.len() > 0 || self.input.is_discarding();
+                    self.unfinished = is_partial.then(|| self.unfinished.unwrap_or_else(Instant::now));
                     return true;
                 }
+                // A queued reply would overtake those of the rejected commands.
+                Err(_) if self.rejected.is_some() => self.closing = true,
                 Err(error) => {
                     self.queue.answer(Answer::error(format!("ERR Protocol error: {error}")), self.session.protocol);
                     self.closing = true;
@@ -188,44 +191,99 @@ impl Connection {
         true
     }
 
-    /// True if one more command may begin.
-    fn has_room(&self) -> bool {
-        let own = self.queue.foreseen_bytes() + self.out.len();
-        !self.closing
-            && self.queue.weight() < limits::RESP_IN_FLIGHT_MAX
-            && (self.queue.is_empty() || own < limits::RESP_IN_FLIGHT_BYTES_MAX)
-            && self.takes_answers()
+    fn dispatch(&mut self, frame: Frame) {
+        add(&self.gate.counts.commands, 1);
+        match (frame, &mut self.rejected) {
+            (Frame::Command(words, _), _) if command::is_http(&words) => {
+                self.gate.warn_of_http(&self.session.visitor.address);
+                self.closing = true;
+            }
+            (frame, Some(rejected)) => {
+                *rejected += 1;
+                // The session must still see where a transaction starts and ends.
+                if let Frame::Command(words, _) = frame
+                    && let Some(command) = command::find(&words[0])
+                {
+                    self.session.refuse(command.name, REJECTED);
+                }
+            }
+            (Frame::Oversized(limit), None) => self.queue.answer(Answer::error(format!("ERR {limit}")), self.session.protocol),
+            (Frame::Command(words, bytes), None) => match command::begin(&self.gate, &mut self.session, words) {
+                Step::Answer(answer, protocol) => self.queue.answer(answer, protocol),
+                Step::Work(work, touches) => self.queue.push(work, touches, self.session.protocol, bytes),
+                Step::Close(answer, protocol) => {
+                    self.queue.answer(answer, protocol);
+                    self.closing = true;
+                }
+            },
+        }
     }
 
-    /// True if all connections together hold so much that this one, which holds more than a little, is not read from. What it has sent in whole is
-    /// done all the same, or none of them would ever hold less.
-    fn is_crowded(&self) -> bool {
-        self.gate.held() > limits::UNSENT_BYTES_MAX.min(self.gate.door.bytes_max()) && self.held > limits::UNFINISHED_BYTES_SMALL
+    /// True if one more command may begin, or be rejected.
+    fn has_room(&self) -> bool {
+        let own = self.queue.foreseen_bytes() + self.out.len();
+        let fits = self.queue.weight() < limits::RESP_IN_FLIGHT_MAX
+            && (self.queue.is_empty() || own < limits::RESP_IN_FLIGHT_BYTES_MAX)
+            && self.takes_answers();
+        !self.closing && (fits || self.rejected.is_some())
+    }
+
+    /// True if the budget allows reading the next command. Commands already received run regardless, or no memory would be freed.
+    fn may_read(&self) -> bool {
+        let id = self.session.visitor.id;
+        // Rejected commands add nothing to the pending replies.
+        let held = if self.rejected.is_some() { self.input.len() } else { self.held };
+        if self.gate.held() <= self.gate.budget() || held <= limits::UNFINISHED_BYTES_SMALL {
+            self.gate.release_overdraft(id);
+            return true;
+        }
+        held == self.input.len() && self.gate.claim_overdraft(id)
+    }
+
+    /// True if the budget allows buffering more of a blocked pipeline. An eighth stays free for clients that read their replies.
+    fn may_read_ahead(&self) -> bool {
+        self.gate.held() < self.gate.budget() / 8 * 7
     }
 
     /// True while there is room for another answer behind those that are to be sent.
+    ///
+    /// A blocked pipeline must be buffered as commands or as replies, and either may be far smaller. Letting the replies grow with the
+    /// backlog takes at most twice the smaller size.
     fn takes_answers(&self) -> bool {
-        self.out.len() < limits::CLIENT_PAUSE_BYTES
+        self.out.len() < limits::CLIENT_PAUSE_BYTES || (self.out.len() < self.input.backlog_len() && self.may_read_ahead())
+    }
+
+    /// The next reply in command order, if it is ready.
+    fn next_answer(&mut self) -> Option<(Answer, Protocol)> {
+        match &mut self.rejected {
+            Some(count @ 1..) if self.queue.is_empty() => {
+                *count -= 1;
+                Some((Answer::error(REJECTED), self.session.protocol))
+            }
+            _ => self.queue.take(),
+        }
     }
 
     /// Moves the answers whose turn it is behind those that are to be sent.
     fn collect(&mut self) {
         while self.takes_answers()
-            && let Some((answer, protocol)) = self.queue.take()
+            && let Some((answer, protocol)) = self.next_answer()
         {
             if matches!(answer, Answer::Error(_)) {
                 add(&self.gate.counts.errors, 1);
             }
-            answer.write(protocol, &mut self.out);
+            self.out.append(|chunk| answer.write(protocol, chunk));
+            // The client may be blocked in a write until its earlier commands have run.
+            self.stuck = None;
         }
     }
 
     /// Sends what the socket takes.
     fn write(&mut self) -> Result<()> {
         while !self.out.is_empty() {
-            match self.stream.try_write(&self.out) {
+            match self.stream.try_write(self.out.front()) {
                 Ok(written) => {
-                    self.out.advance(written);
+                    self.out.consume(written);
                     self.stuck = None;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
@@ -235,15 +293,12 @@ impl Connection {
                 Err(error) => return Err(error),
             }
         }
-        if self.out.capacity() > BUFFER_BYTES_KEPT {
-            self.out = BytesMut::new();
-        }
         Ok(())
     }
 
     /// Keeps our part of the gate's total up to date.
     fn count(&mut self) {
-        let now = self.inbox.len() + self.queue.bytes() + self.out.len();
+        let now = self.input.len() + self.queue.bytes() + self.out.len();
         self.gate.hold(self.held, now);
         self.held = now;
     }
@@ -258,23 +313,26 @@ impl Connection {
     }
 
     /// When something has to have happened, or is to be looked at again.
-    fn deadline(&self, reads: bool) -> Option<Instant> {
+    fn deadline(&self, lacks_memory: bool) -> Option<Instant> {
         let ends = self.patience().into_iter().filter_map(|(since, ms, _)| Some(since? + Duration::from_millis(ms)));
-        let waits = !reads && self.queue.is_empty() && self.out.is_empty();
-        ends.chain(waits.then(|| Instant::now() + MEMORY_PAUSE)).min()
+        ends.chain(lacks_memory.then(|| Instant::now() + MEMORY_PAUSE)).min()
     }
 
     /// Why the connection has to end, if it has to.
     fn overdue(&self) -> Option<&'static str> {
-        let over = |since: Option<Instant>, ms| since.is_some_and(|since| since.elapsed() >= Duration::from_millis(ms));
-        self.patience().into_iter().find_map(|(since, ms, what)| over(since, ms).then_some(what))
+        self.patience().into_iter().find_map(|(since, ms, what)| is_over(since, ms).then_some(what))
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
         self.gate.hold(self.held, 0);
+        self.gate.release_overdraft(self.session.visitor.id);
     }
+}
+
+fn is_over(since: Option<Instant>, ms: u64) -> bool {
+    since.is_some_and(|since| since.elapsed() >= Duration::from_millis(ms))
 }
 
 /// Goes on with the commands; ready when there is an answer, and room for it. Without room there is nothing to be done with one before the client

@@ -5,7 +5,7 @@
 
 use super::inline;
 use crate::limits;
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use smallvec::SmallVec;
 use std::ops::Range;
 
@@ -18,6 +18,8 @@ pub struct Bounds {
     words: usize,
     word_bytes: usize,
     command_bytes: usize,
+    /// True if a command past these bounds is skipped rather than fatal.
+    discards: bool,
 }
 
 impl Bounds {
@@ -26,12 +28,14 @@ impl Bounds {
         words: limits::RESP_WORDS_MAX,
         word_bytes: limits::VALUE_BYTES_MAX,
         command_bytes: limits::RESP_COMMAND_BYTES_MAX,
+        discards: true,
     };
     /// Of a stranger, who has still to show the token.
     pub const STRANGER: Bounds = Bounds {
         words: limits::RESP_WORDS_BEFORE_AUTH_MAX,
         word_bytes: limits::RESP_WORD_BYTES_BEFORE_AUTH_MAX,
         command_bytes: limits::RESP_LINE_BYTES_MAX,
+        discards: false,
     };
 }
 
@@ -73,6 +77,15 @@ pub enum FramingError {
     Quotes,
 }
 
+/// One complete request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Frame {
+    /// A command and its encoded size in bytes.
+    Command(Words, usize),
+    /// A well-formed command that exceeded this limit and was skipped. The stream remains usable.
+    Oversized(FramingError),
+}
+
 /// Takes commands from what has arrived, and remembers how far an unfinished one has been looked at.
 #[derive(Default, Debug)]
 pub struct Framing {
@@ -83,12 +96,76 @@ pub struct Framing {
     /// The length of the word that comes now, if it has been read.
     word: Option<usize>,
     words: SmallVec<[Range<usize>; 4]>,
+    /// The limit that the command being skipped has exceeded.
+    exceeded: Option<FramingError>,
 }
 
 /// Longest line that holds a length: a mark and an `i64`.
 const LENGTH_LINE_BYTES_MAX: usize = 32;
 
 impl Framing {
+    /// Like [`Self::take`], but skips an oversized command without buffering it. Use only one of the two on a stream.
+    ///
+    /// The frame is returned at the command's end, because clients do not expect a reply while they are still writing.
+    pub fn next_frame(&mut self, inbox: &mut BytesMut, bounds: Bounds) -> Result<Option<Frame>, FramingError> {
+        if !self.is_discarding() {
+            match self.take(inbox, bounds) {
+                Ok(command) => return Ok(command.map(|(words, bytes)| Frame::Command(words, bytes))),
+                Err(error) if bounds.discards => self.start_discarding(inbox, error)?,
+                Err(error) => return Err(error),
+            }
+        }
+        while self.left > 0 {
+            if !self.discard_word(inbox, bounds)? {
+                return Ok(None);
+            }
+        }
+        Ok(self.exceeded.take().map(Frame::Oversized))
+    }
+
+    /// True in the middle of an oversized command.
+    pub(super) fn is_discarding(&self) -> bool {
+        self.exceeded.is_some()
+    }
+
+    /// Drops the parsed part of the current command, or returns `error` if it does not concern a limit.
+    fn start_discarding(&mut self, inbox: &mut BytesMut, error: FramingError) -> Result<(), FramingError> {
+        match error {
+            FramingError::Words { .. } => {
+                let count = length(inbox, &error)?.and_then(|(count, _)| usize::try_from(count).ok());
+                self.left = count.filter(|count| *count <= limits::RESP_DISCARD_WORDS_MAX).ok_or_else(|| error.clone())?;
+            }
+            // `discard_word` parses the offending length again, and fails if it is malformed.
+            FramingError::WordBytes { .. } | FramingError::CommandBytes { .. } => {}
+            _ => return Err(error),
+        }
+        inbox.advance(std::mem::take(&mut self.at));
+        self.words.clear();
+        self.exceeded = Some(error);
+        Ok(())
+    }
+
+    /// Drops one word as it arrives. False until it is complete.
+    fn discard_word(&mut self, inbox: &mut BytesMut, bounds: Bounds) -> Result<bool, FramingError> {
+        let Some(remaining) = self.word else {
+            let Some((bytes, next)) = word_header(inbox, limits::RESP_DISCARD_WORD_BYTES_MAX, bounds)? else { return Ok(false) };
+            inbox.advance(next);
+            self.word = Some(bytes);
+            return self.discard_word(inbox, bounds);
+        };
+        let dropped = remaining.min(inbox.len());
+        inbox.advance(dropped);
+        self.word = Some(remaining - dropped);
+        match inbox.get(..2) {
+            None => return Ok(false),
+            Some(b"\r\n") => inbox.advance(2),
+            Some(_) => return Err(FramingError::NoEnd),
+        }
+        self.left -= 1;
+        self.word = None;
+        Ok(true)
+    }
+
     /// The next command, and how many bytes it had; none until more has arrived. Empty ones are passed over.
     pub fn take(&mut self, inbox: &mut BytesMut, bounds: Bounds) -> Result<Option<(Words, usize)>, FramingError> {
         loop {
@@ -144,15 +221,7 @@ impl Framing {
     /// Looks at one word. False until it is complete.
     fn next_word(&mut self, inbox: &[u8], bounds: Bounds) -> Result<bool, FramingError> {
         let Some(bytes) = self.word else {
-            let rest = &inbox[self.at..];
-            match rest.first() {
-                None => return Ok(false),
-                Some(b'$') => {}
-                Some(found) => return Err(FramingError::NoWord { found: *found }),
-            }
-            let wrong = FramingError::WordBytes { most: bounds.word_bytes };
-            let Some((length, next)) = length(rest, &wrong)? else { return Ok(false) };
-            let bytes = usize::try_from(length).ok().filter(|bytes| *bytes <= bounds.word_bytes).ok_or(wrong)?;
+            let Some((bytes, next)) = word_header(&inbox[self.at..], bounds.word_bytes, bounds)? else { return Ok(false) };
             if self.at + next + bytes > bounds.command_bytes {
                 return Err(FramingError::CommandBytes { most: bounds.command_bytes });
             }
@@ -173,6 +242,18 @@ impl Framing {
         self.word = None;
         Ok(true)
     }
+}
+
+/// Parses `$LENGTH`: the length, at most `length_max`, and the header's own size. `None` until the line is complete.
+fn word_header(bytes: &[u8], length_max: usize, bounds: Bounds) -> Result<Option<(usize, usize)>, FramingError> {
+    match bytes.first() {
+        None => return Ok(None),
+        Some(b'$') => {}
+        Some(found) => return Err(FramingError::NoWord { found: *found }),
+    }
+    let wrong = FramingError::WordBytes { most: bounds.word_bytes };
+    let Some((length, next)) = length(bytes, &wrong)? else { return Ok(None) };
+    Ok(Some((usize::try_from(length).ok().filter(|length| *length <= length_max).ok_or(wrong)?, next)))
 }
 
 enum Line {
@@ -256,6 +337,28 @@ mod tests {
                 Ok(())
             })
             .unwrap();
+    }
+
+    #[test]
+    fn an_oversized_command_is_skipped_exactly_however_it_is_cut() {
+        let bounds = Bounds { words: 3, word_bytes: 20, command_bytes: 60, discards: true };
+        let word = |lines| b"DEL k\r\n".repeat(lines);
+        for (command, limit) in [
+            (vec![word(1); 4], FramingError::Words { most: 3 }),
+            (vec![word(1), word(30), word(0)], FramingError::WordBytes { most: 20 }),
+            (vec![word(2); 3], FramingError::CommandBytes { most: 60 }),
+        ] {
+            let bytes = [encoded(&command), b"PING\r\n".to_vec()].concat();
+            for size in 1..=bytes.len() {
+                let (mut inbox, mut framing, mut frames) = (BytesMut::new(), Framing::default(), Vec::new());
+                for piece in bytes.chunks(size) {
+                    inbox.extend_from_slice(piece);
+                    frames.extend(std::iter::from_fn(|| framing.next_frame(&mut inbox, bounds).unwrap()));
+                    assert!(inbox.len() <= bounds.command_bytes);
+                }
+                assert_eq!(frames, [Frame::Oversized(limit.clone()), Frame::Command(vec!["PING".into()].into(), 6)]);
+            }
+        }
     }
 
     #[test]

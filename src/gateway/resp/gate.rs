@@ -10,7 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::hash::RandomState;
 use std::rc::Rc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
 
 /// The door, and what is known of those who came through it. One thread owns it.
@@ -28,6 +28,9 @@ pub(super) struct Gate {
     pub(super) hasher: RandomState,
     /// Bytes that all connections hold: commands that are not complete, or under way, and answers that are not sent.
     held: Cell<usize>,
+    /// The one connection that may exceed the buffer budget to complete its current command.
+    overdraft: Cell<Option<i64>>,
+    last_http_warning: Cell<Option<Instant>>,
     last_visitor: Cell<i64>,
     room: Semaphore,
 }
@@ -61,6 +64,8 @@ impl Gate {
             address,
             hasher: RandomState::new(),
             held: Cell::new(0),
+            overdraft: Cell::new(None),
+            last_http_warning: Cell::new(None),
             last_visitor: Cell::new(0),
             room: Semaphore::new(limits::RESP_REQUESTS_MAX),
         })
@@ -87,6 +92,30 @@ impl Gate {
     /// A connection that held so many bytes holds so many now.
     pub(super) fn hold(&self, before: usize, now: usize) {
         self.held.set(self.held.get() - before + now);
+    }
+
+    /// The buffer budget of all connections together (bytes).
+    pub(super) fn budget(&self) -> usize {
+        limits::UNSENT_BYTES_MAX.min(self.door.bytes_max())
+    }
+
+    /// Lets this connection exceed the budget unless another does. Otherwise partial commands could fill the budget and wait for each other.
+    pub(super) fn claim_overdraft(&self, connection: i64) -> bool {
+        self.overdraft.set(self.overdraft.get().or(Some(connection)));
+        self.overdraft.get() == Some(connection)
+    }
+
+    /// Ends this connection's overdraft, if it has one.
+    pub(super) fn release_overdraft(&self, connection: i64) {
+        self.overdraft.set(self.overdraft.get().filter(|holder| *holder != connection));
+    }
+
+    /// Logs an HTTP request on this port, at most once a minute.
+    pub(super) fn warn_of_http(&self, address: &str) {
+        if self.last_http_warning.get().is_none_or(|last| last.elapsed() >= Duration::from_secs(60)) {
+            self.last_http_warning.set(Some(Instant::now()));
+            tracing::warn!(%address, "closed a connection that sent HTTP to the RESP port: a wrong port or a cross-protocol attack");
+        }
     }
 
     /// Notes that an answer does not show so many siblings.

@@ -7,6 +7,7 @@
 mod about;
 mod answer;
 mod ask;
+mod buffer;
 mod command;
 mod connection;
 mod counters;
@@ -16,6 +17,7 @@ pub mod framing;
 mod gate;
 mod glob;
 mod inline;
+mod input;
 mod keys;
 mod listing;
 mod queue;

@@ -3,7 +3,7 @@
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_mending, no_rules};
 use bytes::BytesMut;
-use henge::gateway::resp::framing::{Bounds, Framing};
+use henge::gateway::resp::framing::{Bounds, Frame, Framing};
 
 /// Claims of much, ends, quotes and escapes.
 const WORDS: &[&[u8]] = &[
@@ -12,6 +12,8 @@ const WORDS: &[&[u8]] = &[
     b"*2\r\n",
     b"*131072\r\n",
     b"*2147483647\r\n",
+    b"*131073\r\n",
+    b"$1048577\r\n",
     b"*-1\r\n",
     b"$0\r\n\r\n",
     b"$-1\r\n",
@@ -45,13 +47,14 @@ pub(super) fn targets() -> Vec<Target> {
 
 /// Streams behind a byte that says how they are cut, and whether a stranger sends them.
 fn seeds() -> Vec<Vec<u8>> {
-    let streams: [&[u8]; 8] = [
+    let streams: [&[u8]; 9] = [
         b"*3\r\n$3\r\nSET\r\n$4\r\nname\r\n$3\r\nAda\r\n*2\r\n$3\r\nGET\r\n$4\r\nname\r\n",
         b"*1\r\n$4\r\nPING\r\n",
         b"PING\r\n\r\nset a \"b \\x41\\n c\" 'd\\'e'\n*0\r\n*-1\r\nQUIT\r\n",
         b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n",
         b"*5\r\n$4\r\nSADD\r\n$1\r\ns\r\n$1\r\n1\r\n$1\r\n2\r\n$1\r\n3\r\n",
         b"*2\r\n$4\r\nAUTH\r\n$16\r\nan open sesame 1\r\n",
+        b"*131073\r\n$3\r\nDEL\r\n$1\r\na\r\n$1048577\r\nabc",
         b"*17\r\n$3\r\nDEL\r\n",
         b"\"\" \"\"\n",
     ];
@@ -65,8 +68,9 @@ fn take(stream: &[u8], bounds: Bounds, mut piece: impl FnMut() -> usize, probe: 
     let (mut inbox, mut framing, mut rest, mut commands) = (BytesMut::new(), Framing::default(), stream, Vec::new());
     loop {
         loop {
-            match probe.decode(|| framing.take(&mut inbox, bounds)) {
-                Ok(Some((words, _))) => commands.push(words.iter().map(|word| word.to_vec()).collect()),
+            match probe.decode(|| framing.next_frame(&mut inbox, bounds)) {
+                Ok(Some(Frame::Oversized(limit))) => commands.push(vec![limit.to_string().into_bytes()]),
+                Ok(Some(Frame::Command(words, _))) => commands.push(words.iter().map(|word| word.to_vec()).collect()),
                 Ok(None) => break,
                 Err(error) => return (commands, Some(error.to_string())),
             }

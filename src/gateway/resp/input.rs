@@ -1,0 +1,113 @@
+//! The receiving half of a connection: bytes that have been read and are not yet commands.
+
+use super::buffer::{CHUNK_BYTES, ChunkedBuffer};
+use super::framing::{Bounds, Frame, Framing, FramingError};
+use crate::server::{READ_BYTES_MIN, next_read_bytes};
+use bytes::BytesMut;
+use std::io::{self, ErrorKind};
+use tokio::net::TcpStream;
+
+/// After a larger command the parse buffer is replaced, or an idle connection would keep that much memory (bytes).
+const RETAINED_BYTES_MAX: usize = 256 << 10;
+
+/// Buffered input and the parser's state.
+#[derive(Default)]
+pub(super) struct Input {
+    framing: Framing,
+    /// The bytes being parsed.
+    inbox: BytesMut,
+    /// The bytes after `inbox`, read while execution was paused.
+    backlog: ChunkedBuffer,
+    read_bytes: usize,
+    at_eof: bool,
+}
+
+impl Input {
+    /// Buffered bytes.
+    pub(super) fn len(&self) -> usize {
+        self.inbox.len() + self.backlog.len()
+    }
+
+    /// Bytes buffered by [`Self::read_ahead`].
+    pub(super) fn backlog_len(&self) -> usize {
+        self.backlog.len()
+    }
+
+    /// True once the client has closed its sending side. Commands may still be buffered.
+    pub(super) fn at_eof(&self) -> bool {
+        self.at_eof
+    }
+
+    /// True in the middle of an oversized command.
+    pub(super) fn is_discarding(&self) -> bool {
+        self.framing.is_discarding()
+    }
+
+    /// Reads from the socket after [`Self::next_frame`] has returned `None`. True if bytes arrived.
+    pub(super) fn read(&mut self, stream: &TcpStream) -> io::Result<bool> {
+        let wanted = self.read_bytes.max(READ_BYTES_MIN);
+        self.inbox.reserve(wanted);
+        let room = self.inbox.capacity() - self.inbox.len();
+        let result = stream.try_read_buf(&mut self.inbox);
+        if let Ok(read) = result {
+            self.read_bytes = next_read_bytes(wanted, read, room);
+        }
+        self.after_read(result)
+    }
+
+    /// Reads from the socket into the backlog. True if bytes arrived.
+    pub(super) fn read_ahead(&mut self, stream: &TcpStream) -> io::Result<bool> {
+        let result = self.backlog.append(|chunk| {
+            chunk.reserve(CHUNK_BYTES - chunk.len());
+            stream.try_read_buf(chunk)
+        });
+        self.after_read(result)
+    }
+
+    fn after_read(&mut self, result: io::Result<usize>) -> io::Result<bool> {
+        match result {
+            Ok(read) => {
+                self.at_eof = read == 0;
+                Ok(read > 0)
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The next frame; `None` if it needs more bytes from the socket.
+    pub(super) fn next_frame(&mut self, bounds: Bounds) -> Result<Option<Frame>, FramingError> {
+        loop {
+            if let Some(frame) = self.framing.next_frame(&mut self.inbox, bounds)? {
+                if !matches!(frame, Frame::Command(_, ..=RETAINED_BYTES_MAX)) {
+                    self.inbox = BytesMut::from(&self.inbox[..]);
+                    self.framing = Framing::default();
+                }
+                return Ok(Some(frame));
+            }
+            let chunk = self.backlog.front();
+            if chunk.is_empty() {
+                return Ok(None);
+            }
+            self.inbox.extend_from_slice(chunk);
+            self.backlog.consume(chunk.len());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_command_leaves_no_large_buffer_behind() {
+        let mut input = Input::default();
+        let bytes = format!("*2\r\n$4\r\nECHO\r\n$1000000\r\n{}\r\nPING\r\n", "x".repeat(1_000_000));
+        bytes.as_bytes().chunks(10_000).for_each(|piece| input.backlog.append(|chunk| chunk.extend_from_slice(piece)));
+        for name in ["ECHO", "PING"] {
+            assert!(matches!(input.next_frame(Bounds::CLIENT), Ok(Some(Frame::Command(words, _))) if words[0] == name));
+        }
+        assert_eq!(input.len(), 0);
+        assert!(!input.inbox.try_reclaim(RETAINED_BYTES_MAX));
+    }
+}
