@@ -7,7 +7,7 @@ use super::framing::Words;
 use super::gate::{Gate, wall_ms};
 use super::glob;
 use super::queue::Work;
-use super::session::{Outcome, SPOKEN_VERSION, Session};
+use super::session::{Outcome, SPOKEN_VERSION, Session, syntax};
 use crate::limits;
 use crate::message::{Reply, Request};
 use bytes::Bytes;
@@ -60,7 +60,7 @@ pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
                 ("redis_mode", "standalone".into()),
                 ("henge_version", member.version.clone()),
                 ("henge_member", member.member.to_string()),
-                ("henge_name", member.name.clone()),
+                ("henge_name", member.name.replace(char::is_control, " ")),
                 ("process_id", std::process::id().to_string()),
                 ("tcp_port", port.into()),
                 ("uptime_in_seconds", (member.uptime_ms / 1_000).to_string()),
@@ -95,7 +95,7 @@ pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
 
 /// `CONFIG GET pattern …`.
 pub(super) fn config(session: &mut Session, words: &Words) -> Outcome {
-    let [_, subcommand, patterns @ ..] = &words[..] else { return Err(super::session::syntax()) };
+    let [_, subcommand, patterns @ ..] = &words[..] else { return Err(syntax()) };
     if !subcommand.eq_ignore_ascii_case(b"GET") || patterns.is_empty() {
         return Err(Answer::error(
             "ERR CONFIG GET alone is supported: options are given to `henge serve` when a peer is started, see `henge serve --help`",
@@ -125,7 +125,7 @@ pub(super) fn commands(_: &mut Session, words: &Words) -> Outcome {
     let Some(subcommand) = words.get(1) else { return Ok(Answer::Array(command::supported().map(described).collect())) };
     match (&subcommand.to_ascii_uppercase()[..], &words[2..]) {
         (b"COUNT", []) => Ok(Answer::count(command::supported().count())),
-        (b"LIST", _) => Ok(Answer::Array(command::supported().map(|command| Answer::bulk(command.name)).collect())),
+        (b"LIST", filter) => list_commands(filter),
         (b"INFO", []) => Ok(Answer::Array(command::supported().map(described).collect())),
         (b"INFO", names) => Ok(Answer::Array(names.iter().map(|name| found(name).map_or(Answer::Null, described)).collect())),
         (b"DOCS", []) => Ok(Answer::Map(command::supported().map(documented).collect())),
@@ -135,6 +135,22 @@ pub(super) fn commands(_: &mut Session, words: &Words) -> Outcome {
             subcommand.escape_ascii()
         ))),
     }
+}
+
+/// `COMMAND LIST [FILTERBY PATTERN pattern | FILTERBY MODULE name]`.
+fn list_commands(filter: &[Bytes]) -> Outcome {
+    let pattern = match filter {
+        [] => b"*".to_vec(),
+        [option, kind, argument] if option.eq_ignore_ascii_case(b"FILTERBY") => match &kind.to_ascii_uppercase()[..] {
+            b"PATTERN" => argument.to_ascii_lowercase(),
+            b"MODULE" => return Ok(Answer::Array(Vec::new())),
+            b"ACLCAT" => return Err(Answer::error("ERR ACL categories are not supported: use FILTERBY PATTERN")),
+            _ => return Err(syntax()),
+        },
+        _ => return Err(syntax()),
+    };
+    let names = command::supported().map(|command| command.name).filter(|name| glob::matches(&pattern, name.as_bytes()));
+    Ok(Answer::Array(names.map(Answer::bulk).collect()))
 }
 
 fn found(name: &Bytes) -> Option<&'static Command> {

@@ -21,9 +21,9 @@ pub(super) fn work(outcome: impl Future<Output = Outcome> + 'static) -> Work {
     Box::pin(async move { outcome.await.unwrap_or_else(|error| error) })
 }
 
-/// What a key holds; none if nothing. Of siblings the newest is shown, and the others are counted.
-pub(super) async fn get(gate: &Gate, key: &Bytes) -> Result<Option<Found>, Answer> {
-    let get = Get {
+/// A last-writer-wins read of a whole key.
+pub(super) fn read_request(key: &Bytes) -> Request {
+    Request::Get(Get {
         key: key.clone(),
         path: String::new(),
         r: Quorum::Default,
@@ -31,8 +31,12 @@ pub(super) async fn get(gate: &Gate, key: &Bytes) -> Result<Option<Found>, Answe
         last_writer_wins: true,
         deadline_ms: 0,
         wants_context: false,
-    };
-    match gate.ask(Request::Get(get)).await {
+    })
+}
+
+/// What a key holds; none if nothing. Of siblings the newest is shown, and the others are counted.
+pub(super) async fn get(gate: &Gate, key: &Bytes) -> Result<Option<Found>, Answer> {
+    match gate.ask(read_request(key)).await {
         Reply::Found(found) => {
             gate.hide(found.hidden);
             Ok(Some(found))

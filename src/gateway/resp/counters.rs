@@ -30,7 +30,10 @@ pub(super) fn incrby(gate: Rc<Gate>, words: Words) -> Work {
 
 /// `DECRBY key amount`.
 pub(super) fn decrby(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move { add(&gate, &words[1], integer(&words[2])?.checked_neg().ok_or_else(overflow)?).await })
+    work(async move {
+        let amount = integer(&words[2])?.checked_neg().ok_or_else(|| Answer::error("ERR decrement would overflow"))?;
+        add(&gate, &words[1], amount).await
+    })
 }
 
 async fn add(gate: &Gate, key: &Bytes, amount: i64) -> Outcome {

@@ -8,15 +8,13 @@ use std::num::NonZeroUsize;
 /// A number that a client may hand back.
 pub(super) type Cursor = u64;
 
-/// Bits of a cursor below the mark of its peer's start. All bits together stay below 2^53, so that languages without integers keep them whole.
-const COUNT_BITS: u32 = 32;
-const MARK_BITS: u32 = 20;
+/// Cursors stay below 2^53, so that languages without integers keep them exact.
+const CURSOR_MAX: Cursor = (1 << 53) - 1;
 
 /// Where scans are. A scan has two of them: the one that was handed out last, and the one before it, by which a page can be had again.
 pub(super) struct Cursors {
-    /// Tells the cursors of this start from those of others, mostly.
-    mark: u64,
-    next: u64,
+    /// The last cursor issued. It starts at random, so cursors of other peers and earlier runs are almost surely unknown here.
+    last: Cursor,
     places: LruCache<Cursor, Place>,
 }
 
@@ -29,9 +27,7 @@ impl Cursors {
     /// None yet. `random` tells this peer's from others.
     pub(super) fn new(random: u64) -> Cursors {
         let most = NonZeroUsize::new(limits::RESP_CURSORS_MAX).unwrap_or(NonZeroUsize::MIN);
-        // Never 0: that begins a scan.
-        let mark = (random % ((1 << MARK_BITS) - 1) + 1) << COUNT_BITS;
-        Cursors { mark, next: 0, places: LruCache::new(most) }
+        Cursors { last: random, places: LruCache::new(most) }
     }
 
     /// The key behind which the scan goes on. None if this peer has not handed out that cursor, or has forgotten it.
@@ -45,12 +41,21 @@ impl Cursors {
         if let Some((_, Some(last_but_one))) = previous {
             self.places.pop(&last_but_one);
         }
-        let cursor = self.mark | self.next;
-        self.next = (self.next + 1) % (1 << COUNT_BITS);
+        // Never 0: that begins a scan.
+        let cursor = self.last % CURSOR_MAX + 1;
+        self.last = cursor;
         // A key may lie in a large page: it must not keep all of it.
         let after = Bytes::copy_from_slice(&after);
         self.places.put(cursor, Place { after, previous: previous.map(|(from, _)| from) });
         cursor
+    }
+
+    /// Marks the scan at `cursor` as complete: its cursors are evicted before those of any scan in progress.
+    pub(super) fn finish(&mut self, cursor: Cursor) {
+        if let Some(previous) = self.places.peek(&cursor).and_then(|place| place.previous) {
+            self.places.pop(&previous);
+        }
+        self.places.demote(&cursor);
     }
 
     /// How many are remembered.
@@ -96,8 +101,29 @@ mod tests {
     }
 
     #[test]
+    fn completed_scans_do_not_evict_one_in_progress() {
+        let mut cursors = Cursors::new(0);
+        let slow = cursors.advance(0, "slow".into());
+        for _ in 0..2 * limits::RESP_CURSORS_MAX {
+            let first = cursors.advance(0, "a".into());
+            let second = cursors.advance(first, "b".into());
+            cursors.finish(second);
+            assert!(cursors.places.contains(&second), "the last page can be requested again");
+        }
+        assert_eq!(cursors.place(slow), Some("slow".into()));
+    }
+
+    #[test]
+    fn cursors_do_not_repeat_after_32_bits() {
+        let mut cursors = Cursors::new(0);
+        let first = cursors.advance(0, "first".into());
+        cursors.last += u64::from(u32::MAX);
+        assert_ne!(cursors.advance(0, "later".into()), first);
+    }
+
+    #[test]
     fn cursors_are_never_0_fit_53_bits_and_are_not_those_of_another_peer() {
-        for random in [0, u64::MAX, (1 << MARK_BITS) - 1] {
+        for random in [0, u64::MAX, CURSOR_MAX - 1, CURSOR_MAX] {
             let cursor = Cursors::new(random).advance(0, "key".into());
             assert!(cursor != 0 && cursor < 1 << 53, "{cursor}");
         }

@@ -4,12 +4,12 @@ use super::answer::Answer;
 use super::ask::{error, get, work};
 use super::framing::Words;
 use super::gate::{Gate, wall_ms};
+use super::keys::remove;
 use super::queue::Work;
 use super::refused::EXPIRE_CONDITION;
-use super::session::syntax;
 use super::strings::integer;
 use crate::limits::TTL_MS_MAX;
-use crate::message::{Expire, Reply, Request};
+use crate::message::{Expire, FailureKind, Reply, Request, TTL_ABSOLUTE};
 use bytes::Bytes;
 use std::rc::Rc;
 
@@ -31,7 +31,7 @@ impl Expiry {
     pub(super) fn parse(unit: &[u8], time: &[u8], command: &str) -> Result<Expiry, Answer> {
         let time = u64::try_from(integer(time)?).ok().filter(|time| *time > 0);
         let factor = if unit.starts_with(b"P") { 1 } else { 1_000 };
-        let ms = time.and_then(|time| time.checked_mul(factor)).ok_or_else(|| invalid(command))?;
+        let ms = time.and_then(|time| time.checked_mul(factor)).filter(|ms| *ms < TTL_ABSOLUTE).ok_or_else(|| invalid(command))?;
         match unit.ends_with(b"AT") {
             true => Ok(Expiry::At(ms)),
             false if ms <= TTL_MS_MAX => Ok(Expiry::In(ms)),
@@ -44,18 +44,21 @@ fn invalid(command: &str) -> Answer {
     Answer::error(format!("ERR invalid expire time in '{command}' command"))
 }
 
-/// How long a value that is to be written may live from now on (milliseconds; 0: for ever).
-pub(super) async fn ttl_ms(gate: &Gate, key: &Bytes, expiry: Expiry) -> Result<u64, Answer> {
-    match expiry {
-        Expiry::Never => Ok(0),
-        Expiry::In(ms) => Ok(ms),
-        Expiry::At(at) => Ok(rest_ms(at)),
-        Expiry::Keep => Ok(get(gate, key).await?.map_or(0, |found| rest_ms(found.expiry_ms))),
+/// Performs a write that expires exactly at `expiry_ms` (Unix milliseconds; 0: never). `request` builds it from a `ttl_ms`.
+pub(super) async fn write_until(gate: &Gate, expiry_ms: u64, request: impl Fn(u64) -> Request) -> Result<(), Answer> {
+    let mut reply = gate.ask(request(if expiry_ms == 0 { 0 } else { TTL_ABSOLUTE | expiry_ms })).await;
+    // The coordinator predates absolute times, or the time is past the limit. It wrote nothing; the nearest duration will do.
+    if expiry_ms != 0 && matches!(&reply, Reply::Failed(failure) if failure.kind == FailureKind::BadRequest) {
+        reply = gate.ask(request(rest_ms(expiry_ms))).await;
+    }
+    match reply {
+        Reply::Written(_) => Ok(()),
+        other => Err(error(other)),
     }
 }
 
 /// How long it is until then (0: never; milliseconds). What is over already lives for a moment: it must not live for ever.
-pub(super) fn rest_ms(expiry_ms: u64) -> u64 {
+fn rest_ms(expiry_ms: u64) -> u64 {
     if expiry_ms == 0 { 0 } else { expiry_ms.saturating_sub(wall_ms()).clamp(1, TTL_MS_MAX) }
 }
 
@@ -83,14 +86,16 @@ fn set(gate: Rc<Gate>, words: Words, factor: i64, from_now: bool, command: &'sta
     work(async move {
         if let Some(option) = words.get(3) {
             let known = [&b"NX"[..], b"XX", b"GT", b"LT"].contains(&&option.to_ascii_uppercase()[..]);
-            return Err(if known { Answer::error(EXPIRE_CONDITION) } else { syntax() });
+            let unknown = || format!("ERR Unsupported option {}", option.escape_ascii());
+            return Err(if known { Answer::error(EXPIRE_CONDITION) } else { Answer::error(unknown()) });
         }
         let begin = if from_now { i64::try_from(wall_ms()).unwrap_or(i64::MAX) } else { 0 };
         let at =
             integer(&words[2])?.checked_mul(factor).and_then(|time| time.checked_add(begin)).ok_or_else(|| invalid(command))?;
-        // What is over is over, however long: 0 would be never.
-        let at = u64::try_from(at).unwrap_or(0).max(1);
-        expire_at(&gate, &words[1], at).await.map(|was_there| Answer::Integer(was_there.into()))
+        // A time of 0 or less is over by every peer's clock, so the key is removed, as in Redis.
+        let existed =
+            if at <= begin { remove(&gate, &words[1]).await? } else { expire_at(&gate, &words[1], at.unsigned_abs()).await? };
+        Ok(Answer::Integer(existed.into()))
     })
 }
 

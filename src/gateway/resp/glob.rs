@@ -60,7 +60,7 @@ fn class_takes(class: &[u8], byte: u8) -> Option<usize> {
                 taken |= *meant == byte;
                 at += 2;
             }
-            [from, b'-', to, ..] if *to != b']' => {
+            [from, b'-', to, ..] => {
                 taken |= (*from.min(to)..=*from.max(to)).contains(&byte);
                 at += 3;
             }

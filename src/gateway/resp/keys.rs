@@ -1,19 +1,29 @@
 //! Keys, whatever they hold: DEL, EXISTS, TYPE and their kin.
 
 use super::answer::Answer;
-use super::ask::{each, get, work, written};
+use super::ask::{each, get, read_request, work, written};
 use super::framing::Words;
 use super::gate::Gate;
 use super::queue::Work;
 use super::strings::Failed;
-use crate::message::{Quorum, Remove, Request, Value};
+use crate::limits::KEY_BYTES_MAX;
+use crate::message::{Quorum, Remove, Reply, Request, Value};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+/// Refuses an invalid key, so that a write of several keys can fail before it has changed any.
+pub(super) fn check_key(key: &[u8]) -> Result<(), Answer> {
+    match key.len() {
+        1..=KEY_BYTES_MAX => Ok(()),
+        length => Err(Answer::error(format!("ERR a key has 1 to {KEY_BYTES_MAX} bytes, this one {length}"))),
+    }
+}
+
 /// `DEL key …` and `UNLINK key …`: how many of them held something.
 pub(super) fn del(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
+        words[1..].iter().try_for_each(|key| check_key(key))?;
         let keys: BTreeSet<&Bytes> = words[1..].iter().collect();
         let (count, mut removed, mut failed) = (keys.len(), 0, Failed::default());
         each(keys.into_iter().map(|key| remove(&gate, key)), |_, done| failed.note(done.map(|held| removed += usize::from(held))))
@@ -23,7 +33,9 @@ pub(super) fn del(gate: Rc<Gate>, words: Words) -> Work {
 }
 
 /// Removes a key. True if it held something.
-async fn remove(gate: &Gate, key: &Bytes) -> Result<bool, Answer> {
+pub(super) async fn remove(gate: &Gate, key: &Bytes) -> Result<bool, Answer> {
+    // The receipt also lists expired versions that are not yet reclaimed. A key that cannot be read must remain removable.
+    let was_missing = matches!(gate.ask(read_request(key)).await, Reply::Missing(_));
     let remove = Remove {
         key: key.clone(),
         path: String::new(),
@@ -33,7 +45,7 @@ async fn remove(gate: &Gate, key: &Bytes) -> Result<bool, Answer> {
         retry: None,
         strict: false,
     };
-    Ok(!written(gate, Request::Remove(remove)).await?.covered.is_empty())
+    Ok(!written(gate, Request::Remove(remove)).await?.covered.is_empty() && !was_missing)
 }
 
 /// `EXISTS key …` and `TOUCH key …`: how many of them hold something; one that is named twice counts twice.

@@ -51,13 +51,16 @@ impl Scan {
     }
 }
 
+/// A cursor of SCAN or SSCAN. Unlike other integers it may have a sign or leading zeros, or be empty, as in Redis.
+pub(super) fn parse_cursor(word: &[u8]) -> Result<u64, Answer> {
+    let number = if word.is_empty() { Some(0) } else { std::str::from_utf8(word).ok().and_then(|text| text.parse::<i128>().ok()) };
+    number.and_then(|number| number.try_into().ok()).ok_or_else(|| Answer::error("ERR invalid cursor"))
+}
+
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
 pub(super) fn scan(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
-        let cursor: u64 = std::str::from_utf8(&words[1])
-            .ok()
-            .and_then(|text| text.parse().ok())
-            .ok_or_else(|| Answer::error("ERR invalid cursor"))?;
+        let cursor = parse_cursor(&words[1])?;
         let scan = Scan::parse(&words[2..])?;
         let after = match cursor {
             0 => Bytes::new(),
@@ -69,7 +72,12 @@ pub(super) fn scan(gate: Rc<Gate>, words: Words) -> Work {
             })?,
         };
         let page = page(&gate, scan.prefix(), after, scan.count).await?;
-        let next = if page.more { gate.cursors.borrow_mut().advance(cursor, page.resume_after) } else { 0 };
+        let next = if page.more {
+            gate.cursors.borrow_mut().advance(cursor, page.resume_after)
+        } else {
+            gate.cursors.borrow_mut().finish(cursor);
+            0
+        };
         let mut keys: Vec<Bytes> = page.keys.into_iter().filter(|key| scan.takes(key)).collect();
         if let Some(kind) = &scan.kind {
             keys = of_kind(&gate, keys, kind).await?;

@@ -3,7 +3,10 @@
 use super::answer::{Answer, Protocol};
 use super::framing::Words;
 use super::gate::Gate;
+use super::strings::integer;
+use bytes::Bytes;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use tokio::net::TcpStream;
@@ -109,6 +112,11 @@ impl Session {
     pub(super) fn auth(&mut self, words: &Words) -> Outcome {
         let [_, shown @ ..] = &words[..] else { return Err(syntax()) };
         match shown {
+            [_] if self.gate.options.token.is_none() => {
+                return Err(Answer::error(
+                    "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
+                ));
+            }
             [password] => self.show(b"default", password)?,
             [user, password] => self.show(user, password)?,
             _ => return Err(syntax()),
@@ -117,12 +125,7 @@ impl Session {
     }
 
     fn show(&mut self, user: &[u8], password: &[u8]) -> Result<(), Answer> {
-        let Some(token) = &self.gate.options.token else {
-            return Err(Answer::error(
-                "ERR AUTH <password> called without any password configured: this peer has no --client-token-file and lets everybody in",
-            ));
-        };
-        if user != b"default" || !token.is(password) {
+        if user != b"default" || self.gate.options.token.as_ref().is_some_and(|token| !token.is(password)) {
             tracing::debug!(address = %self.visitor.address, "a wrong token was shown at the door for Redis clients");
             return Err(Answer::error(
                 "WRONGPASS invalid username-password pair or user is disabled: the user is `default`, the password the token",
@@ -140,6 +143,9 @@ impl Session {
             protocol = match &version[..] {
                 b"2" => Protocol::Two,
                 b"3" => Protocol::Three,
+                _ if integer(version).is_err() => {
+                    return Err(Answer::error("ERR Protocol version is not an integer or out of range"));
+                }
                 _ => return Err(Answer::error("NOPROTO unsupported protocol version: 2 and 3 are spoken here")),
             };
             rest = behind;
@@ -197,13 +203,30 @@ impl Session {
 
     /// `SELECT 0`.
     pub(super) fn select(&mut self, words: &Words) -> Outcome {
-        match std::str::from_utf8(&words[1]).ok().and_then(|text| text.parse::<i64>().ok()) {
-            Some(0) => Ok(Answer::OK),
-            Some(_) => {
+        match integer(&words[1])? {
+            0 => Ok(Answer::OK),
+            _ => {
                 Err(Answer::error("ERR DB index is out of range: there is one database, 0; put a prefix before your keys instead"))
             }
-            None => Err(Answer::error("ERR invalid DB index")),
         }
+    }
+
+    /// `CLIENT LIST [TYPE type | ID id …]`.
+    fn list_clients(&self, filter: &[Bytes]) -> Outcome {
+        let clients = self.gate.visitors.borrow();
+        let ids: BTreeSet<i64> = match filter {
+            [] => clients.keys().copied().collect(),
+            [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => match &kind.to_ascii_lowercase()[..] {
+                b"normal" => clients.keys().copied().collect(),
+                b"master" | b"replica" | b"slave" | b"pubsub" => BTreeSet::new(),
+                _ => return Err(Answer::error(format!("ERR Unknown client type '{}'", kind.escape_ascii()))),
+            },
+            [option, ids @ ..] if option.eq_ignore_ascii_case(b"ID") && !ids.is_empty() => {
+                ids.iter().map(|id| integer(id)).collect::<Result<_, _>>().map_err(|_| Answer::error("ERR Invalid client ID"))?
+            }
+            _ => return Err(syntax()),
+        };
+        Ok(Answer::Text(ids.iter().filter_map(|id| clients.get(id)).map(|client| client.line()).collect()))
     }
 
     /// `CLIENT …`.
@@ -230,8 +253,7 @@ impl Session {
                 Ok(Answer::OK)
             }
             (b"INFO", []) => Ok(Answer::Text(visitor.line())),
-            // Of those who ask for some alone, all are told: none is left out.
-            (b"LIST", _) => Ok(Answer::Text(self.gate.visitors.borrow().values().map(|visitor| visitor.line()).collect())),
+            (b"LIST", filter) => self.list_clients(filter),
             (b"NO-EVICT" | b"NO-TOUCH", [switch]) if is_switch(switch) => Ok(Answer::OK),
             (b"REPLY", [mode]) if mode.eq_ignore_ascii_case(b"ON") => Ok(Answer::OK),
             (b"TRACKING", [switch, ..]) if switch.eq_ignore_ascii_case(b"OFF") => Ok(Answer::OK),

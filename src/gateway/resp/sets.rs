@@ -1,11 +1,12 @@
 //! Sets: every member is a fact of its own, so what two clients add at two peers is all there. Whoever adds a member while another removes it wins.
 
 use super::answer::Answer;
-use super::ask::{get, work, written, wrong_type};
-use super::expiry::rest_ms;
+use super::ask::{get, work, wrong_type};
+use super::expiry::write_until;
 use super::framing::Words;
 use super::gate::Gate;
 use super::glob;
+use super::listing::parse_cursor;
 use super::queue::Work;
 use super::session::syntax;
 use super::strings::integer;
@@ -14,28 +15,28 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// What a key holds as a set, and how long it lives yet (milliseconds; 0: for ever).
+/// What a key holds as a set, and its expiry (Unix milliseconds; 0: never).
 async fn members(gate: &Gate, key: &Bytes) -> Result<(BTreeSet<Bytes>, u64), Answer> {
     let Some(found) = get(gate, key).await? else { return Ok((BTreeSet::new(), 0)) };
     match found.value {
-        Some(Value::Set(members)) => Ok((members.iter().collect(), rest_ms(found.expiry_ms))),
+        Some(Value::Set(members)) => Ok((members.iter().collect(), found.expiry_ms)),
         _ => Err(wrong_type()),
     }
 }
 
-async fn change(gate: &Gate, key: &Bytes, add: Vec<Bytes>, remove: Vec<Bytes>, ttl_ms: u64) -> Result<(), Answer> {
-    let update = Update { ttl_ms, ..Update::elements(key.clone(), "", add, remove) };
-    written(gate, Request::Update(update)).await.map(drop)
+async fn change(gate: &Gate, key: &Bytes, add: Vec<Bytes>, remove: Vec<Bytes>, expiry_ms: u64) -> Result<(), Answer> {
+    let update = |ttl_ms| Request::Update(Update { ttl_ms, ..Update::elements(key.clone(), "", add.clone(), remove.clone()) });
+    write_until(gate, expiry_ms, update).await
 }
 
 /// `SADD key member …`: how many of them were not in it. Those that were are added again: that holds against whoever removes them meanwhile.
 pub(super) fn sadd(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
-        let (there, ttl_ms) = members(&gate, &words[1]).await?;
+        let (there, expiry_ms) = members(&gate, &words[1]).await?;
         let added: BTreeSet<Bytes> = words[2..].iter().cloned().collect();
         let new = added.difference(&there).count();
         // A set that expires does so with all its members.
-        change(&gate, &words[1], added.into_iter().collect(), Vec::new(), ttl_ms).await?;
+        change(&gate, &words[1], added.into_iter().collect(), Vec::new(), expiry_ms).await?;
         Ok(Answer::count(new))
     })
 }
@@ -83,23 +84,24 @@ pub(super) fn scard(gate: Rc<Gate>, words: Words) -> Work {
 /// `SSCAN key cursor [MATCH pattern] [COUNT count]`: all members with the first page, as Redis does with small sets.
 pub(super) fn sscan(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
-        if &words[2][..] != b"0" {
+        if parse_cursor(&words[2])? != 0 {
             return Err(Answer::error("ERR invalid cursor: a set is returned with the first page, at cursor 0"));
         }
         let mut pattern: &[u8] = b"*";
-        let mut options = &words[3..];
+        let (there, _) = members(&gate, &words[1]).await?;
+        // Redis ignores the options if the key is missing.
+        let mut options = if there.is_empty() { &[] } else { &words[3..] };
         while let [option, value, rest @ ..] = options {
             options = rest;
             match &option.to_ascii_uppercase()[..] {
                 b"MATCH" => pattern = value,
-                b"COUNT" => drop(integer(value)?),
+                b"COUNT" if integer(value)? > 0 => {}
                 _ => return Err(syntax()),
             }
         }
         if !options.is_empty() {
             return Err(syntax());
         }
-        let (there, _) = members(&gate, &words[1]).await?;
         let matching = there.into_iter().filter(|member| glob::matches(pattern, member)).map(Answer::Bulk).collect();
         Ok(Answer::Array(vec![Answer::bulk("0"), Answer::Array(matching)]))
     })

@@ -5,6 +5,7 @@ use super::ask::{each, get_text, work, written};
 use super::expiry::{self, Expiry};
 use super::framing::Words;
 use super::gate::Gate;
+use super::keys::check_key;
 use super::queue::Work;
 use super::refused;
 use super::session::{Outcome, syntax};
@@ -62,33 +63,34 @@ pub(super) fn too_long(instead: &str) -> Answer {
 pub(super) fn set(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
         let expiry = if words.len() == 3 { Expiry::Never } else { set_options(&words[3..])? };
-        let ttl_ms = expiry::ttl_ms(&gate, &words[1], expiry).await?;
-        put(&gate, &words[1], &words[2], ttl_ms).await.map(|()| Answer::OK)
+        put(&gate, &words[1], &words[2], expiry).await.map(|()| Answer::OK)
     })
 }
 
 fn set_options(mut options: &[Bytes]) -> Result<Expiry, Answer> {
-    let mut expiry = Expiry::Never;
+    // As in Redis, an option may be repeated, and only its last time is parsed.
+    let mut chosen: Option<(Vec<u8>, Option<&Bytes>)> = None;
     while let [option, rest @ ..] = options {
         options = rest;
         let option = option.to_ascii_uppercase();
         if let Some(reason) = refused::set_option(&option) {
             return Err(Answer::error(reason));
         }
-        let given = match (&option[..], options) {
-            (b"KEEPTTL", _) => Expiry::Keep,
-            (unit @ (b"EX" | b"PX" | b"EXAT" | b"PXAT"), [time, rest @ ..]) => {
-                options = rest;
-                Expiry::parse(unit, time, "set")?
-            }
+        let time = match &option[..] {
+            b"KEEPTTL" => None,
+            b"EX" | b"PX" | b"EXAT" | b"PXAT" => Some(options.split_off_first().ok_or_else(syntax)?),
             _ => return Err(syntax()),
         };
-        if !matches!(expiry, Expiry::Never) {
+        if chosen.is_some_and(|(earlier, _)| earlier != option) {
             return Err(syntax());
         }
-        expiry = given;
+        chosen = Some((option, time));
     }
-    Ok(expiry)
+    match chosen {
+        None => Ok(Expiry::Never),
+        Some((_, None)) => Ok(Expiry::Keep),
+        Some((unit, Some(time))) => Expiry::parse(&unit, time, "set"),
+    }
 }
 
 /// `SETEX key seconds value`.
@@ -104,8 +106,7 @@ pub(super) fn psetex(gate: Rc<Gate>, words: Words) -> Work {
 fn set_for(gate: Rc<Gate>, words: Words, unit: &'static [u8], command: &'static str) -> Work {
     work(async move {
         let expiry = Expiry::parse(unit, &words[2], command)?;
-        let ttl_ms = expiry::ttl_ms(&gate, &words[1], expiry).await?;
-        put(&gate, &words[1], &words[3], ttl_ms).await.map(|()| Answer::OK)
+        put(&gate, &words[1], &words[3], expiry).await.map(|()| Answer::OK)
     })
 }
 
@@ -116,9 +117,10 @@ pub(super) fn mset(gate: Rc<Gate>, words: Words) -> Work {
         if !pairs.len().is_multiple_of(2) {
             return Err(Answer::error("ERR wrong number of arguments for 'mset' command"));
         }
+        pairs.iter().step_by(2).try_for_each(|key| check_key(key))?;
         let last: std::collections::HashMap<&Bytes, &Bytes> = pairs.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect();
         let (keys, mut failed) = (last.len(), Failed::default());
-        each(last.into_iter().map(|(key, value)| put(&gate, key, value, 0)), |_, done| failed.note(done)).await;
+        each(last.into_iter().map(|(key, value)| put(&gate, key, value, Expiry::Never)), |_, done| failed.note(done)).await;
         failed.outcome(keys, Answer::OK)
     })
 }
@@ -153,19 +155,27 @@ impl Failed {
 }
 
 /// Writes a value, over whatever the key holds.
-async fn put(gate: &Gate, key: &Bytes, value: &Bytes, ttl_ms: u64) -> Result<(), Answer> {
-    let put = Put {
-        key: key.clone(),
-        body: Body::Bytes(value.clone()),
-        context: Bytes::new(),
-        w: Quorum::Default,
-        deadline_ms: 0,
-        retry: None,
-        strict: false,
-        ttl_ms,
-        wants_context: false,
+async fn put(gate: &Gate, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<(), Answer> {
+    let request = |ttl_ms| {
+        Request::Put(Put {
+            key: key.clone(),
+            body: Body::Bytes(value.clone()),
+            context: Bytes::new(),
+            w: Quorum::Default,
+            deadline_ms: 0,
+            retry: None,
+            strict: false,
+            ttl_ms,
+            wants_context: false,
+        })
     };
-    written(gate, Request::Put(put)).await.map(drop)
+    let expiry_ms = match expiry {
+        Expiry::In(ms) => return written(gate, request(ms)).await.map(drop),
+        Expiry::Never => 0,
+        Expiry::At(at) => at,
+        Expiry::Keep => super::ask::get(gate, key).await?.map_or(0, |found| found.expiry_ms),
+    };
+    expiry::write_until(gate, expiry_ms, request).await
 }
 
 /// `STRLEN key`.
@@ -184,6 +194,9 @@ pub(super) fn getrange(gate: Rc<Gate>, words: Words) -> Work {
 
 /// From `start` to and with `end`; negative ones count from the end, -1 being the last byte.
 fn range(text: &Bytes, start: i64, end: i64) -> Bytes {
+    if start < 0 && start > end {
+        return Bytes::new();
+    }
     let length = i64::try_from(text.len()).unwrap_or(i64::MAX);
     let from_begin = |at: i64| if at < 0 { at.saturating_add(length).max(0) } else { at };
     let (start, end) = (from_begin(start), from_begin(end).min(length - 1));
@@ -194,9 +207,10 @@ fn range(text: &Bytes, start: i64, end: i64) -> Bytes {
     text.slice(start as usize..=end as usize)
 }
 
-/// A whole number in digits.
+/// An integer in the only spelling that Redis accepts: no plus, no leading zeros, no `-0`.
 pub(super) fn integer(word: &[u8]) -> Result<i64, Answer> {
-    let number = std::str::from_utf8(word).ok().filter(|text| !text.starts_with('+')).and_then(|text| text.parse().ok());
+    let is_canonical = matches!(word, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    let number = std::str::from_utf8(word).ok().filter(|_| is_canonical).and_then(|text| text.parse().ok());
     number.ok_or_else(|| Answer::error("ERR value is not an integer or out of range"))
 }
 
