@@ -1,7 +1,11 @@
 //! The door for Redis clients: what works as in Redis, what is refused, and what holds while a peer is gone.
 
+mod connections;
+mod differential;
+mod expiry;
+
 use crate::harness;
-use crate::harness::{Cluster, Folder, Peer, free_ports, json, put, until};
+use crate::harness::{Cluster, Folder, Peer, free_ports, json, put, tools, until};
 use crate::resp_client::{Redis, encoded};
 use henge::message::Body;
 use std::process::Command;
@@ -18,6 +22,13 @@ async fn with_doors(name: &str, peers: usize, arguments: &[&str]) -> (Cluster, V
     });
     let peers = peers.collect();
     (Cluster::of(peers, folder).await, doors)
+}
+
+/// A numeric field of INFO.
+async fn info_number(redis: &mut Redis, field: &str) -> u64 {
+    let info = redis.ask("INFO").await;
+    let number = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok());
+    number.unwrap_or_else(|| panic!("no {field} in {info}"))
 }
 
 /// Asks one after the other, and holds the answers against what they should be.
@@ -352,11 +363,7 @@ async fn no_client_harms_the_others() {
     // One who announces much and brings it slowly.
     let mut slow = Redis::connect(door).await;
     slow.send(b"*3\r\n$3\r\nSET\r\n$4\r\nslow\r\n$1048576\r\nx").await;
-    let held = async |redis: &mut Redis| {
-        let info = redis.ask("INFO memory").await;
-        let line = info.lines().find_map(|line| line.strip_prefix("used_memory_buffers:")).expect("it is told").to_string();
-        line.parse::<usize>().expect("a number")
-    };
+    let held = async |redis: &mut Redis| info_number(redis, "used_memory_buffers").await;
     until("answers that nobody takes", async || (held(&mut good).await > 4 << 20).then_some(())).await;
     for number in 0..20 {
         assert_eq!(good.ask(&format!("SET fine {number}")).await, "+OK");
@@ -370,9 +377,6 @@ async fn no_client_harms_the_others() {
     for _ in 0..100 {
         assert_eq!(greedy.next().await.map(|answer| answer.len()), Some(1 << 20));
     }
-    let too_large = "x".repeat((1 << 20) + 1);
-    assert!(good.ask_words(&["SET", "large", &too_large]).await.contains("invalid bulk length"));
-    assert_eq!(good.next().await, None);
     cluster.check_events();
 }
 
@@ -447,18 +451,9 @@ async fn conflicts_are_resolved_in_the_answer_and_counted_and_documents_are_read
     cluster.check_events();
 }
 
-/// True if this command ends well; if not, the test says that it does not run here.
-fn is_there(program: &str, arguments: &[&str]) -> bool {
-    let there = Command::new(program).args(arguments).output().is_ok_and(|output| output.status.success());
-    if !there {
-        eprintln!("skipped: `{program} {}` does not work on this machine", arguments.join(" "));
-    }
-    there
-}
-
 #[tokio::test]
-async fn the_tools_of_redis_work_unchanged_where_they_are_installed() {
-    if !is_there("redis-cli", &["--version"]) {
+async fn the_tools_of_redis_work_unchanged() {
+    if !tools::available("redis-cli", &["--version"]) {
         return;
     }
     let (cluster, doors) = with_doors("resp-tools", 3, &[]).await;
@@ -472,7 +467,7 @@ async fn the_tools_of_redis_work_unchanged_where_they_are_installed() {
     assert_eq!(cli(&["-3", "mget", "a", "b"]).await, "1\n\n");
     assert_eq!(cli(&["--scan", "--pattern", "a*"]).await, "a\n");
     assert_eq!(cli(&["-r", "10", "incr", "n"]).await.lines().last(), Some("10"));
-    if is_there("redis-benchmark", &["--version"]) {
+    if tools::available("redis-benchmark", &["--version"]) {
         let arguments = ["-p", &port, "-t", "set,get,mset,incr,ping", "-n", "2000", "-P", "16", "-c", "20", "-r", "1000", "-q"];
         let ended = harness::process::run(Command::new("redis-benchmark").args(arguments)).await;
         assert_eq!(ended.code, Some(0), "{ended:?}");
@@ -482,8 +477,8 @@ async fn the_tools_of_redis_work_unchanged_where_they_are_installed() {
 }
 
 #[tokio::test]
-async fn a_session_of_a_python_client_works_where_it_is_installed() {
-    if !is_there("python3", &["-c", "import redis"]) {
+async fn a_session_of_a_python_client_works() {
+    if !tools::available("python3", &["-c", "import redis"]) {
         return;
     }
     let (cluster, doors) = with_doors("resp-python", 3, &[]).await;

@@ -61,6 +61,19 @@ def session(protocol):
     client.close()
 
 
+def large_pipeline():
+    """redis-py writes all 40 MB before it reads the first of 40 MB of replies."""
+    client = redis.Redis(host="127.0.0.1", port=ports[0], socket_timeout=60)
+    connection = client.client_id()
+    values = [b"%04d" % number * 25_000 for number in range(400)]
+    pipe = client.pipeline(transaction=False)
+    for number, value in enumerate(values):
+        pipe.set(f"large:{number}", value).get(f"large:{number}")
+    assert pipe.execute() == [reply for value in values for reply in (True, value)]
+    assert client.client_id() == connection, "the library had to reconnect"
+    client.close()
+
+
 def increments(port):
     client = redis.Redis(port=port)
     for _ in range(50):
@@ -71,6 +84,7 @@ def increments(port):
 
 for protocol in (2, 3):
     session(protocol)
+large_pipeline()
 threads = [threading.Thread(target=increments, args=(port,)) for port in ports for _ in range(2)]
 for thread in threads:
     thread.start()

@@ -1,0 +1,289 @@
+//! Sends the same commands to henge and to a real `redis-server` 7.0, and compares replies and resulting state.
+//!
+//! `HENGE_TEST_SEED` selects another random sequence.
+
+use super::with_doors;
+use crate::harness::{Cluster, free_ports, tools, until};
+use crate::resp_client::Redis;
+use rand::rngs::ChaCha8Rng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use std::collections::BTreeSet;
+use std::process::Stdio;
+use std::time::Instant;
+use tokio::net::TcpStream;
+use tokio::process::{Child, Command};
+
+/// Every intended difference in a supported command: the reason, a script, and how its last reply starts in Redis and in henge.
+/// Apart from these, henge may append advice to an error message.
+#[rustfmt::skip]
+const INTENDED: &[(&str, &str, &str, &str)] = &[
+    ("no conditional writes", "SET a v NX", "+OK", "-ERR SET … NX is not supported"),
+    ("no conditional writes", "SET a v XX", "nil", "-ERR SET … XX is not supported"),
+    ("no conditional writes", "EXPIRE a 1000 GT", ":0", "-ERR NX, XX, GT and LT are not supported"),
+    ("no atomic read and write", "SET a v GET", "nil", "-ERR SET … GET is not supported"),
+    ("no atomic read and write", "GETEX a PERSIST", "nil", "-ERR GETEX with options"),
+    ("a string is not a counter", "SET a 1; INCR a", ":2", "-WRONGTYPE the key holds a string"),
+    ("a string is not a counter", "SET a v; INCR a", "-ERR value is not an integer", "-WRONGTYPE the key holds a string"),
+    ("size limits", "GET ''", "nil", "-ERR a key has 1 to 4096 bytes"),
+    ("size limits", "SET x#4097 v", "+OK", "-ERR a key has 1 to 4096 bytes"),
+    ("size limits", "SET a x#1048577", "+OK", "-ERR invalid bulk length"),
+    ("size limits", "SADD a x#70000", ":1", "-ERR "),
+    ("size limits", "CLIENT SETNAME x#257", "+OK", "-ERR Client names"),
+    ("expiry within 100 years", "SET a v EX 3153600001", "+OK", "-ERR invalid expire time"),
+    ("expiry within 100 years", "SET a v; EXPIREAT a 99999999999", ":1", "-ERR a value lives for at most"),
+    ("expiry within 100 years", "SET a v EXAT 99999999999; TTL a", ":9", ":3153"),
+    ("cursors are issued by a peer", "SCAN 12345", "[0 ", "-ERR invalid cursor"),
+    ("cursors are issued by a peer", "SSCAN a -1", "[0 ", "-ERR invalid cursor"),
+    ("one database", "SELECT 1", "+OK", "-ERR DB index is out of range"),
+    ("no runtime configuration", "CONFIG SET timeout 0", "+OK", "-ERR CONFIG GET alone"),
+    ("few configuration options", "CONFIG GET hz", "[hz ", "[]"),
+    ("no control over clients", "CLIENT UNPAUSE", "+OK", "-ERR CLIENT UNPAUSE is not supported"),
+    ("accepted for newer client libraries", "CLIENT SETINFO LIB-NAME x", "-ERR unknown subcommand", "+OK"),
+    ("accepted for newer client libraries", "CLIENT NO-TOUCH ON", "-ERR unknown subcommand", "+OK"),
+    ("usage errors list the subcommands", "CLIENT ID x", "-ERR wrong number", "-ERR unknown subcommand or wrong number"),
+    ("no ACLs", "COMMAND LIST FILTERBY ACLCAT set", "[s", "-ERR ACL categories"),
+    ("less command metadata", "COMMAND INFO get", "[[get :2 [+readonly +fast]", "[[get :2 [+readonly] :1 :1 :1 []"),
+    ("fewer INFO fields", "INFO cpu cluster", "# CPU", "# Cluster"),
+];
+
+const KEYS: [&str; 4] = ["a", "b.c[0]", "d@e/f", "{g}h"];
+
+/// Commands on data. `X|Y` is either; `$name` is one of [`choices`].
+#[rustfmt::skip]
+const TEMPLATES: &[&str] = &[
+    "SET $key $value", "set $key $value KeepTTL", "SET $key $value EX|px $duration", "SET $key $value EXAT $seconds",
+    "SET $key $value PXAT $millis", "SET $key $value EX|PX|KEEPTTL $duration EX|PX|x $duration", "SETEX|PSETEX $key $duration $value",
+    "MSET $key $value $key $value", "GET|GETEX|STRLEN|TYPE $key", "MGET|EXISTS|TOUCH $key $key $key", "DEL|UNLINK $key $key", "DEL $key",
+    "GETRANGE|SUBSTR $key $integer $integer", "INCR|DECR $key", "INCRBY|DECRBY $key $integer", "SADD $key $member $member",
+    "SREM|SMISMEMBER $key $member $member", "SISMEMBER $key $member", "SMEMBERS|SCARD $key", "SSCAN $key 0|00|x MATCH $pattern",
+    "SSCAN $key 0 COUNT|x 1000|0|-1|x", "EXPIRE|PEXPIRE $key $duration", "EXPIREAT $key $seconds", "PEXPIREAT $key $millis",
+    "PERSIST $key", "TTL|PTTL|EXPIRETIME|PEXPIRETIME $key", "KEYS $pattern", "DBSIZE",
+    "SCAN 0|+0|-0|''|x MATCH $pattern COUNT 1000|1000|0|01", "SCAN 0 COUNT 1000 TYPE string|SET|hash",
+];
+
+/// Times are past or distant, so that no key expires between the two servers' replies.
+fn choices(word: &'static str) -> Vec<&'static str> {
+    let all = match word {
+        "$key" => return KEYS.into(),
+        "$value" => "v|''|hello-world|{\"a\":1.0}|é\r\n\0|\u{feff}[]",
+        "$member" => "m|''|0|00|a.b|a/b|*|\\|\"|é\0",
+        "$integer" => "0|1|2|-1|-2|-100|-200|100|9223372036854775807|-9223372036854775808|9223372036854775808|01|-0|+1|1.0|''",
+        "$duration" => "5000000|7000001|9000500|0|-1|-5000|05000000|+5000000|1e9|''|9223372036854775807|-9223372036854775808",
+        "$seconds" => "4000000000|4000000001|4100000000|1|1000000000|0|-1|04000000000|9223372036854776|-9223372036854776",
+        "$millis" => "4000000000001|4000000000499|4000000000500|1|1000000000000|0|-1|-0|9223372036854775808|-9223372036854775808",
+        "$pattern" => "*|?|''|a|a*|*[0]|b.c\\[0]|[a-d]*|[d-a]*|[^a]*|[a-]|[b-]*|[|[]|[^|[a|\\|{g}*|{*|*/?",
+        literal => literal,
+    };
+    all.split('|').collect()
+}
+
+/// Cases too specific for the random sequence. Each starts with no keys and a reset connection.
+const SCRIPTS: &[&str] = &[
+    "PING; PING ''; PING a b; ECHO ''; TIME; INFO cluster; INFO CLUSTER x; INFO x; nothing a b",
+    "SELECT 0; SELECT 00; SELECT +0; SELECT -0; SELECT -1; SELECT 99; SELECT x",
+    "AUTH x; AUTH default x; AUTH default ''; AUTH Default x; AUTH other x; AUTH a b c",
+    "HELLO; HELLO 2 AUTH default x SETNAME n; CLIENT GETNAME; HELLO 2 AUTH other x; HELLO 1; HELLO 02; HELLO x; HELLO 2 AUTH x",
+    "CLIENT GETNAME; CLIENT SETNAME n; client getname; CLIENT SETNAME é; CLIENT SETNAME ''; CLIENT GETNAME; CLIENT ID",
+    "CLIENT NO-EVICT off; CLIENT REPLY ON; CLIENT TRACKING OFF; CLIENT GETREDIR",
+    "CLIENT LIST TYPE pubsub; CLIENT LIST TYPE x; CLIENT LIST ID 999999; CLIENT LIST ID x; CLIENT LIST ID; CLIENT LIST x",
+    "COMMAND COUNT; COMMAND INFO x; COMMAND DOCS x; COMMAND LIST x; COMMAND LIST FILTERBY PATTERN STRL*; COMMAND LIST FILTERBY MODULE x",
+    "CONFIG GET timeout; CONFIG GET x; CONFIG GET maxmemory-pol*",
+    "SET a v KEEPTTL KEEPTTL; SET a v EX; EXPIRE a 1 x; MSET a v a; SCAN 0 MATCH",
+    "SET a hello; GETRANGE a -100 -200; GETRANGE a -200 -100; GETRANGE a 0 -100; GETRANGE a -1 0; GETRANGE a 5 5",
+    "SET a v; PEXPIRE a 0; DEL a; SET a v EXAT 1; DEL a; SET a v PXAT 1; SET a w KEEPTTL",
+    "SET a v PXAT 4000000000001; SET a w KEEPTTL; SET a x",
+    "SADD a m; PEXPIREAT a 4000000000001; SADD a n; SREM a m; SREM a n; SADD a o; EXPIRE a 0; SADD a p",
+    "INCR a; PEXPIREAT a 4000000000001; INCR a; PERSIST a; INCR a; EXPIRE a 0; INCR a; EXPIREAT a 1; DECR a; INCR a",
+    "INCR a; EXPIRE a -1; SADD a m; EXPIRE a -1; INCR a; SET a v EXAT 1; INCR a; EXPIRE a 5000; PERSIST a",
+    "INCRBY a 9223372036854775807; INCR a; DECR a; DECRBY a -9223372036854775808; DEL a; INCRBY a -9223372036854775808; DECR a",
+];
+
+/// A connection to each server.
+struct Pair {
+    redis: Redis,
+    henge: Redis,
+    /// Names of the commands that have succeeded on both.
+    covered: BTreeSet<String>,
+    /// The commands since the keys were last cleared.
+    history: Vec<String>,
+    mismatches: Vec<String>,
+    _server: Child,
+    cluster: Cluster,
+}
+
+impl Pair {
+    async fn start() -> Pair {
+        // With five peers some keys are coordinated locally and others are forwarded.
+        let (cluster, addresses) = with_doors("resp-differential", 5, &[]).await;
+        let port = free_ports(1).to_string();
+        let mut command = Command::new("redis-server");
+        command.args(["--bind", "127.0.0.1", "--port", &port, "--save", ""]).current_dir(cluster.folder.path());
+        let _server = command.stdout(Stdio::null()).kill_on_drop(true).spawn().expect("redis-server starts");
+        let address = format!("127.0.0.1:{port}");
+        until("redis-server listens", async || TcpStream::connect(&address).await.ok()).await;
+        let (redis, henge) = (Redis::connect(&address).await, Redis::connect(&addresses[0]).await);
+        Pair { redis, henge, covered: BTreeSet::new(), history: Vec::new(), mismatches: Vec::new(), _server, cluster }
+    }
+
+    /// The replies of Redis and of henge. In `command`, `''` is an empty word and `x#3` is `xxx`.
+    async fn ask(&mut self, command: &str) -> (String, String) {
+        let expand = |word: &str| match word.split_once('#') {
+            Some((text, count)) => text.repeat(count.parse().expect("a count")),
+            None => word.replace("''", ""),
+        };
+        let words: Vec<String> = command.split(' ').map(expand).collect();
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        tokio::join!(self.redis.ask_words(&words), self.henge.ask_words(&words))
+    }
+
+    async fn reset(&mut self, resp3: bool) {
+        (self.redis.three, self.henge.three) = (false, false);
+        self.compare("RESET").await;
+        self.redis.ask("FLUSHALL").await;
+        self.henge.ask(&format!("DEL {}", KEYS.join(" "))).await;
+        self.history.clear();
+        if resp3 {
+            (self.redis.three, self.henge.three) = (true, true);
+            self.compare("HELLO 3").await;
+        }
+    }
+
+    fn expect(&mut self, holds: bool, command: &str, (redis, henge): (String, String)) {
+        if !holds {
+            self.mismatches.push(format!("{command:?}: Redis {redis:?}, henge {henge:?}, after {:?}", self.history.join("; ")));
+        }
+    }
+
+    async fn compare(&mut self, command: &str) {
+        let name = command.split(' ').next().expect("a name").to_lowercase();
+        let started = Instant::now();
+        let (redis, henge) = self.ask(command).await;
+        let agrees = match name.as_str() {
+            _ if is_error(&redis) => {
+                henge.starts_with(redis.trim_end_matches('.'))
+                    || INTENDED.iter().any(|(_, _, theirs, ours)| redis.starts_with(theirs) && henge.starts_with(ours))
+            }
+            "keys" | "scan" | "smembers" | "sscan" => unordered(&redis) == unordered(&henge),
+            "ttl" => are_close(&redis, &henge, started.elapsed().as_secs() + 1),
+            "pttl" => are_close(&redis, &henge, slack_ms(started)),
+            _ if name == "hello" || ["TIME", "CLIENT ID", "COMMAND COUNT"].contains(&command) => {
+                redis.replace(char::is_numeric, "") == henge.replace(char::is_numeric, "")
+            }
+            _ => redis == henge,
+        };
+        if !is_error(&redis) {
+            self.covered.insert(name);
+        }
+        self.expect(agrees, command, (redis, henge));
+    }
+
+    /// Compares the reply, and then the value and exact expiry of each key named.
+    async fn step(&mut self, command: &str) {
+        let started = Instant::now();
+        self.compare(command).await;
+        self.history.push(command.to_string());
+        let has = |wanted: &&str| command.split(' ').any(|word| word.eq_ignore_ascii_case(wanted));
+        for key in KEYS.into_iter().filter(has) {
+            let expiry = format!("PEXPIRETIME {key}");
+            if ["EX", "PX", "SETEX", "PSETEX", "EXPIRE", "PEXPIRE"].iter().any(has) {
+                // Each server read its clock at some point since `started`. Align them, to compare exactly from here on.
+                let (redis, henge) = self.ask(&expiry).await;
+                if redis != henge && are_close(&redis, &henge, slack_ms(started)) {
+                    self.redis.ask(&format!("PEXPIREAT {key} {}", &henge[1..])).await;
+                }
+            }
+            for probe in [expiry, format!("GET {key}"), format!("SMEMBERS {key}")] {
+                self.compare(&probe).await;
+            }
+        }
+    }
+
+    async fn check_intended_differences(&mut self) {
+        for (reason, script, theirs, ours) in INTENDED {
+            self.reset(false).await;
+            let mut last = Default::default();
+            for command in script.split("; ") {
+                last = self.ask(command).await;
+            }
+            self.expect(last.0.starts_with(theirs) && last.1.starts_with(ours), &format!("{script} ({reason})"), last);
+        }
+    }
+
+    /// Sends one word too few and, if the arity is fixed, one too many.
+    async fn check_arity(&mut self, name: &str) {
+        let info = self.redis.ask(&format!("COMMAND INFO {name}")).await;
+        let arity: isize = info.split(' ').nth(1).and_then(|arity| arity[1..].parse().ok()).expect("an arity");
+        for arguments in [arity.abs() - 2, arity].into_iter().filter_map(|count| usize::try_from(count).ok()) {
+            self.compare(&format!("{name}{}", " a".repeat(arguments))).await;
+        }
+    }
+
+    /// Runs random commands until the first mismatch.
+    async fn run_random(&mut self, rng: &mut ChaCha8Rng, count: usize) {
+        let known = self.mismatches.len();
+        // Most commands use one key, so that it goes through many states.
+        let hot = *KEYS.choose(rng).expect("a key");
+        for _ in 0..count {
+            let words = TEMPLATES.choose(rng).expect("a template").split(' ').map(|word| match word {
+                "$key" if rng.random_bool(0.6) => hot,
+                _ => choices(word).choose(rng).expect("a choice"),
+            });
+            self.step(&words.collect::<Vec<_>>().join(" ")).await;
+            if self.mismatches.len() > known {
+                return;
+            }
+        }
+    }
+}
+
+fn is_error(reply: &str) -> bool {
+    reply.strip_prefix('-').is_some_and(|rest| rest.starts_with(char::is_uppercase))
+}
+
+fn unordered(reply: &str) -> Vec<&str> {
+    let mut items: Vec<&str> = reply.split([' ', '[', ']']).collect();
+    items.sort_unstable();
+    items
+}
+
+/// How far apart two millisecond clocks can be that were both read since `started`.
+fn slack_ms(started: Instant) -> u64 {
+    started.elapsed().as_millis() as u64 + 2
+}
+
+fn are_close(redis: &str, henge: &str, slack: u64) -> bool {
+    let time = |reply: &str| reply.strip_prefix(':')?.parse::<u64>().ok();
+    time(redis).zip(time(henge)).map_or(redis == henge, |(redis, henge)| redis.abs_diff(henge) <= slack)
+}
+
+#[tokio::test]
+async fn every_supported_command_behaves_as_in_redis() {
+    // Other versions differ from 7.0 in some of these cases.
+    if !tools::available("sh", &["-c", "redis-server --version | grep -F v=7.0."]) {
+        return;
+    }
+    let seed = std::env::var("HENGE_TEST_SEED").map_or(1, |seed| seed.parse().expect("HENGE_TEST_SEED is a number"));
+    let mut pair = Pair::start().await;
+    let supported = pair.henge.ask("COMMAND LIST").await;
+    let supported: BTreeSet<String> = supported.trim_matches(['[', ']']).split(' ').map(str::to_string).collect();
+    for name in &supported {
+        pair.check_arity(name).await;
+    }
+    pair.check_intended_differences().await;
+    for script in SCRIPTS {
+        pair.reset(false).await;
+        for command in script.split("; ") {
+            pair.step(command).await;
+        }
+    }
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    for round in 0..40 {
+        pair.reset(round % 2 == 1).await;
+        pair.run_random(&mut rng, 50).await;
+    }
+    pair.compare("QUIT").await;
+    assert!(pair.mismatches.is_empty(), "seed {seed}:\n{}", pair.mismatches.join("\n"));
+    assert_eq!(pair.covered, supported, "every supported command needs a template or a script");
+    pair.cluster.check_events();
+}
