@@ -174,6 +174,8 @@ pub enum Rule {
     FoldsOlder = 78,
     /// Amounts are folded again while the own replica has not taken in the fold that took them up.
     FoldsUnseen = 79,
+    /// A coordinator edits an array without reading the other owners first.
+    StaleArrayEdit = 130,
     /// What takes up a fold that was not acknowledged does not cover what that one covers.
     FoldsAlone = 80,
     /// An increment that is tried again is counted again.
@@ -287,6 +289,7 @@ impl Rule {
         ("folds_older", "coordinator", Rule::FoldsOlder),
         ("folds_unseen", "coordinator", Rule::FoldsUnseen),
         ("folds_alone", "coordinator", Rule::FoldsAlone),
+        ("stale_array_edit", "peer", Rule::StaleArrayEdit),
         ("increment_again", "peer", Rule::IncrementAgain),
         ("image_unsynced", "storage", Rule::ImageUnsynced),
         ("manifest_ahead", "storage", Rule::ManifestAhead),

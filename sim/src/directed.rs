@@ -27,7 +27,12 @@ pub struct Directed {
 }
 
 /// All of them.
-pub const DIRECTED: [Directed; 9] = [
+pub const DIRECTED: [Directed; 10] = [
+    Directed {
+        rule: Rule::StaleArrayEdit,
+        name: "each coordinator edits an array after missing the previous write",
+        run: crate::array_edits::stale_coordinators,
+    },
     Directed {
         rule: Rule::LateTakeover,
         name: "a late copy of what is deleted arrives in the middle of a comparison",
@@ -75,9 +80,9 @@ pub const DIRECTED: [Directed; 9] = [
     },
 ];
 
-const SECOND: u64 = 1_000_000;
+pub(crate) const SECOND: u64 = 1_000_000;
 
-fn begin((seed, prints): (u64, bool), peers: usize, keys: u16) -> World {
+pub(crate) fn begin((seed, prints): (u64, bool), peers: usize, keys: u16) -> World {
     let clients = ClientPlan { count: 0, keys, think: 1_000, blind: 0.0, hasty: 0.0, stray: 0.0, healed_requests: 0 };
     let mut world = World::new(Plan { clients, ..Plan::calm(seed, peers) }, prints);
     world.set_up();
@@ -85,7 +90,7 @@ fn begin((seed, prints): (u64, bool), peers: usize, keys: u16) -> World {
     world
 }
 
-fn wait(world: &mut World, length: u64) {
+pub(crate) fn wait(world: &mut World, length: u64) {
     world.run_to(world.time + length);
 }
 

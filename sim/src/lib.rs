@@ -1,5 +1,6 @@
 //! The deterministic simulator of henge, and its oracles; and a harness that tries real processes, judged by the same oracles.
 
+mod array_edits;
 pub mod batch;
 pub mod building;
 pub mod chaos;

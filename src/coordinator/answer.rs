@@ -11,6 +11,7 @@ use smallvec::smallvec;
 ///
 /// The context of a whole read covers all that was seen of the key. That of a path covers only what the answer shows: with it, a
 /// write of the whole key must not sweep away the leaves that the client did not read. Without keys to seal it with there is none.
+/// An array is one version, so the context of an element covers its whole array.
 pub fn found_or_missing(merged: &Merged, key: &[u8], path: &Path, wall_ms: u64, lww: bool, seal: Option<SealKeys>) -> Reply {
     let rendered = render(&merged.entry, path, wall_ms, lww);
     let context = seal.map(|seal| {

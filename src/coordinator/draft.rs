@@ -109,6 +109,8 @@ pub struct Draft {
     receipt: Seen,
     /// What the client had seen live, and a patch leaves where it is.
     left: Seen,
+    /// Overrides the expiry of the request (milliseconds since 1970; 0: never).
+    expiry_ms: Option<u64>,
 }
 
 impl Intent {
@@ -220,6 +222,7 @@ fn draw_up_whole(leaves: &[Leaf], view: View<'_>, sealed: Option<&Sealed>) -> Dr
         receipt: context.clone(),
         context,
         left: Seen::new(),
+        expiry_ms: None,
     }
 }
 
@@ -242,11 +245,11 @@ fn draw_up_patch(changes: &[Change], view: View<'_>, sealed: Option<&Sealed>) ->
     }
     let left = sealed.map(|sealed| left_alone(view.entry, sealed, &context)).unwrap_or_default();
     let (leaves, naming) = (drawn.leaves.into(), sealed.is_none().then_some(scope));
-    Ok(Draft { leaves, times: Vec::new(), context, covered, naming, receipt, left })
+    Ok(Draft { leaves, times: Vec::new(), context, covered, naming, receipt, left, expiry_ms: None })
 }
 
 /// This replica must have seen every dot that the client saw live.
-fn check_seen(view: View<'_>, sealed: Option<&Sealed>) -> Result<(), DraftError> {
+pub(super) fn check_seen(view: View<'_>, sealed: Option<&Sealed>) -> Result<(), DraftError> {
     let Some(sealed) = sealed else { return Ok(()) };
     let mut unseen = sealed.live.clone();
     unseen.subtract(view.clock);
@@ -301,6 +304,7 @@ fn draw_up_increment((path, amount): (&Path, i64), ends: bool, view: View<'_>, s
         naming: None,
         receipt,
         left,
+        expiry_ms: None,
     }
 }
 
@@ -336,7 +340,7 @@ fn draw_up_expiry(never: bool, view: View<'_>, sealed: Option<&Sealed>) -> Resul
         receipt.union_with(&sealed.live);
     }
     let left = sealed.map(|sealed| left_alone(view.entry, sealed, &context)).unwrap_or_default();
-    Ok(Draft { leaves, times, context, covered, naming: None, receipt, left })
+    Ok(Draft { leaves, times, context, covered, naming: None, receipt, left, expiry_ms: None })
 }
 
 fn versions_at<'a>(entry: &'a Entry, path: &'a Path) -> impl Iterator<Item = &'a Version> {
@@ -380,6 +384,24 @@ impl Draft {
         self.cover_too(covered);
         let more: Dots = covered.dots().filter(|dot| !self.covered.contains(dot)).collect();
         self.covered.extend(more);
+    }
+
+    /// Lets the new leaves live as long as the last of the versions they supersede. An edited array thus keeps its TTL, and the empty
+    /// object left by a removal does not outlive the document.
+    pub(super) fn inheriting_expiry(mut self, entry: &Entry) -> Draft {
+        let superseded = entry.versions().iter().filter(|version| self.context.contains(version.dot));
+        self.expiry_ms = superseded.map(|version| entry.expiry_of(version)).max_by_key(|expiry_ms| (*expiry_ms == 0, *expiry_ms));
+        self
+    }
+
+    /// Carries the client's context over to the receipt of a write that was drawn up under a narrower one.
+    pub(super) fn continuing(mut self, entry: &Entry, sealed: Option<&Sealed>) -> Draft {
+        if let Some(sealed) = sealed {
+            self.receipt.union_with(&sealed.context);
+            self.receipt.union_with(&sealed.live);
+            self.left = left_alone(entry, sealed, &self.context);
+        }
+        self
     }
 
     /// What the replicas are to be asked about, for a write without a context.
@@ -427,7 +449,7 @@ impl Draft {
         let dots: Dots = (0..self.leaves.len()).map(dot_of).collect();
         let mut times = self.times.into_iter();
         let versions = self.leaves.into_iter().zip(&dots).map(|(leaf, dot)| {
-            let expiry_ms = if leaf.kind == Kind::Amount { 0 } else { expiry_ms };
+            let expiry_ms = if leaf.kind == Kind::Amount { 0 } else { self.expiry_ms.unwrap_or(expiry_ms) };
             leaf.into_version(*dot, times.next().flatten().unwrap_or(time), expiry_ms)
         });
         let mut context = self.context;

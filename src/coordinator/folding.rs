@@ -19,7 +19,12 @@ pub struct Folding {
     keys: BTreeMap<Bytes, Folds>,
     /// How many folds there are in `keys`.
     count: usize,
+    /// Increments left until the next sweep.
+    sweep_in: usize,
 }
+
+/// The fewest increments between two sweeps.
+const SWEEP_INTERVAL_MIN: usize = 256;
 
 #[derive(Debug, Default)]
 struct Folds {
@@ -42,6 +47,24 @@ impl Folding {
             self.forget_the_seen();
         }
         self.count < FOLDS_MAX
+    }
+
+    /// Call once per increment. Periodically drops the folds that the local replica has applied; otherwise a counter that is never
+    /// incremented again would be tracked forever. The interval grows with the table, so the amortized cost is constant.
+    pub(crate) fn sweep(&mut self, is_applied: impl Fn(&[u8], Dot) -> bool) {
+        if self.sweep_in == 0 {
+            self.keys.retain(|key, folds| {
+                folds.on_their_way.retain(|dot| !is_applied(key, *dot));
+                !folds.on_their_way.is_empty() || !folds.open.is_empty()
+            });
+            self.sweep_in = self.keys.len().max(SWEEP_INTERVAL_MIN);
+        }
+        self.sweep_in -= 1;
+    }
+
+    #[cfg(test)]
+    pub(crate) fn tracked_keys(&self) -> usize {
+        self.keys.len()
     }
 
     /// What these folded dots had covered themselves, as far as it may not be known everywhere.

@@ -8,6 +8,7 @@
 mod answer;
 mod draft;
 mod folding;
+mod prepare;
 mod read;
 mod retry;
 mod scan;
@@ -19,6 +20,7 @@ mod write;
 pub use answer::{found_or_missing, plain_found, receipt};
 pub use draft::{Draft, DraftError, Intent, View};
 pub use folding::Folding;
+pub(crate) use prepare::PrepareError;
 pub use read::{Merged, Own, OwnerPaces, Pace, Question, Reach, Read, ReadFailure, Verdict, repair};
 pub use retry::{Acknowledged, FirstTry, Remembered, RetryMemory};
 pub use scan::{Scan, ScanStep};

@@ -158,7 +158,12 @@ impl Question {
 
     /// True if a live version belongs to the answer that is hidden at this time (milliseconds since 1970); 0: never.
     pub(super) fn shows(&self, version: &Version, expiry_ms: u64) -> bool {
-        self.path.contains(&version.path) && version.kind != Kind::Term && (expiry_ms == 0 || expiry_ms > self.wall_ms)
+        self.selects(version) && version.kind != Kind::Term && (expiry_ms == 0 || expiry_ms > self.wall_ms)
+    }
+
+    /// True if a version is at or below the path, or is an array with a value there.
+    pub(super) fn selects(&self, version: &Version) -> bool {
+        self.path.contains(&version.path) || version.array_element(&self.path).is_some()
     }
 }
 

@@ -111,8 +111,7 @@ impl Inquiry {
     /// What has been found out so far. `author` names the member behind an actor.
     pub fn finding(&self, author: impl Fn(Actor) -> Option<MemberId>) -> Finding {
         let weighed = self.weigh();
-        let shown: Vec<&Weighed<'_>> =
-            weighed.iter().filter(|weighed| self.question.path.contains(&weighed.version.path)).collect();
+        let shown: Vec<&Weighed<'_>> = weighed.iter().filter(|weighed| self.question.selects(weighed.version)).collect();
         let state = live_state(&shown);
         let fates = fates(&shown, &state, self.question.wall_ms);
         let listed = shown.iter().zip(fates).take(WHY_VERSIONS_MAX);

@@ -243,7 +243,7 @@ impl Peer {
             ReplyTo::Scan(parent) => self.end_late(parent, outbox),
             ReplyTo::Write(parent) => {
                 let message =
-                    "too few owners of the key can be reached to see what the context has seen: try again later".to_string();
+                    "too few owners of the key answered the read that this write needs first: try again later".to_string();
                 self.fail(parent, FailureKind::Unavailable, message, RETRY_HINT_MS, outbox);
             }
             to => self.reply(to, failure, Position(0), outbox),

@@ -478,7 +478,8 @@ fn replaces(scope: &Scope, path: &Path, kind: Kind) -> bool {
         let at = paths.partition_point(|other| other < path);
         paths.get(at).is_some_and(|other| path.contains(other))
     };
-    lies_above_one_of(&scope.set)
+    // A coordinator that sets a path inside an array has not seen that array, which must survive as a sibling.
+    (if kind == Kind::Array { holds(&scope.set, path) } else { lies_above_one_of(&scope.set) })
         || holds(&scope.removed, path)
         || path.ancestors().any(|above| holds(&scope.set, &above) || holds(&scope.removed, &above))
         || (kind != Kind::EmptyMap && lies_above_one_of(&scope.objects))

@@ -35,6 +35,11 @@ impl Words {
         self.writes[word] & bit != 0 && self.ready.iter().any(is_it)
     }
 
+    /// The packed entries of the pending writes of a key.
+    pub fn writes_of(&self, key: &Bytes) -> impl Iterator<Item = &Bytes> {
+        self.ready.iter().flat_map(Message::applies).filter(move |apply| apply.key == *key).map(|apply| &apply.entry)
+    }
+
     fn hold(&mut self, message: Message, after: Position) {
         let at = self.held.partition_point(|held| held.0 <= after);
         self.held.insert(at, (after, message));

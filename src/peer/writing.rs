@@ -4,13 +4,14 @@ use super::operation::{Machine, ReplyTo, Wanted};
 use super::{Now, Output, Peer};
 use crate::broken::{Rule, is_broken};
 use crate::coordinator::{
-    Acknowledged, Draft, DraftError, FirstTry, Intent, Outcome, Plan, Question, Remembered, Shown, View, Write, Written, receipt,
+    Acknowledged, Draft, DraftError, FirstTry, Intent, Outcome, Plan, PrepareError, Question, Remembered, Shown, View, Write,
+    Written, receipt,
 };
 use crate::limits::RETRY_HINT_MS;
 use crate::message::{Applied, Attempt, FailureKind, Missing, Naming, OperationId, Position, Reply, Uncovered};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::RetryNote;
-use crate::vclock::{Dot, Entry, Kind, Path, Sealed, Seen, pack};
+use crate::vclock::{Dot, Entry, Kind, Path, Sealed, Seen, pack, unpack};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ impl Peer {
     pub(super) fn on_view(&mut self, now: Now, id: OperationId, view: Result<Entry, String>, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get(&id) else { return };
         let Machine::Drafting(drafting) = &operation.machine else { return };
-        let entry = match view {
+        let mut entry = match view {
             Ok(entry) => entry,
             Err(reason) => return self.fail(id, FailureKind::Storage, reason, 0, outbox),
         };
@@ -43,12 +44,25 @@ impl Peer {
             self.remember(id, meanwhile);
             return self.view_for(now, id, outbox);
         }
+        let may_read = is_owner && !drafting.has_caught_up;
+        if drafting.intent.may_index() && !is_drawn_up {
+            if may_read && !is_broken(Rule::StaleArrayEdit) {
+                return self.read_first(now, id, self.live_majority(partition), outbox);
+            }
+            self.add_pending_writes(partition, &drafting.key, &mut entry);
+        }
         let is_expiry = matches!(drafting.intent, Intent::Expire { .. });
         let everything = Question { path: Path::ROOT, wall_ms: now.wall_ms };
         let folds = if is_increment { self.folds(&drafting.key.clone(), &entry) } else { None };
         let Some(Machine::Drafting(drafting)) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
         let view = View { folds, ..self.as_view(now, &entry, partition) };
-        match drafting.intent.draw_up(view, drafting.sealed.as_deref()) {
+        let sealed = drafting.sealed.as_deref();
+        let prepared = match is_drawn_up {
+            // The first try has taken effect, so its retry must not be refused or turn into an array edit.
+            true => drafting.intent.draw_up(view, sealed).map_err(PrepareError::from),
+            false => drafting.intent.prepare(view, sealed, drafting.expiry_ms != 0),
+        };
+        match prepared {
             Ok(_) if is_expiry && !everything.shows_any(&entry) => self.answer_missing(id, &entry, outbox),
             Ok(mut draft) => {
                 drafting.is_done_anew().into_iter().for_each(|covered| draft.cover_again(covered));
@@ -59,14 +73,14 @@ impl Peer {
                 }
                 self.spread(now, id, draft, outbox);
             }
-            Err(DraftError::Behind) if is_owner && !drafting.has_caught_up => self.catch_up(now, id, outbox),
-            Err(DraftError::Behind) => {
+            Err(PrepareError::Draft(DraftError::Behind)) if may_read => self.catch_up(now, id, outbox),
+            Err(PrepareError::Draft(DraftError::Behind)) => {
                 let message = "too few owners of the key can be reached to see what the context has seen: try again later, or \
                                write without a context"
                     .to_string();
                 self.fail(id, FailureKind::Unavailable, message, RETRY_HINT_MS, outbox);
             }
-            Err(error) => {
+            Err(PrepareError::Draft(error)) => {
                 let kind = match error {
                     DraftError::TooManySiblings(_) | DraftError::SiblingsTooLarge(_) => FailureKind::TooManySiblings,
                     DraftError::ValueTooLarge(_) | DraftError::DocumentTooLarge { .. } | DraftError::TooManyMembers(_) => {
@@ -78,7 +92,25 @@ impl Peer {
                 };
                 self.fail(id, kind, error.to_string(), 0, outbox);
             }
+            // The refusal may be due to a stale replica.
+            Err(_) if may_read => self.read_first(now, id, self.live_majority(partition), outbox),
+            Err(error @ (PrepareError::ArrayConflict(_) | PrepareError::ArrayChanged(_))) => {
+                self.fail(id, FailureKind::TooManySiblings, error.to_string(), 0, outbox);
+            }
+            Err(error) => self.fail(id, FailureKind::BadRequest, error.to_string(), 0, outbox),
         }
+    }
+
+    /// A majority of the owners, or all live ones if they are fewer: reading first must not refuse a write that can reach its W.
+    fn live_majority(&self, partition: PartitionId) -> usize {
+        let owners = self.owners_of(partition);
+        owners.iter().filter(|owner| self.is_live(**owner)).count().min(owners.len() / 2 + 1)
+    }
+
+    /// Merges this coordinator's writes that its replica has yet to apply, so that array edits of one batch build on each other.
+    fn add_pending_writes(&self, partition: PartitionId, key: &Bytes, entry: &mut Entry) {
+        entry.fill(self.clock_for(partition));
+        self.words.writes_of(key).filter_map(|packed| unpack(packed).ok()).for_each(|pending| entry.merge(pending));
     }
 
     fn remember(&mut self, id: OperationId, first: Remembered) {
@@ -134,6 +166,9 @@ impl Peer {
             return None;
         }
         let store = self.replica.store();
+        if let Some(placement) = &self.placement {
+            self.folding.sweep(|key, dot| store.clock(placement.partition(key)).contains(dot));
+        }
         let clock = store.clock(partition);
         let may_fold = self.folding.may_fold(key, |dot| clock.contains(dot) || entry.has_seen(dot));
         may_fold.then(|| store.began_behind(partition))
@@ -225,8 +260,10 @@ impl Peer {
             return self.fail(id, FailureKind::Unknown, message, 0, outbox);
         }
         // What came after the first try is not named: it may have been acknowledged since.
-        let before = entry.versions().iter().find(|version| version.dot == again.first).map(|version| version.time);
-        let scope = match drafting.sealed.is_none() {
+        let written = entry.versions().iter().find(|version| version.dot == again.first);
+        let before = written.map(|version| version.time);
+        let is_array_edit = written.zip(drafting.intent.target()).is_some_and(|(version, path)| version.is_array_above(path));
+        let scope = match drafting.sealed.is_none() && !is_array_edit {
             true => drafting.intent.draw_up(self.as_view(self.now, entry, partition), None).ok().and_then(Draft::scope),
             false => None,
         };
@@ -258,14 +295,20 @@ impl Peer {
 
     /// A patch whose context has seen more than this replica, or an expiry: the key is read from others first.
     pub(super) fn catch_up(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
+        let Some(drafting) = self.drafting(id) else { return };
+        let is_expiry = matches!(drafting.intent, Intent::Expire { .. });
+        // Of a patch those who have seen what its client saw; of an expiry those who have seen whatever was acknowledged.
+        let r = if is_expiry { self.owners_of(drafting.partition).len() / 2 + 1 } else { 1 };
+        self.read_first(now, id, r, outbox);
+    }
+
+    /// Updates the local replica from `r` owners, then prepares the write again.
+    fn read_first(&mut self, now: Now, id: OperationId, r: usize, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Drafting(drafting) = &mut operation.machine else { return };
         drafting.has_caught_up = true;
-        let is_expiry = matches!(drafting.intent, Intent::Expire { .. });
         let (partition, key, deadline_ms) = (drafting.partition, drafting.key.clone(), operation.deadline_ms);
         let must_see = drafting.sealed.as_ref().map(|sealed| sealed.live.clone()).filter(|live| !live.is_empty());
-        // Of a patch those who have seen what its client saw; of an expiry those who have seen whatever was acknowledged.
-        let r = if is_expiry { self.owners_of(partition).len() / 2 + 1 } else { 1 };
         let wanted = Wanted {
             id: self.next_operation_id(),
             to: ReplyTo::Write(id),

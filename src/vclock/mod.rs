@@ -2,6 +2,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod counter;
 mod document;
 mod dot;
 mod element;
@@ -20,9 +21,11 @@ mod time;
 mod typed;
 mod varint;
 
+pub use counter::counter_add;
+pub(crate) use document::array;
 pub use document::{
     Change, Conflict, DocumentError, Draft, Leaf, Members, Rendered, Value, draft, elements, leaves_from_json, merge_patch, remove,
-    render, set,
+    render, set, strip_bom,
 };
 pub use dot::{Actor, Dot, Dots, Start};
 pub use element::{element_member, element_name};

@@ -3,6 +3,7 @@
 //! **Client's syntax.** Names joined with dots: `address.city`. In a name, `\.` is a dot and `\\` a backslash; the empty name,
 //! which JSON allows, is written `\e`, alone. The empty text is the root: the value as a whole. So every path has exactly one
 //! spelling, and what is left out by mistake (`a..b`, `a.`) is an error and not a path.
+//! Below an array, a name is an index: `tags.0`.
 
 use crate::limits::{DOCUMENT_DEPTH_MAX, PATH_BYTES_MAX};
 use bytes::Bytes;
@@ -132,6 +133,11 @@ impl Path {
     /// The names, from the top down, as they were before escaping.
     pub fn segments(&self) -> impl Iterator<Item = Cow<'_, str>> {
         self.0.split_inclusive(|byte| *byte == END).map(|segment| segment_name(&segment[..segment.len() - 1]))
+    }
+
+    /// The segments that lead from `ancestor` to this path.
+    pub(crate) fn segments_below(&self, ancestor: &Path) -> Vec<Cow<'_, str>> {
+        self.segments().skip(ancestor.depth()).collect()
     }
 
     /// The path one name shorter; none for the root.

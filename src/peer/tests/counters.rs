@@ -218,17 +218,55 @@ fn a_fold_of_a_fold_that_nobody_got_shows_nothing_twice() {
 }
 
 #[test]
-fn a_sum_may_be_larger_than_what_one_increment_may_add() {
+fn an_increment_past_the_i64_range_is_refused() {
     let mut cluster = Cluster::new(3);
-    let at = cluster.owners("k")[0];
-    for amount in [i64::MAX, i64::MAX, 1, -1] {
-        written(cluster.ask(at, increment("k", "", amount)));
+    for (key, limit, step) in [("high", i64::MAX, 1), ("low", i64::MIN, -1)] {
+        let first = written(cluster.ask(0, tried(increment(key, "", limit), limit as u64, None))).coordinator;
+        for at in 0..3 {
+            let failure = failed(cluster.ask(at, increment(key, "", step)));
+            assert!(failure.kind == FailureKind::BadRequest && failure.message.contains("would overflow"), "{failure:?}");
+        }
+        written(cluster.ask(0, tried(increment(key, "", limit), limit as u64, Some(first))));
+        assert_eq!(cluster.found(1, key).value, counter(&limit.to_string()));
     }
-    let found = cluster.found(at, "k");
-    assert_eq!(found.value, counter("18446744073709551614"), "what would not fit is not folded");
-    written(cluster.ask(at, increment("low", "", i64::MIN)));
-    written(cluster.ask(at, increment("low", "", -1)));
-    assert_eq!(cluster.found(at, "low").value, counter("-9223372036854775809"));
+}
+
+#[test]
+fn a_counter_out_of_range_stays_readable_and_can_be_brought_back() {
+    let mut cluster = Cluster::new(3);
+    cluster.filter = Box::new(|to, message| to == 2 || !matches!(message, Message::Apply(_)));
+    for at in 0..2 {
+        written(cluster.ask(at, increment("k", "", i64::MAX)));
+    }
+    cluster.filter = Box::new(|_, _| true);
+    assert_eq!(cluster.found(2, "k").value, counter("18446744073709551614"));
+    assert_eq!(failed(cluster.ask(2, increment("k", "", 1))).kind, FailureKind::BadRequest);
+    for amount in [0, -1, i64::MIN, 2] {
+        written(cluster.ask(2, increment("k", "", amount)));
+    }
+    assert_eq!(cluster.found(2, "k").value, counter(&i64::MAX.to_string()));
+}
+
+#[test]
+fn stale_or_expired_amounts_cause_no_overflow_error() {
+    let mut cluster = Cluster::new(3);
+    written(cluster.ask(0, increment("k", "", i64::MAX)));
+    cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, Message::Apply(_)));
+    written(cluster.ask(0, increment("k", "", -5)));
+    cluster.filter = Box::new(|_, _| true);
+    written(cluster.ask(2, Request::Update(Update { ttl_ms: 100, ..Update::increment(bytes("k"), "", 5) })));
+    cluster.wait(200);
+    written(cluster.ask(2, increment("k", "", 7)));
+    assert_eq!(cluster.found(0, "k").value, counter("7"));
+}
+
+#[test]
+fn idle_counters_are_not_tracked_forever() {
+    let mut cluster = Cluster::new(3);
+    for n in 0..1_000 {
+        written(cluster.ask(0, increment(&format!("k{}", n / 2), "", 1)));
+    }
+    assert!(cluster.peer(0).folding.tracked_keys() < 200);
 }
 
 #[test]

@@ -27,8 +27,14 @@ pub(super) struct Parsed {
     pub(super) texts: Bytes,
 }
 
+/// The text without a leading UTF-8 byte order mark, which a JSON parser may ignore (RFC 8259, section 8.1).
+pub fn strip_bom(text: &[u8]) -> &[u8] {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+}
+
 /// Reads a JSON text that will stand below a path of this depth.
 pub(super) fn parse(text: &[u8], depth: usize) -> Result<Parsed, DocumentError> {
+    let text = strip_bom(text);
     if text.len() > DOCUMENT_BYTES_MAX {
         return Err(DocumentError::TooLarge { bytes: text.len() });
     }

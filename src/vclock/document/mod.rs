@@ -5,6 +5,7 @@
 //! strings are kept in their shortest escapes, so that equal strings are equal bytes; white space goes; the members of an object
 //! are in the order of their names' bytes, also inside arrays; of members of one name the last counts.
 
+pub(crate) mod array;
 mod json;
 mod members;
 mod merge_patch;
@@ -12,6 +13,7 @@ mod render;
 #[cfg(test)]
 mod tests;
 
+pub use json::strip_bom;
 pub use members::Members;
 pub use merge_patch::{Change, Draft, draft, elements, merge_patch, remove, set};
 pub use render::{Conflict, Rendered, Value, render};

@@ -50,7 +50,7 @@ pub struct Rendered {
 }
 
 /// What lies at and below a path, by the reader's clock: versions whose expiry is not after `now_ms` (milliseconds since 1970) are hidden.
-/// None if nothing is there. What lies above is not looked at: below a scalar or an array there is nothing.
+/// None if nothing is there. A path may lead into an array; the result then has the dot and the expiry of that array.
 ///
 /// * Objects have their members in the order of the names' bytes.
 /// * **Siblings**: several versions of one path that differ in kind or value are a conflict; equal ones are shown once.
@@ -80,7 +80,9 @@ pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> 
     }
     let from = versions.partition_point(|version| version.path < *at);
     let below = versions[from..].iter().take_while(|version| at.contains(&version.path));
-    let mut shown: Vec<&Version> = below.filter(|version| is_live(version)).collect();
+    let arrays: Vec<&Version> = versions[..from].iter().filter(|version| version.is_array_above(at) && is_live(version)).collect();
+    let elements = array_elements(&arrays, at, last_writer_wins);
+    let mut shown: Vec<&Version> = elements.iter().chain(below.filter(|version| is_live(version))).collect();
     let dots = shown.iter().map(|version| version.dot).collect();
     shown.retain(|version| version.kind != Kind::Term);
     if shown.is_empty() {
@@ -89,6 +91,15 @@ pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> 
     let mut painter = Painter { versions, ..Painter::default() };
     let value = painter.value_at(&shown, at.as_bytes().len(), last_writer_wins);
     Some(Rendered { value, conflicts: painter.conflicts, hidden: painter.hidden, dots, expiry_ms: painter.expiry_ms })
+}
+
+/// The values that sibling arrays have at a path, as if each were a leaf there.
+fn array_elements(arrays: &[&Version], at: &Path, last_writer_wins: bool) -> Vec<Version> {
+    let newest = arrays.iter().max_by_key(|array| (array.time, array.dot));
+    if last_writer_wins && newest.is_some_and(|array| array.array_element(at).is_none()) {
+        return Vec::new();
+    }
+    arrays.iter().filter_map(|array| Some(Version { path: at.clone(), value: array.array_element(at)?, ..**array })).collect()
 }
 
 /// One of the things that lie at a path: alone it is the value, beside others a sibling.
@@ -316,6 +327,5 @@ fn bytes_text(bytes: &[u8]) -> String {
 }
 
 fn sum(amounts: &[&Version]) -> i128 {
-    let amount = |version: &&Version| version.value[..].try_into().map_or(0, i64::from_le_bytes);
-    amounts.iter().map(|version| i128::from(amount(version))).sum()
+    amounts.iter().map(|version| i128::from(version.amount())).sum()
 }

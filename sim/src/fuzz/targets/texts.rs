@@ -6,8 +6,8 @@ use bytes::Bytes;
 use henge::cli::load_lines::parse_line;
 use henge::limits::DOCUMENT_PATH_BYTES_MAX;
 use henge::vclock::{
-    Actor, DocumentError, Dot, Draft, Entry, Leaf, Path, Sealed, Seen, Timestamp, Value, draft, leaves_from_json, merge_patch,
-    pack, render, set, unpack,
+    Actor, DocumentError, Dot, Draft, Entry, Kind, Leaf, Path, Sealed, Seen, Timestamp, Value, draft, leaves_from_json,
+    merge_patch, pack, render, set, unpack,
 };
 
 const JSON_WORDS: &[&[u8]] = &[
@@ -166,6 +166,16 @@ fn check_document(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let again = leaves_from_json(&text, &Path::ROOT).map_err(|error| format!("{text:?} is shown, and refused: {error}"))?;
     if again != leaves || shown(&written(&again, 1))? != Some(text.clone()) {
         return Err(format!("{text:?} is shown, and read as {again:?} instead of {leaves:?}"));
+    }
+    // Paths into arrays select well-formed parts of the stored text.
+    for leaf in leaves.iter().filter(|leaf| leaf.kind == Kind::Array).take(4) {
+        let Ok(first) = leaf.path.push("0") else { continue };
+        match render(&entry, &first, 0, false).and_then(|rendered| rendered.value) {
+            None if leaf.value == "[]" => {}
+            Some(Value::Json(element))
+                if leaf.value[1..].starts_with(&element) && b",]".contains(&leaf.value[1 + element.len()]) => {}
+            other => return Err(format!("the first element of {:?} is read as {other:?}", leaf.value)),
+        }
     }
     // The same below a path: there may be no room for it.
     let path = Path::parse("a.b").expect("a path");

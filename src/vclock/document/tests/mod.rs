@@ -1,5 +1,6 @@
 //! The laws of documents, and the model of them that the tests share: a plain tree.
 
+mod arrays;
 mod patches;
 mod reading;
 mod texts;

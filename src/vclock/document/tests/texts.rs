@@ -92,7 +92,7 @@ fn what_is_not_json_is_refused_with_its_place() {
         ("\"abc\\", 1, 1),
         ("1 2", 1, 3),
         ("{}\n}", 2, 1),
-        ("\u{feff}1", 1, 1),
+        ("\u{feff}\u{feff}1", 1, 1),
     ] {
         let error = leaves_from_json(text.as_bytes(), &Path::ROOT).unwrap_err();
         let DocumentError::Syntax { line: found_line, column: found_column, .. } = &error else { panic!("{text}: {error}") };

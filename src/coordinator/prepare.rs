@@ -1,0 +1,119 @@
+//! Writes whose meaning depends on the stored value: paths into arrays, and increments near the end of the counter range.
+//!
+//! An edit inside an array is a read-modify-write of the array's single leaf. It supersedes only the version that it was computed
+//! from. Superseding a concurrent version, as other writes without a context do, would undo an edit of another element.
+
+use super::draft::{Draft, DraftError, Intent, View, check_seen};
+use crate::vclock::array::{self, BadIndex};
+use crate::vclock::{
+    Actor, Change, Dot, Entry, Kind, Leaf, Path, Sealed, Seen, Timestamp, Value, Version, counter_add, render, set,
+};
+use bytes::Bytes;
+
+/// Why a write is refused. Nothing was done.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PrepareError {
+    #[error(transparent)]
+    Draft(#[from] DraftError),
+    #[error("cannot change `{0}`: {1}; to add an element, write the whole array")]
+    BadIndex(Path, BadIndex),
+    #[error("`{0}` is inside an array that has siblings: read the array, and write it whole with the context of that read")]
+    ArrayConflict(Path),
+    #[error("`{0}` is inside an array whose current version the context has not seen: read the array again, and use that context")]
+    ArrayChanged(Path),
+    #[error("`{0}` is inside an array, which expires as a whole: leave out the TTL, or write the whole array with it")]
+    TtlInArray(Path),
+    #[error("`{0}` is inside an array, which cannot hold counters or sets: write a plain value there, or use an object")]
+    CrdtInArray(Path),
+    #[error("`{0}` is inside a set, whose members have no positions or values: add or remove members, or replace the whole set")]
+    InsideSet(Path),
+    #[error("increment or decrement would overflow: {sum} plus {amount} is outside the signed 64-bit range of counters")]
+    Overflow { sum: i128, amount: i64 },
+}
+
+impl Intent {
+    /// The path of a write that sets or removes exactly one path. A merge patch has none: it never indexes into arrays.
+    pub(crate) fn target(&self) -> Option<&Path> {
+        match self.changes() {
+            [Change::Set { path, .. } | Change::Remove { path }] => Some(path),
+            _ => None,
+        }
+    }
+
+    /// True if the target has a segment that may be meant as an array index. A stale replica cannot tell whether it is one.
+    pub(crate) fn may_index(&self) -> bool {
+        let is_numeric = |segment: &str| !segment.is_empty() && segment.trim_start_matches('-').bytes().all(|b| b.is_ascii_digit());
+        self.target().is_some_and(|path| path.segments().any(|segment| is_numeric(&segment)))
+    }
+
+    /// Like [`Intent::draw_up`], but resolves the write against the stored value first.
+    pub(crate) fn prepare(&self, view: View<'_>, sealed: Option<&Sealed>, has_ttl: bool) -> Result<Draft, PrepareError> {
+        let is_in_array = |path: &Path| unexpired(view).any(|version| version.is_array_above(path));
+        if let Intent::Increment { path, amount, .. } = self {
+            if is_in_array(path) {
+                return Err(PrepareError::CrdtInArray(path.clone()));
+            }
+            let amounts = view.entry.versions().iter().filter(|version| version.kind == Kind::Amount && version.path == *path);
+            let sum = amounts.filter(|version| is_unexpired(view, version)).map(|version| i128::from(version.amount())).sum();
+            counter_add(sum, *amount).ok_or(PrepareError::Overflow { sum, amount: *amount })?;
+        }
+        match self.changes() {
+            [Change::Set { path, .. }] if has_ttl && is_in_array(path) => Err(PrepareError::TtlInArray(path.clone())),
+            [Change::Set { path, leaves }] if is_in_array(path) => edit_array(path, Some(&json_of(leaves, path)), view, sealed),
+            [Change::Set { path, .. }] if is_in_set(view, path) => Err(PrepareError::InsideSet(path.clone())),
+            [Change::Remove { path }] if is_in_array(path) => edit_array(path, None, view, sealed),
+            [Change::Remove { .. }] => Ok(self.draw_up(view, sealed)?.inheriting_expiry(view.entry)),
+            [Change::Add { path } | Change::Discard { path }, ..] if is_in_array(path) => {
+                Err(PrepareError::CrdtInArray(path.clone()))
+            }
+            _ => Ok(self.draw_up(view, sealed)?),
+        }
+    }
+
+    fn changes(&self) -> &[Change] {
+        if let Intent::Changes(changes) = self { changes } else { &[] }
+    }
+}
+
+/// Sets or removes a path inside an array.
+fn edit_array(path: &Path, value: Option<&[u8]>, view: View<'_>, sealed: Option<&Sealed>) -> Result<Draft, PrepareError> {
+    check_seen(view, sealed)?;
+    let is_known = |dot: Dot| sealed.is_none_or(|sealed| sealed.context.contains(dot) || sealed.live.contains(dot));
+    let known = || unexpired(view).filter(|version| is_known(version.dot));
+    let base = known().find(|version| version.is_array_above(path)).ok_or_else(|| PrepareError::ArrayChanged(path.clone()))?;
+    // Equal siblings are one value, as they are to a reader.
+    let is_copy = |version: &Version| (&version.path, version.kind, &version.value) == (&base.path, base.kind, &base.value);
+    if known().any(|version| base.path.contains(&version.path) && version.kind != Kind::Term && !is_copy(version)) {
+        return Err(PrepareError::ArrayConflict(path.clone()));
+    }
+    let edited = array::edit(&base.value, &path.segments_below(&base.path), value)
+        .map_err(|error| PrepareError::BadIndex(path.clone(), error))?
+        .expect("the path is below the array, so the array remains");
+    let rewrite = Intent::Changes(set(base.path.clone(), &edited).map_err(DraftError::from)?);
+    let copies: Seen = known().filter(|version| is_copy(version)).map(|version| version.dot).collect();
+    let read = Sealed { live: Seen::new(), context: copies };
+    Ok(rewrite.draw_up(view, Some(&read))?.inheriting_expiry(view.entry).continuing(view.entry, sealed))
+}
+
+fn is_in_set(view: View<'_>, path: &Path) -> bool {
+    let mut sets = unexpired(view).filter(|version| version.kind == Kind::Element).filter_map(|version| version.path.parent());
+    sets.any(|set| set != *path && set.contains(path))
+}
+
+fn unexpired(view: View<'_>) -> impl Iterator<Item = &Version> {
+    view.entry.versions().iter().filter(move |version| is_unexpired(view, version))
+}
+
+fn is_unexpired(view: View<'_>, version: &Version) -> bool {
+    !(1..=view.wall_ms).contains(&view.entry.expiry_of(version))
+}
+
+/// The JSON text that was split into these leaves.
+fn json_of(leaves: &[Leaf], path: &Path) -> Bytes {
+    let version = |(counter, leaf): (u64, &Leaf)| leaf.clone().into_version(Dot { actor: Actor(0), counter }, Timestamp(0), 0);
+    let entry = Entry::new((1..).zip(leaves).map(version).collect::<Vec<_>>(), Seen::new());
+    match render(&entry, path, 0, false).and_then(|rendered| rendered.value) {
+        Some(Value::Json(json)) => json,
+        other => unreachable!("the leaves of one JSON value render as {other:?}"),
+    }
+}

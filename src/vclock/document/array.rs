@@ -1,0 +1,138 @@
+//! Paths into arrays. An array is stored as one leaf of JSON text, so these functions read and rewrite that text.
+
+use super::json::strip_bom;
+use crate::vclock::{Kind, Path, Version};
+use bytes::Bytes;
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// A path segment that selects no element of an array.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{segment:?} is not an index into an array of length {length} (indexes count from 0)")]
+pub(crate) struct BadIndex {
+    segment: String,
+    length: usize,
+}
+
+type Members<'a> = BTreeMap<String, &'a RawValue>;
+
+/// The top level of a JSON value. Children stay text, which preserves the spelling of numbers.
+enum Node<'a> {
+    Array(Vec<&'a RawValue>),
+    Object(Members<'a>),
+    Scalar,
+}
+
+impl<'a> Node<'a> {
+    fn parse(json: &'a [u8]) -> Node<'a> {
+        match json.trim_ascii_start().first() {
+            Some(b'[') => serde_json::from_slice(json).map_or(Node::Scalar, Node::Array),
+            Some(b'{') => serde_json::from_slice(json).map_or(Node::Scalar, Node::Object),
+            _ => Node::Scalar,
+        }
+    }
+
+    fn child(&self, segment: &str) -> Option<&'a [u8]> {
+        match self {
+            Node::Array(elements) => index(segment, elements.len()).ok().map(|at| text(elements[at])),
+            Node::Object(members) => members.get(segment).copied().map(text),
+            Node::Scalar => None,
+        }
+    }
+
+    /// The members of an object; anything else counts as an empty one.
+    fn into_members(self) -> BTreeMap<String, Cow<'a, [u8]>> {
+        let Node::Object(members) = self else { return BTreeMap::new() };
+        members.into_iter().map(|(name, value)| (name, text(value).into())).collect()
+    }
+}
+
+fn text(value: &RawValue) -> &[u8] {
+    value.get().as_bytes()
+}
+
+/// Indexes are spelled as in RFC 6901: decimal, without a sign or leading zeros.
+fn index(segment: &str, length: usize) -> Result<usize, BadIndex> {
+    let index = segment.parse().ok().filter(|index: &usize| *index < length && index.to_string() == segment);
+    index.ok_or_else(|| BadIndex { segment: segment.to_owned(), length })
+}
+
+fn object_text(members: BTreeMap<String, Cow<'_, [u8]>>) -> Vec<u8> {
+    let mut out = vec![b'{'];
+    for (name, value) in members {
+        if out.len() > 1 {
+            out.push(b',');
+        }
+        super::json::write_string(&name, &mut out);
+        out.push(b':');
+        out.extend_from_slice(&value);
+    }
+    out.push(b'}');
+    out
+}
+
+impl Version {
+    /// True if this is an array and `path` leads into it.
+    pub(crate) fn is_array_above(&self, path: &Path) -> bool {
+        self.kind == Kind::Array && self.path != *path && self.path.contains(path)
+    }
+
+    /// The JSON text at `path`, if this is an array that has a value there.
+    pub(crate) fn array_element(&self, path: &Path) -> Option<Bytes> {
+        if !self.is_array_above(path) {
+            return None;
+        }
+        select(&self.value, &path.segments_below(&self.path)).map(|element| self.value.slice_ref(element))
+    }
+}
+
+/// The value at a relative path of a JSON text.
+pub(crate) fn select<'a>(json: &'a [u8], segments: &[Cow<'_, str>]) -> Option<&'a [u8]> {
+    segments.iter().try_fold(json, |json, segment| Node::parse(json).child(segment))
+}
+
+/// True if a relative path leads into an array of a JSON text, with a valid index or not.
+pub(crate) fn enters_array(json: &[u8], segments: &[Cow<'_, str>]) -> bool {
+    let Some((segment, rest)) = segments.split_first() else { return false };
+    match Node::parse(json) {
+        Node::Array(_) => true,
+        node => node.child(segment).is_some_and(|child| enters_array(child, rest)),
+    }
+}
+
+/// A JSON text with `value` set at a relative path, or with that path removed if there is no value. `None` if the text as a whole
+/// is removed. Objects behave as they do outside arrays: a set creates missing ones, and removing a missing member changes nothing.
+pub(crate) fn edit(json: &[u8], segments: &[Cow<'_, str>], value: Option<&[u8]>) -> Result<Option<Vec<u8>>, BadIndex> {
+    let Some((segment, rest)) = segments.split_first() else { return Ok(value.map(<[u8]>::to_vec)) };
+    Ok(Some(match Node::parse(json) {
+        Node::Array(elements) => {
+            let at = index(segment, elements.len())?;
+            let edited = edit(text(elements[at]), rest, value)?;
+            let mut elements: Vec<&[u8]> = elements.into_iter().map(text).collect();
+            elements.splice(at..=at, edited.as_deref());
+            [b"[", &elements.join(&b',')[..], b"]"].concat()
+        }
+        node if value.is_none() && node.child(segment).is_none() => json.to_vec(),
+        node => {
+            let mut members = node.into_members();
+            let old = members.remove(segment.as_ref()).unwrap_or_default();
+            members.extend(edit(&old, rest, value)?.map(|new| (segment.to_string(), new.into())));
+            object_text(members)
+        }
+    }))
+}
+
+/// Applies an RFC 7396 merge patch to a member's JSON text (empty if it is missing). `None` if the patch removes the member.
+///
+/// Requires: the patch is a valid document, which bounds the recursion.
+pub(crate) fn merge(json: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
+    let patch = strip_bom(patch).trim_ascii();
+    let Node::Object(changes) = Node::parse(patch) else { return (patch != b"null").then(|| patch.to_vec()) };
+    let mut members = Node::parse(json).into_members();
+    for (name, change) in changes {
+        let old = members.remove(&name).unwrap_or_default();
+        members.extend(merge(&old, text(change)).map(|new| (name, new.into())));
+    }
+    Some(object_text(members))
+}
