@@ -11,7 +11,7 @@ use super::write::{Terms, write};
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::Request as Asked;
 use crate::message::{Body, PatchBody, Put, Remove, Update};
-use crate::vclock::{Path, leaves_from_json};
+use crate::vclock::{Path, leaves_from_json, strip_bom};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use bytes::Bytes;
@@ -56,6 +56,7 @@ pub(super) async fn patch(State(serving): State<Serving>, request: Request) -> A
     let arrived = arrived(&serving, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
     let json = below(&path, arrived.bytes.clone())?;
     let request = update(key.clone(), PatchBody::Merge { json }, &terms);
+    let request = super::array_patch::resolve(&serving, &path, &arrived.bytes, request).await?;
     write(&serving, &key, &terms, request, StatusCode::NO_CONTENT).await
 }
 
@@ -100,7 +101,7 @@ fn below(path: &Path, patch: Bytes) -> Result<Bytes, Problem> {
         wrapped.extend(serde_json::Value::from(name).to_string().bytes());
         wrapped.push(b':');
     }
-    wrapped.extend(&patch);
+    wrapped.extend(strip_bom(&patch));
     wrapped.resize(wrapped.len() + path.depth(), b'}');
     Ok(wrapped.into())
 }

@@ -3,6 +3,7 @@
 //! [`connection`] serves a connection: deadlines, the bounds of a head, stopping. [`routes`] says which function answers which path, and who is let
 //! in at all. What the functions share is a file each: keys and paths, the query, contexts, conditions, bodies, problems.
 
+mod array_patch;
 mod batch;
 mod body;
 mod conditional;
