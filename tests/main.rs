@@ -7,6 +7,7 @@ mod resp_client;
 mod comparing_bytes;
 mod damage;
 mod deployment;
+mod documents;
 mod gossip;
 mod handoff;
 mod http;

@@ -1,8 +1,9 @@
 //! `henge del`: removes a key, or what lies at a path of it.
 
+use super::dotted_key::{self, Access};
 use super::key_path::KeyPath;
 use super::request_flags::WriteFlags;
-use super::{Exit, Global, receipt};
+use super::{Exit, Global, output, receipt};
 use crate::client::Client;
 use crate::message::Remove;
 
@@ -11,7 +12,7 @@ use crate::message::Remove;
 #[command(
     after_help = "In KEY.path the key ends at the first dot; write \\. for a dot that belongs to the key: `del www\\.example\\.org` \
                         removes a whole key. With PATH as an argument of its own, KEY is taken as it stands, and an empty PATH means all of it. \
-                        Removing what is not there is no error."
+                        Removing what is not there is no error, except for a bad array index: `del ada.tags.0` removes the first element."
 )]
 pub struct Args {
     /// KEY, or KEY.path
@@ -26,18 +27,25 @@ pub struct Args {
 /// Connects and removes.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let remove = request(&args)?;
-    write(remove, &args.flags, &global.connect().await?, global.json).await
+    write(remove, &args, &global.connect().await?, global.json).await
 }
 
 /// Removes, on a connection that is there.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
-    write(request(&args)?, &args.flags, client, json).await
+    write(request(&args)?, &args, client, json).await
 }
 
-async fn write(remove: Remove, flags: &WriteFlags, client: &Client, json: bool) -> Result<(), Exit> {
+async fn write(remove: Remove, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
+    if args.path.is_none() {
+        dotted_key::check(&args.key, Access::Existing, client).await?;
+    }
     let key = remove.key.clone();
     let done = client.remove(remove).await?;
-    receipt::show("removed", &key, &done, flags, client, json)
+    // `del a b` removes two keys in Redis.
+    if let Some(path) = args.path.as_ref().filter(|path| !path.is_empty() && done.covered.is_empty()) {
+        output::remark(format!("warning: nothing was removed at path {path} of key {}; del takes one key at a time", args.key));
+    }
+    receipt::show("removed", &key, &done, &args.flags, client, json)
 }
 
 fn request(args: &Args) -> Result<Remove, Exit> {

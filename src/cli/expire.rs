@@ -67,7 +67,11 @@ async fn ask(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<(),
             output::print_line(serde_json::json!({ "key": output::key_text(&key), "found": false }))?;
             Err(Exit::silent(Exit::NOT_FOUND))
         }
-        None => Err(Exit::new(Exit::NOT_FOUND, format!("{} is not there", output::key_text(&key)))),
+        None => {
+            let hint =
+                if key.contains(&b'.') { " (expire takes a whole key; `patch --ttl` sets the expiry of a path)" } else { "" };
+            Err(Exit::new(Exit::NOT_FOUND, format!("{} is not there{hint}", output::key_text(&key))))
+        }
     }
 }
 

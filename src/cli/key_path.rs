@@ -30,7 +30,13 @@ impl KeyPath {
         Ok(KeyPath { key: whole_key(&key)?, path: path.to_string() })
     }
 
-    /// The same, and there has to be a path.
+    /// The `KEY.path` argument that parses to this key and path.
+    pub(super) fn to_argument(&self) -> String {
+        let key = String::from_utf8_lossy(&self.key).replace('\\', r"\\").replace('.', r"\.");
+        if self.path.is_empty() { key } else { format!("{key}.{}", self.path) }
+    }
+
+    /// Like [`KeyPath::read`], and there has to be a path.
     pub(super) fn read_with_path(key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
         let read = KeyPath::read(key, path)?;
         if read.path.is_empty() {
@@ -95,6 +101,7 @@ mod tests {
             ("käse.größe", "käse", "größe"),
         ] {
             assert_eq!(read(text), Some((key.to_string(), path.to_string())), "{text}");
+            assert_eq!(KeyPath::read(text, None).unwrap().to_argument(), text);
         }
     }
 

@@ -168,7 +168,7 @@ fn tell_loaded(load: &Load, took: Duration, json: bool) -> Result<Option<Exit>, 
         ))?;
     }
     Ok(if let Some(error) = failed {
-        Some(Exit::new(Exit::USAGE, format!("the file could not be read to its end: {error}; {lines} lines were")))
+        Some(Exit::new(Exit::USAGE, format!("the file could not be read to its end: {error}; {lines} lines were read")))
     } else if load.is_given_up() || unacked > 0 {
         let rest = if load.is_given_up() { ", and the file was not read to its end" } else { "" };
         let message =

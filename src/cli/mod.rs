@@ -6,6 +6,7 @@ mod check;
 mod completions;
 mod config;
 mod del;
+mod dotted_key;
 mod exit;
 mod expire;
 mod form;

@@ -3,7 +3,7 @@
 use super::key_path::whole_key;
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::typed_value::{piped_body, typed_json};
-use super::{Exit, Global, output, receipt};
+use super::{Exit, Global, dotted_key, output, receipt};
 use crate::client::Client;
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::{Body, Put};
@@ -58,6 +58,7 @@ pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<()
 
 async fn write(put: Put, flags: &WriteFlags, client: &Client, json: bool) -> Result<(), Exit> {
     let key = put.key.clone();
+    dotted_key::warn_if_path(&output::key_text(&key), client).await;
     let done = client.put(put).await?;
     receipt::show("put", &key, &done, flags, client, json)
 }

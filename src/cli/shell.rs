@@ -72,7 +72,8 @@ pub async fn run(_: Args, global: &Global) -> Result<(), Exit> {
 async fn obey(client: &Client, json: bool) -> Result<(), Exit> {
     for line in std::io::stdin().lock().lines() {
         let line = line.map_err(|error| Exit::new(Exit::USAGE, format!("standard input cannot be read: {error}")))?;
-        if !line.trim_start().starts_with('#') && !perform(&line, client, json).await? {
+        let line = line.trim_start_matches('\u{feff}');
+        if !line.trim_start().starts_with('#') && !perform(line, client, json).await? {
             break;
         }
     }

@@ -4,16 +4,16 @@
 //! * Text that begins like JSON's brackets or strings and is none is a mistake, and an error.
 //! * Any other text is a string: `hello` means what `"hello"` means.
 
-use super::Exit;
+use super::{Exit, output};
 use crate::message::Body;
-use crate::vclock::{DocumentError, Path, leaves_from_json};
+use crate::vclock::{DocumentError, Path, leaves_from_json, strip_bom};
 use bytes::Bytes;
 
 /// The JSON text that a typed value stands for. `at` says where it will stand, for the depth. Exit code 2 if it is broken JSON, 4 if it is
 /// over a limit.
 pub(super) fn typed_json(text: &str, at: &Path) -> Result<Bytes, Exit> {
     match leaves_from_json(text.as_bytes(), at) {
-        Ok(_) => Ok(Bytes::copy_from_slice(text.as_bytes())),
+        Ok(_) => Ok(Bytes::copy_from_slice(strip_bom(text.as_bytes()))),
         Err(DocumentError::Syntax { .. }) if !looks_like_json(text.as_bytes()) => {
             Ok(serde_json::Value::from(text).to_string().into())
         }
@@ -24,23 +24,46 @@ pub(super) fn typed_json(text: &str, at: &Path) -> Result<Bytes, Exit> {
 /// What comes through a pipe: JSON is a document, everything else is kept as the bytes that it is.
 /// Exit codes as of [`typed_json`].
 pub(super) fn piped_body(bytes: Bytes) -> Result<Body, Exit> {
+    let is_json = |text: &str| leaves_from_json(text.as_bytes(), &Path::ROOT).is_ok();
+    if let Some(text) = decode_utf16(&bytes).filter(|text| is_json(text)) {
+        return Ok(Body::Json(text.into()));
+    }
     match leaves_from_json(&bytes, &Path::ROOT) {
-        Ok(_) => Ok(Body::Json(bytes)),
-        Err(DocumentError::Syntax { .. }) if !looks_like_json(&bytes) => Ok(Body::Bytes(bytes)),
+        Ok(_) => Ok(Body::Json(bytes.slice_ref(strip_bom(&bytes)))),
+        Err(DocumentError::Syntax { .. }) if !looks_like_json(&bytes) => {
+            let legible = String::from_utf8_lossy(&bytes).replace('\0', "");
+            if looks_like_json(legible.as_bytes()) && is_json(&legible) {
+                output::remark(
+                    "warning: the input resembles JSON but is not UTF-8, so it is stored as bytes; convert it to store a document",
+                );
+            }
+            Ok(Body::Bytes(bytes))
+        }
         Err(error) => Err(refused(&error)),
     }
+}
+
+/// Decodes UTF-16 that starts with a byte order mark, as Windows tools write it.
+fn decode_utf16(bytes: &[u8]) -> Option<String> {
+    let ([bom, units @ ..], []) = bytes.as_chunks::<2>() else { return None };
+    let unit = match bom {
+        [0xff, 0xfe] => u16::from_le_bytes,
+        [0xfe, 0xff] => u16::from_be_bytes,
+        _ => return None,
+    };
+    char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
 /// JSON and nothing else, for a merge patch. Exit codes as of [`typed_json`].
 pub(super) fn strict_json(text: &str) -> Result<Bytes, Exit> {
     match leaves_from_json(text.as_bytes(), &Path::ROOT) {
-        Ok(_) => Ok(Bytes::copy_from_slice(text.as_bytes())),
+        Ok(_) => Ok(Bytes::copy_from_slice(strip_bom(text.as_bytes()))),
         Err(error) => Err(refused(&error)),
     }
 }
 
 fn looks_like_json(bytes: &[u8]) -> bool {
-    let first = bytes.iter().find(|byte| !byte.is_ascii_whitespace());
+    let first = strip_bom(bytes).iter().find(|byte| !byte.is_ascii_whitespace());
     matches!(first, Some(b'{' | b'[' | b'"')) && std::str::from_utf8(bytes).is_ok()
 }
 

@@ -1,5 +1,6 @@
 //! `henge why`: why a read of a key says what it says.
 
+use super::dotted_key::{self, Access};
 use super::key_path::KeyPath;
 use super::{Exit, Global, output};
 use crate::client::Client;
@@ -29,12 +30,15 @@ pub struct Args {
 
 /// Connects and asks.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
-    let asked = KeyPath::read(&args.key, args.path.as_deref())?;
-    ask(asked, args.deadline, &global.connect().await?, global.json).await
+    KeyPath::read(&args.key, args.path.as_deref())?;
+    run_on(args, &global.connect().await?, global.json).await
 }
 
 /// Asks, on a connection that is there.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+    if args.path.is_none() {
+        dotted_key::check(&args.key, Access::Existing, client).await?;
+    }
     ask(KeyPath::read(&args.key, args.path.as_deref())?, args.deadline, client, json).await
 }
 

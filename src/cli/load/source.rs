@@ -176,7 +176,10 @@ impl Source {
 fn read_all(mut input: impl BufRead, progress: &Progress, sender: &mpsc::Sender<Batch>) {
     let (mut batch, mut batch_bytes, mut text, mut number) = (empty(), 0, Vec::new(), 0_u64);
     loop {
-        let read = read_line(&mut input, &mut text);
+        let mut read = read_line(&mut input, &mut text);
+        if number == 0 && matches!(text[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+            read = Err(std::io::Error::other("it is UTF-16; convert it with `iconv -f UTF-16 -t UTF-8`"));
+        }
         let ended = match &read {
             Ok(0) | Err(_) => true,
             Ok(bytes) => {

@@ -9,11 +9,10 @@ pub(super) fn words(line: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
     while let Some(first) = rest.chars().next() {
-        let (word, after) = match first {
-            '{' | '[' => bracketed(rest)?,
-            _ => plain(rest)?,
-        };
-        words.push(word);
+        let (head, after) = if matches!(first, '{' | '[') { bracketed(rest)? } else { (String::new(), rest) };
+        // Only white space ends a word: `{user}:1` is one key.
+        let (tail, after) = plain(after)?;
+        words.push(head + &tail);
         rest = after.trim_start();
     }
     Ok(words)
@@ -74,6 +73,7 @@ mod tests {
         for (line, expected) in [
             ("", &[][..]),
             ("   ", &[]),
+            ("del {user}:1", &["del", "{user}:1"]),
             ("GET ada", &["GET", "ada"]),
             ("put  greeting\t'hello  world'", &["put", "greeting", "hello  world"]),
             (r#"put k "say \"hi\" \n""#, &["put", "k", r#"say "hi" \n"#]),

@@ -1,0 +1,114 @@
+//! Keys that contain dots. `a@example.org` is one key to `put` and `get`, but key `a@example` and path `org` to the commands that
+//! take `KEY.path`. Stored data never changes how an argument is parsed; it only decides whether to stop or warn.
+
+use super::key_path::{KeyPath, whole_key};
+use super::{Exit, output};
+use crate::client::{Client, Read};
+use crate::message::{Failure, Get, Quorum};
+
+/// How long one lookup may delay the command that it guards.
+const LOOKUP_DEADLINE_MS: u32 = 2_000;
+
+/// How a command uses the path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    /// It reads or removes an existing value.
+    Existing,
+    /// It sets the path, which is often new.
+    Set,
+    /// It increments a counter, which may be new.
+    Increment,
+}
+
+/// Checks a `KEY.path` argument against stored keys that extend past its first dot. Exit code 2 if only such a key exists; a
+/// warning if the parsed reading exists too.
+pub(super) async fn check(argument: &str, access: Access, client: &Client) -> Result<(), Exit> {
+    let parsed = KeyPath::read(argument, None)?;
+    match find_other_reading(argument, &parsed, access, client).await {
+        Ok(None) => {}
+        Ok(Some((other, parsed_exists))) => {
+            let (meaning, key, spelling) = (describe(&parsed), output::key_text(&other.key), quote(&other.to_argument()));
+            if !parsed_exists {
+                let flag = if access == Access::Increment { "--path " } else { "" };
+                let explicit = format!("{} {flag}{}", quote(&output::key_text(&parsed.key)), quote(&parsed.path));
+                let message = format!(
+                    "{argument} means {meaning}, which does not exist, but the key {key} does; nothing was done. \
+                     For that key write {spelling}; for {meaning} write {explicit}"
+                );
+                return Err(Exit::new(Exit::USAGE, message));
+            }
+            output::remark(format!("warning: using {meaning}; the key {key} also exists, and is named by {spelling}"));
+        }
+        Err(_) => {
+            output::remark(format!("warning: using {}; could not check whether {argument} is a key itself", describe(&parsed)))
+        }
+    }
+    Ok(())
+}
+
+/// For commands that write a literal key: warns if the argument also names an existing path of another key.
+pub(super) async fn warn_if_path(argument: &str, client: &Client) {
+    if let Ok(parsed) = KeyPath::read_with_path(argument, None)
+        && exists(&parsed.key, &parsed.path, client).await == Ok(true)
+    {
+        output::remark(format!(
+            "warning: using {argument} as a whole key; {} also exists, and is changed with `patch KEY.path VALUE`",
+            describe(&parsed)
+        ));
+    }
+}
+
+/// The longest other reading that exists, and whether the parsed one does.
+async fn find_other_reading(
+    argument: &str,
+    parsed: &KeyPath,
+    access: Access,
+    client: &Client,
+) -> Result<Option<(KeyPath, bool)>, Failure> {
+    for other in other_readings(argument, parsed) {
+        if exists(&other.key, if access == Access::Existing { &other.path } else { "" }, client).await? {
+            let path = if access == Access::Set { "" } else { &parsed.path };
+            return Ok(Some((other, exists(&parsed.key, path, client).await?)));
+        }
+    }
+    Ok(None)
+}
+
+/// The argument as a literal key, then split at each later dot. An argument with escapes is explicit about its dots.
+fn other_readings(argument: &str, parsed: &KeyPath) -> Vec<KeyPath> {
+    let dots = argument.rmatch_indices('.').filter(|_| !argument.contains('\\'));
+    let splits = std::iter::once((argument, "")).chain(dots.map(|(at, _)| (&argument[..at], &argument[at + 1..])));
+    let readings = splits.filter_map(|(key, path)| Some(KeyPath { key: whole_key(key).ok()?, path: path.to_owned() }));
+    readings.filter(|reading| reading != parsed).collect()
+}
+
+async fn exists(key: &[u8], path: &str, client: &Client) -> Result<bool, Failure> {
+    Ok(matches!(look_up(key, path, client).await?, Read::Found(_)))
+}
+
+/// Reads from a majority, or else from one owner: the guarded command may need no majority.
+pub(super) async fn look_up(key: &[u8], path: &str, client: &Client) -> Result<Read, Failure> {
+    let get = |r| Get {
+        key: key.to_vec().into(),
+        path: path.to_owned(),
+        r,
+        session: Default::default(),
+        last_writer_wins: false,
+        deadline_ms: LOOKUP_DEADLINE_MS,
+        wants_context: false,
+    };
+    match client.get(get(Quorum::Default)).await {
+        Ok(read) => Ok(read),
+        Err(_) => client.get(get(Quorum::Exactly(1))).await,
+    }
+}
+
+fn describe(place: &KeyPath) -> String {
+    let key = output::key_text(&place.key);
+    if place.path.is_empty() { format!("key {key}") } else { format!("path {} of key {key}", place.path) }
+}
+
+/// Quotes a word for a POSIX shell and for `henge shell`.
+fn quote(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r#"'"'"'"#))
+}

@@ -1,0 +1,175 @@
+//! Keys, paths and JSON through the CLI, the shell and HTTP.
+
+use crate::harness::process::{Ended, PROGRAM};
+use crate::harness::{Cluster, Folder, PATIENCE, Peer, free_ports, says};
+use std::fs::File;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+/// Three peers, the first with an HTTP listener.
+struct Store {
+    cluster: Cluster,
+    http: String,
+}
+
+impl Store {
+    async fn start(name: &str) -> Store {
+        let folder = Folder::new(name);
+        let mut peers: Vec<Peer> = (1..=3).map(|n| Peer::new(folder.path(), &format!("peer-{n}"))).collect();
+        let http = format!("127.0.0.1:{}", free_ports(1));
+        peers[0].arguments = vec!["--http".into(), http.clone()];
+        Store { cluster: Cluster::of(peers, folder).await, http }
+    }
+
+    /// Runs a command, split at spaces, and asserts its exit code.
+    async fn pipe(&self, line: &str, input: &[u8], code: i32) -> Ended {
+        let file = self.cluster.folder.path().join("input");
+        std::fs::write(&file, input).unwrap();
+        let mut command = Command::new(PROGRAM);
+        command.env_clear().args(line.split(' ')).args(["--peer", &self.cluster.peers[0].address]);
+        let running = command.stdin(File::open(file).unwrap()).kill_on_drop(true).output();
+        let output = timeout(PATIENCE, running).await.unwrap().unwrap();
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
+        let ended = Ended { code: output.status.code(), said: text(&output.stdout), complained: text(&output.stderr) };
+        assert_eq!(ended.code, Some(code), "{line}: {ended:?}");
+        ended
+    }
+
+    /// The output of a command that succeeds without a warning.
+    async fn stdout(&self, line: &str) -> String {
+        let ended = self.pipe(line, b"", 0).await;
+        assert_eq!(ended.complained, "", "{line}");
+        ended.said
+    }
+
+    async fn stderr(&self, line: &str, code: i32) -> String {
+        self.pipe(line, b"", code).await.complained
+    }
+
+    /// Sends `METHOD /path`, asserts the status, and returns the body.
+    async fn http(&self, request: &str, json: &str, status: u16) -> String {
+        let mut socket = TcpStream::connect(&self.http).await.unwrap();
+        let headers = format!("Host: {}\r\nConnection: close\r\nContent-Type: application/json", self.http);
+        let sent = format!("{request} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n{json}", json.len());
+        socket.write_all(sent.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        timeout(PATIENCE, socket.read_to_string(&mut response)).await.unwrap().unwrap();
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{request}: {response}");
+        response.split_once("\r\n\r\n").unwrap().1.to_owned()
+    }
+}
+
+#[tokio::test]
+async fn http_paths_index_into_arrays() {
+    let store = Store::start("documents-http").await;
+    store.http("PUT /doc/u?w=all", r#"{"tags":["a","b"]}"#, 201).await;
+    for (request, body, status, tags) in [
+        ("PUT /doc/u/tags/0", r#""z""#, 201, r#"["z","b"]"#),
+        ("GET /doc/u/tags/2", "", 404, r#"["z","b"]"#),
+        ("PUT /doc/u/tags/2", "1", 400, r#"["z","b"]"#),
+        ("PUT /doc/u/tags/0?ttl=5", "1", 400, r#"["z","b"]"#),
+        ("PATCH /doc/u/tags/x", "{}", 400, r#"["z","b"]"#),
+        ("DELETE /doc/u/tags/-1", "", 400, r#"["z","b"]"#),
+        ("PUT /doc/u/tags/1", r#"{"m":[1.0,2],"x":1}"#, 201, r#"["z",{"m":[1.0,2],"x":1}]"#),
+        ("PATCH /doc/u/tags/1", "\u{feff}{\"x\":null,\"y\":2}", 204, r#"["z",{"m":[1.0,2],"y":2}]"#),
+        ("DELETE /doc/u/tags/0", "", 204, r#"[{"m":[1.0,2],"y":2}]"#),
+        ("PATCH /doc/u/tags/0/m/1", "null", 204, r#"[{"m":[1.0],"y":2}]"#),
+    ] {
+        store.http(request, body, status).await;
+        assert_eq!(store.http("GET /doc/u/tags", "", 200).await, tags, "{request}");
+    }
+    assert_eq!(store.http("GET /doc/u/tags/0/m/0", "", 200).await, "1.0");
+
+    // Names in the body of a merge patch are never indexes (RFC 7396).
+    store.http("PATCH /doc/u/tags", "\u{feff}{\"0\":1}", 204).await;
+    assert_eq!(store.http("GET /doc/u", "", 200).await, r#"{"tags":{"0":1}}"#);
+
+    let context = store.stdout("put c [0] --print-context").await;
+    for sibling in ["[1]", "[2]"] {
+        store.stdout(&format!("put c {sibling} --context={context}")).await;
+    }
+    for (method, body, status) in [("PUT", "3", 409), ("PATCH", "3", 409), ("DELETE", "", 409), ("GET", "", 300)] {
+        store.http(&format!("{method} /doc/c/0"), body, status).await;
+    }
+}
+
+#[tokio::test]
+async fn cli_paths_index_into_arrays() {
+    let store = Store::start("documents-cli").await;
+    store.stdout(r#"put u {"tags":["a","b"]}"#).await;
+    store.stdout("patch u.tags.0 z").await;
+    assert_eq!(store.stdout("query u.tags.0").await, "z");
+    says(&store.stdout("why u.tags.0").await, &["tags"]);
+    says(&store.stderr("patch u.tags.2 z", 4).await, &["tags.2", "length 2"]);
+    says(&store.stderr("incr u.tags.0", 4).await, &["inside an array"]);
+    store.stdout("del u.tags.1").await;
+    store.stderr("query u.tags.1", 1).await;
+    assert_eq!(store.stdout("get u").await, r#"{"tags":["z"]}"#);
+}
+
+#[tokio::test]
+async fn a_key_with_dots_is_not_silently_taken_for_a_path() {
+    let store = Store::start("documents-dots").await;
+    store.stdout(r#"put a@example.org {"n":1}"#).await;
+    for (command, value) in [("del", ""), ("query", ""), ("why", ""), ("incr", ""), ("patch", " 2")] {
+        for path in ["", ".n"] {
+            let error = store.stderr(&format!("{command} a@example.org{path}{value}"), 2).await;
+            says(&error, &[&format!(r"'a@example\.org{path}'")]);
+        }
+    }
+    says(&store.pipe("shell", b"del a@example.org", 0).await.complained, &[r"'a@example\.org'"]);
+    store.stderr("get a@example", 1).await;
+
+    assert_eq!(store.stdout("incr a@example --path org").await, "1");
+    for line in ["put a@example.org {}", r#"patch a@example.org --merge {"n":2}"#, "query a@example.org", "del a@example.org"] {
+        says(&store.stderr(line, 0).await, &["warning", "path org of key a@example"]);
+    }
+    assert_eq!(store.stdout("get a@example").await, "{}");
+    assert_eq!(store.stdout(r"query a@example\.org.n").await, "2");
+    store.stdout(r"del a@example\.org").await;
+    says(&store.stderr("expire a@example.org 5", 1).await, &["whole key"]);
+    store.stdout("del a@example.org").await;
+    says(&store.stderr("del a@example other", 0).await, &["one key at a time"]);
+}
+
+#[tokio::test]
+async fn byte_order_marks_do_not_change_the_meaning_of_input() {
+    let store = Store::start("documents-bom").await;
+    let json = "\u{feff}{\"a\":\"é\"}\r\n";
+    let utf16 = |order: fn(u16) -> [u8; 2]| json.encode_utf16().flat_map(order).collect::<Vec<u8>>();
+    for (line, input) in [
+        ("put k -", json.into()),
+        ("put k - --type application/json", json.into()),
+        ("put k -", utf16(u16::to_le_bytes)),
+        ("put k -", utf16(u16::to_be_bytes)),
+        (&format!("put k {json}"), Vec::new()),
+        (&format!("patch k --merge {json}"), Vec::new()),
+        ("shell", "\u{feff}patch k.a é\r\n".into()),
+    ] {
+        store.pipe(line, &input, 0).await;
+        assert_eq!(store.stdout("query k.a").await, "é", "{line}");
+        store.stdout("del k").await;
+    }
+    store.pipe("put k -", "\u{feff}{\"a\":".as_bytes(), 2).await;
+    store.pipe("put k -", "\u{feff}text".as_bytes(), 0).await;
+    assert_eq!(store.stdout("get k").await, "\u{feff}text");
+    says(&store.pipe("put k -", b"{\"a\":\"\xe9\"}", 0).await.complained, &["not UTF-8"]);
+    says(&store.pipe("load -", &utf16(u16::to_le_bytes), 2).await.complained, &["UTF-16"]);
+}
+
+#[tokio::test]
+async fn commands_report_values_that_they_cannot_change() {
+    let store = Store::start("documents-types").await;
+    store.stdout(&format!("incr n {}", i64::MAX)).await;
+    says(&store.stderr("incr n", 4).await, &["would overflow"]);
+    assert_eq!(store.stdout("incr n -1").await, (i64::MAX - 1).to_string());
+
+    store.stdout(r#"put raw {"a":1} --raw"#).await;
+    for line in ["patch raw.b 2", r#"patch raw --merge {"b":2}"#] {
+        says(&store.stderr(line, 4).await, &["holds bytes"]);
+    }
+    assert_eq!(store.stdout("get raw").await, r#"{"a":1}"#);
+    store.stderr("incr raw --json", 5).await;
+}
