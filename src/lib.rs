@@ -9,6 +9,8 @@ pub mod broken;
 
 mod fetch;
 
+mod tcp;
+
 pub mod hedging;
 
 pub mod vclock;

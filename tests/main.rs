@@ -4,6 +4,7 @@
 mod harness;
 mod resp_client;
 
+mod authentication;
 mod comparing_bytes;
 mod damage;
 mod deployment;

@@ -63,7 +63,7 @@ async fn an_old_copy_of_a_folder_is_refused_also_by_peers_that_have_started_anew
     read_all(&harness::connect(&cluster.addresses()[..1]).await, 0..2 * DOCUMENTS).await;
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+pub fn copy_folder(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("a folder");
     for entry in std::fs::read_dir(from).expect("a folder") {
         let path = entry.expect("listed").path();

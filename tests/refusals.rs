@@ -181,14 +181,18 @@ async fn a_cluster_is_started_again_only_as_it_was_formed_and_by_one_at_a_time()
 
 // ---- strangers on the socket ----
 
-struct Raw {
+pub struct Raw {
     stream: TcpStream,
     inbox: BytesMut,
 }
 
 impl Raw {
-    async fn open(address: &str) -> Raw {
-        Raw { stream: TcpStream::connect(address).await.expect("it listens"), inbox: BytesMut::new() }
+    pub fn new(stream: TcpStream) -> Raw {
+        Raw { stream, inbox: BytesMut::new() }
+    }
+
+    pub async fn open(address: &str) -> Raw {
+        Raw::new(TcpStream::connect(address).await.expect("it listens"))
     }
 
     async fn greeted(address: &str) -> Raw {
@@ -200,12 +204,12 @@ impl Raw {
     }
 
     /// Sends these bytes, or as many as the peer takes: one that has heard enough may close while we speak.
-    async fn send(&mut self, bytes: &[u8]) {
+    pub async fn send(&mut self, bytes: &[u8]) {
         let _ = timeout(harness::PATIENCE, self.stream.write_all(bytes)).await.expect("the peer reads in time");
     }
 
     /// The next frame; none at the end of the connection.
-    async fn frame(&mut self) -> Option<Frame> {
+    pub async fn frame(&mut self) -> Option<Frame> {
         let reading = async {
             loop {
                 if let Some(frame) = take_frame(&mut self.inbox, limits::FRAME_BYTES_MAX).expect("a frame") {
@@ -220,7 +224,7 @@ impl Raw {
         timeout(harness::PATIENCE, reading).await.expect("a frame or the end")
     }
 
-    async fn refused(&mut self) -> Refused {
+    pub async fn refused(&mut self) -> Refused {
         let refused = decode_refused(&self.frame().await.expect("a word before the end")).expect("a refusal");
         assert_eq!(self.frame().await, None, "the connection is closed behind it");
         refused

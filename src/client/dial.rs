@@ -5,7 +5,7 @@ use crate::limits;
 use crate::message::Attempt;
 use crate::wire::{
     Frame, Hello, Hellos, Kind, Role, Secret, Side, Versions, check, decode_hello, decode_proof, decode_refused, encode_hello,
-    encode_proof, prove, take_frame,
+    encode_proof, printable, prove, take_frame,
 };
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,8 +25,7 @@ pub(super) async fn dial(address: &str, options: &Options) -> Result<Dialed, Cli
     let unreachable = |why: String| ClientError::Unreachable { tried: format!("{address}: {why}") };
     let opened = tokio::time::timeout(options.connect_timeout, async {
         let stream = TcpStream::connect(address).await.map_err(|error| unreachable(error.to_string()))?;
-        // Only latency suffers if this fails.
-        let _ = stream.set_nodelay(true);
+        crate::tcp::configure(&stream);
         let mut dialing = Dialing { address, stream, inbox: BytesMut::new() };
         let attempt = dialing.greet(options.secret.as_ref()).await?;
         Ok(Dialed { stream: dialing.stream, inbox: dialing.inbox, attempt })
@@ -97,11 +96,11 @@ impl Dialing<'_> {
     }
 
     fn protocol(&self, reason: impl ToString) -> ClientError {
-        ClientError::Protocol { address: self.address.to_string(), reason: reason.to_string() }
+        ClientError::Protocol { address: self.address.to_string(), reason: printable(&reason.to_string()) }
     }
 
     fn refused(&self, message: &str) -> ClientError {
-        ClientError::Refused { address: self.address.to_string(), message: message.to_string() }
+        ClientError::Refused { address: self.address.to_string(), message: printable(message) }
     }
 }
 

@@ -1,4 +1,6 @@
 //! Hellos and proofs, from both sides. Nothing else is taken from a connection before they are done.
+//!
+//! With a secret, input that precedes the sender's proof can only fail its own connection. That includes refusals.
 
 use super::connection::{Connection, Total};
 use super::core::SharedCore;
@@ -6,12 +8,12 @@ use super::linger::linger;
 use super::reader::FrameReader;
 use crate::limits;
 use crate::peer::{Introduction, Verdict};
+use crate::tcp;
 use crate::wire::{
     Frame, Hello, Hellos, Identity, Kind, RefusalCode, Refused, Role, Secret, Side, Versions, WireError, check, decode_hello,
-    decode_proof, decode_refused, encode_hello, encode_proof, encode_refused, prove, take_frame,
+    decode_proof, decode_refused, encode_hello, encode_proof, encode_refused, printable, prove, take_frame,
 };
 use bytes::BytesMut;
-use socket2::{SockRef, TcpKeepalive};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -50,14 +52,15 @@ enum End {
     Refuse(Refused),
     /// It turns us away.
     Refused(Refused),
+    /// It sent a refusal without proving the secret. Only the message is kept, for the log.
+    UnprovenRefusal(String),
     /// The connection ended, or what came makes no sense.
     Broken(String),
 }
 
 /// Greets a connection that was accepted. None if it has been turned away, or was none of ours.
 pub(super) async fn accept(core: &SharedCore, stream: TcpStream, address: String, own: &Credentials) -> Option<(Caller, Greeted)> {
-    set_options(&stream);
-    let mut greeting = Greeting { stream, inbox: BytesMut::new() };
+    let mut greeting = Greeting::new(stream, own);
     let deadline = Duration::from_millis(limits::HELLO_DEADLINE_MS);
     match tokio::time::timeout(deadline, greeting.accept(core, own)).await {
         Ok(Ok(Caller::Client)) => {
@@ -66,51 +69,65 @@ pub(super) async fn accept(core: &SharedCore, stream: TcpStream, address: String
             greeted.reader.restrict(limits::REQUEST_FRAME_BYTES_MAX, unfinished);
             return Some((Caller::Client, greeted));
         }
-        Ok(Ok(peer)) => return Some((peer, greeting.done(address, Total::default()))),
+        Ok(Ok(peer)) => return Some((peer, greeting.into_link(address))),
         Ok(Err(End::Refuse(refused))) => {
-            // Scanners and strays speak no hello; whoever does has a person behind it who wants to know.
-            match refused.code {
-                // The same peer tries again every second; it is told once what there is to be told.
-                _ if !core.borrow_mut().is_news(&refused.message) => {
-                    tracing::debug!(%address, reason = %refused.message, "turned a connection away again")
-                }
-                RefusalCode::NoHello => tracing::debug!(%address, reason = %refused.message, "turned a connection away"),
-                _ => tracing::warn!(%address, reason = %refused.message, "turned a connection away"),
-            }
+            log_refusal(core, &address, &refused);
             greeting.refuse(&refused).await;
         }
         Ok(Err(End::Refused(refused))) => tracing::warn!(%address, reason = %refused.message, "a caller has turned away"),
-        Ok(Err(End::Broken(reason))) => tracing::debug!(%address, %reason, "a connection ended before its hello"),
+        Ok(Err(End::Broken(reason) | End::UnprovenRefusal(reason))) => {
+            tracing::debug!(%address, reason = %printable(&reason), "a connection ended before its hello")
+        }
         Err(_) => tracing::debug!(%address, "closed a connection that did not say hello in time"),
     }
     None
 }
 
+/// Warns once per cause, because a refused peer retries every second. Port scanners cause no warning.
+fn log_refusal(core: &SharedCore, address: &str, refused: &Refused) {
+    let reason = printable(&refused.message);
+    let is_new = match refused.code {
+        RefusalCode::NoHello => false,
+        // The message quotes numbers that an unauthenticated caller can vary at will.
+        RefusalCode::Version => core.borrow_mut().is_news("protocol version"),
+        _ => core.borrow_mut().is_news(&reason),
+    };
+    match is_new {
+        true => tracing::warn!(%address, %reason, "turned a connection away"),
+        false => tracing::debug!(%address, %reason, "turned a connection away"),
+    }
+}
+
 /// Dials a peer, for a link.
 pub(super) async fn dial(core: &SharedCore, address: &str, own: &Credentials) -> Result<(Introduction, Greeted), DialError> {
-    let dialling = async {
-        let stream = TcpStream::connect(address).await?;
-        set_options(&stream);
-        let mut greeting = Greeting { stream, inbox: BytesMut::new() };
-        let other = greeting.dial(core, own).await;
-        std::io::Result::Ok((greeting, other))
-    };
-    let dialled = tokio::time::timeout(Duration::from_millis(limits::CONNECT_TIMEOUT_MS), dialling).await;
-    let (greeting, other) = dialled
-        .map_err(|_| DialError::Failed("no answer in time".to_string()))?
-        .map_err(|error| DialError::Failed(error.to_string()))?;
-    match other {
-        Ok(other) => Ok((other, greeting.done(address.to_string(), Total::default()))),
-        Err(End::Refuse(refused)) => {
-            greeting.refuse(&refused).await;
-            Err(DialError::Failed(refused.message))
-        }
+    let (greeting, other) = connect(address, &hello(core, own), own).await.map_err(DialError::Failed)?;
+    match other.and_then(|other| judge(core, &other).map(|()| other).map_err(End::Refuse)) {
+        Ok(other) => Ok((other, greeting.into_link(address.to_string()))),
         Err(End::Refused(refused)) if refused.code == RefusalCode::OldStart => {
             Err(DialError::WeAreACopy(said_by(address, &refused)))
         }
-        Err(End::Refused(refused)) => Err(DialError::Failed(refused.message)),
-        Err(End::Broken(reason)) => Err(DialError::Failed(reason)),
+        Err(end) => Err(DialError::Failed(greeting.fail(end).await)),
     }
+}
+
+/// Learns which peer listens at `address`, by a client's handshake. Dialling it as a peer would replace an existing link to that
+/// member and fail the requests in flight on it.
+pub(super) async fn identify(address: &str, own: &Credentials) -> Result<Introduction, String> {
+    let ours = Hello { versions: Versions::OURS, has_secret: own.secret.is_some(), nonce: rand::random(), role: Role::Client };
+    match connect(address, &ours, own).await? {
+        (_, Ok(other)) => Ok(other),
+        (greeting, Err(end)) => Err(greeting.fail(end).await),
+    }
+}
+
+/// Connects and runs the dialler's side of the handshake, within the connect timeout.
+async fn connect(address: &str, ours: &Hello, own: &Credentials) -> Result<(Greeting, Result<Introduction, End>), String> {
+    let dialling = async {
+        let mut greeting = Greeting::new(TcpStream::connect(address).await.map_err(|error| error.to_string())?, own);
+        let other = greeting.dial(ours, own).await;
+        Ok((greeting, other))
+    };
+    tokio::time::timeout(Duration::from_millis(limits::CONNECT_TIMEOUT_MS), dialling).await.map_err(|_| "no answer in time")?
 }
 
 /// A refusal that makes this process stop, with who said it.
@@ -125,35 +142,34 @@ pub(super) fn turn_away(connection: &Rc<Connection>, refused: &Refused) {
     connection.close();
 }
 
-/// Sets what every connection has: nothing waits to be sent, and a machine that is gone without a word is noticed.
-fn set_options(stream: &TcpStream) {
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_EVERY).with_retries(KEEPALIVE_RETRIES);
-    // If these fail, latency or the time to notice a dead machine is worse; nothing is wrong.
-    let _ = stream.set_nodelay(true);
-    let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
-}
-
-/// An idle connection is probed after this long, this often, so many times, by the operating system: a machine that has
-/// vanished is noticed within twenty seconds, and a process that idles is not woken for it.
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
-const KEEPALIVE_EVERY: Duration = Duration::from_secs(3);
-const KEEPALIVE_RETRIES: u32 = 3;
-
 /// A connection on which the hellos are under way.
 struct Greeting {
     stream: TcpStream,
     inbox: BytesMut,
+    /// Frames to send in one write with the refusal.
+    before_refusal: BytesMut,
+    /// The other side has proved the secret, or there is none (which confines this peer to loopback).
+    is_trusted: bool,
 }
 
 impl Greeting {
+    fn new(stream: TcpStream, own: &Credentials) -> Greeting {
+        tcp::configure(&stream);
+        Greeting { stream, inbox: BytesMut::new(), before_refusal: BytesMut::new(), is_trusted: own.secret.is_none() }
+    }
+
     /// The side that was dialled. A stranger learns who we are; it learns whether it may come in when it has proved the secret.
     async fn accept(&mut self, core: &SharedCore, own: &Credentials) -> Result<Caller, End> {
         let first = self.frame().await?;
         let theirs = decode_hello(&first).map_err(|error| End::Refuse(Refused::hello(&error)))?;
         check_secrets(own, &theirs)?;
         let caller = caller(&theirs);
+        let admit = || match &caller {
+            Caller::Client => Ok(()),
+            Caller::Peer(other) => judge(core, other),
+        };
         if own.secret.is_none() {
-            judge(core, &caller)?;
+            admit().map_err(End::Refuse)?;
         }
         let ours = hello(core, own);
         self.send(|out| encode_hello(&ours, out)).await?;
@@ -161,16 +177,22 @@ impl Greeting {
             let body = ours.body();
             let hellos = Hellos { dialer: first.body(), acceptor: &body };
             self.check_proof(secret, Side::Dialer, hellos).await?;
-            judge(core, &caller)?;
-            self.send(|out| encode_proof(&prove(secret, Side::Acceptor, hellos), out)).await?;
+            let proof = prove(secret, Side::Acceptor, hellos);
+            if let Err(refused) = admit() {
+                if refused.code == RefusalCode::OldStart {
+                    // An old copy stops only for a refusal that follows our proof.
+                    encode_proof(&proof, &mut self.before_refusal).map_err(|error| End::Broken(error.to_string()))?;
+                }
+                return Err(End::Refuse(refused));
+            }
+            self.send(|out| encode_proof(&proof, out)).await?;
         }
         Ok(caller)
     }
 
     /// The side that dials.
-    async fn dial(&mut self, core: &SharedCore, own: &Credentials) -> Result<Introduction, End> {
-        let ours = hello(core, own);
-        self.send(|out| encode_hello(&ours, out)).await?;
+    async fn dial(&mut self, ours: &Hello, own: &Credentials) -> Result<Introduction, End> {
+        self.send(|out| encode_hello(ours, out)).await?;
         let answer = self.frame().await?;
         let theirs = decode_hello(&answer).map_err(|error| End::Refuse(Refused::hello(&error)))?;
         check_secrets(own, &theirs)?;
@@ -180,9 +202,13 @@ impl Greeting {
             self.send(|out| encode_proof(&prove(secret, Side::Dialer, hellos), out)).await?;
             self.check_proof(secret, Side::Acceptor, hellos).await?;
         }
-        let caller = caller(&theirs);
-        judge(core, &caller)?;
-        match caller {
+        // A refusal normally arrives together with the proof. If it comes later, the link's reader handles it.
+        if let Ok(Some(next)) = take_frame(&mut self.inbox.clone(), limits::FRAME_BYTES_BEFORE_HELLO_MAX)
+            && let Some(refused) = refusal(&next)
+        {
+            return Err(End::Refused(refused));
+        }
+        match caller(&theirs) {
             Caller::Peer(other) => Ok(other),
             Caller::Client => Err(End::Broken("it says that it is a client".to_string())),
         }
@@ -190,7 +216,8 @@ impl Greeting {
 
     async fn check_proof(&mut self, secret: &Secret, side: Side, hellos: Hellos<'_>) -> Result<(), End> {
         let proof = decode_proof(&self.frame().await?).map_err(|error| End::Broken(error.to_string()))?;
-        if check(secret, side, hellos, &proof) { Ok(()) } else { Err(End::Refuse(Refused::secret_wrong())) }
+        self.is_trusted = check(secret, side, hellos, &proof);
+        if self.is_trusted { Ok(()) } else { Err(End::Refuse(Refused::secret_wrong())) }
     }
 
     /// The next frame, unless it is a refusal.
@@ -199,7 +226,8 @@ impl Greeting {
             let taken = take_frame(&mut self.inbox, limits::FRAME_BYTES_BEFORE_HELLO_MAX);
             if let Some(frame) = taken.map_err(|error| End::Refuse(Refused::hello(&error)))? {
                 return match refusal(&frame) {
-                    Some(refused) => Err(End::Refused(refused)),
+                    Some(refused) if self.is_trusted => Err(End::Refused(refused)),
+                    Some(refused) => Err(End::UnprovenRefusal(refused.message)),
                     None => Ok(frame),
                 };
             }
@@ -219,11 +247,29 @@ impl Greeting {
 
     /// Says why, as far as the socket takes it at once, and ends the connection.
     async fn refuse(mut self, refused: &Refused) {
-        let mut out = BytesMut::new();
+        let mut out = self.before_refusal.split();
         write_refused(refused, &mut out);
         if self.stream.try_write(&out).is_ok() && self.stream.shutdown().await.is_ok() {
             linger(&mut self.stream).await;
         }
+    }
+
+    /// Closes a failed dial, and returns the reason for the log.
+    async fn fail(self, end: End) -> String {
+        printable(&match end {
+            End::Refuse(refused) => {
+                self.refuse(&refused).await;
+                refused.message
+            }
+            End::Refused(refused) => refused.message,
+            End::UnprovenRefusal(message) => format!("refused before authentication: {message}"),
+            End::Broken(reason) => reason,
+        })
+    }
+
+    fn into_link(self, address: String) -> Greeted {
+        tcp::limit_retransmission(&self.stream);
+        self.done(address, Total::default())
     }
 
     fn done(self, address: String, total: Total) -> Greeted {
@@ -275,9 +321,8 @@ fn check_secrets(own: &Credentials, theirs: &Hello) -> Result<(), End> {
     if theirs.has_secret == ours { Ok(()) } else { Err(End::Refuse(Refused::secret_missing(ours))) }
 }
 
-/// Whether a peer may come in; clients may.
-fn judge(core: &SharedCore, caller: &Caller) -> Result<(), End> {
-    let Caller::Peer(other) = caller else { return Ok(()) };
+/// Whether a peer may come in.
+fn judge(core: &SharedCore, other: &Introduction) -> Result<(), Refused> {
     let core = core.borrow();
     let (code, message) = match core.peer.judge(other) {
         Verdict::Welcome => return Ok(()),
@@ -285,5 +330,5 @@ fn judge(core: &SharedCore, caller: &Caller) -> Result<(), End> {
         Verdict::Refused(message) if core.peer.introduction().cluster != other.cluster => (RefusalCode::WrongCluster, message),
         Verdict::Refused(message) | Verdict::Myself(message) => (RefusalCode::WrongMember, message),
     };
-    Err(End::Refuse(Refused { code, message }))
+    Err(Refused { code, message })
 }

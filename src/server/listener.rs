@@ -8,12 +8,15 @@ use super::handshake::{self, Caller, Credentials};
 use super::links::serve_link;
 use crate::wire::{Refused, encode_refused};
 use bytes::BytesMut;
-use std::cell::Cell;
+use socket2::SockRef;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::task::JoinHandle;
 
 /// A port that is ours, at which nobody is let in yet: who dials meanwhile is told so at once, and need not wait.
 pub(super) struct Reserved {
@@ -96,15 +99,32 @@ async fn resolve(listen: &str) -> Result<SocketAddr, ServeError> {
 /// After a failed accept (no more file handles, mostly) it is tried again after this long.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// The tasks of connections that are still in their handshake, in order of arrival.
+type Handshakes = Rc<RefCell<BTreeMap<u64, JoinHandle<()>>>>;
+
 /// Takes connections in, for ever.
 pub(super) async fn accept_all(core: SharedCore, listener: TcpListener, own: Credentials, connections_max: usize) {
     let open = Rc::new(Cell::new(0_usize));
-    loop {
+    let handshakes = Handshakes::default();
+    for number in 0_u64.. {
         match listener.accept().await {
-            Ok((stream, _)) if open.get() >= connections_max => turn_away(&stream, connections_max),
             Ok((stream, address)) => {
-                let counted = Counted::new(&open);
-                tokio::task::spawn_local(serve_one(core.clone(), stream, address.to_string(), own.clone(), counted));
+                if open.get() >= connections_max && !evict_oldest(&handshakes).await {
+                    turn_away(&stream, connections_max);
+                    continue;
+                }
+                let (core, own, pending, counted) = (core.clone(), own.clone(), handshakes.clone(), Counted::new(&open));
+                let task = tokio::task::spawn_local(async move {
+                    let accepted = handshake::accept(&core, stream, address.to_string(), &own).await;
+                    pending.borrow_mut().remove(&number);
+                    match accepted {
+                        Some((Caller::Client, greeted)) => serve_client(core, greeted).await,
+                        Some((Caller::Peer(other), greeted)) => serve_link(core, other, greeted).await,
+                        None => {}
+                    }
+                    drop(counted);
+                });
+                handshakes.borrow_mut().insert(number, task);
             }
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be accepted");
@@ -114,18 +134,20 @@ pub(super) async fn accept_all(core: SharedCore, listener: TcpListener, own: Cre
     }
 }
 
-async fn serve_one(core: SharedCore, stream: TcpStream, address: String, own: Credentials, _counted: Counted) {
-    match handshake::accept(&core, stream, address, &own).await {
-        Some((Caller::Client, greeted)) => serve_client(core, greeted).await,
-        Some((Caller::Peer(other), greeted)) => serve_link(core, other, greeted).await,
-        None => {}
-    }
+/// Closes the oldest unauthenticated connection, so that idle ones cannot lock out peers and clients. False if there is none.
+async fn evict_oldest(handshakes: &Handshakes) -> bool {
+    let Some((_, task)) = handshakes.borrow_mut().pop_first() else { return false };
+    task.abort();
+    // The file descriptor is free only when the task has ended.
+    let _ = task.await;
+    true
 }
 
 fn turn_away(stream: &TcpStream, connections_max: usize) {
     let mut out = BytesMut::new();
     if encode_refused(&Refused::too_many_connections(connections_max), &mut out).is_ok() {
-        let _ = stream.try_write(&out);
+        // `try_write` would send nothing: tokio has not yet seen this socket become writable.
+        let _ = SockRef::from(stream).send(&out);
     }
 }
 

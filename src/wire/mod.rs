@@ -23,6 +23,7 @@ mod kind;
 mod membership;
 mod peer;
 mod positional;
+mod printable;
 mod proof;
 mod refused;
 mod reply;
@@ -35,6 +36,7 @@ pub use frame::{Frame, take_frame};
 pub use hello::{Hello, Identity, Role, Versions, decode_hello, encode_hello};
 pub use kind::Kind;
 pub use peer::{decode_message, encode_message};
+pub(crate) use printable::printable;
 pub use proof::{
     Hellos, PROOF_BYTES, SECRET_BYTES_MAX, SECRET_BYTES_MIN, Secret, SecretError, Side, check, decode_proof, encode_proof, prove,
 };

@@ -64,7 +64,7 @@ impl fmt::Debug for Secret {
 pub enum Side {
     /// Opened the connection; proves first.
     Dialer,
-    /// Accepted it; proves only to who has proved, and thereby accepts.
+    /// Accepted it; proves only to who has proved.
     Acceptor,
 }
 
