@@ -14,6 +14,7 @@ mod handoff;
 mod http;
 mod kill;
 mod layers;
+mod links;
 mod old_copy;
 mod pause;
 mod protocol;

@@ -11,6 +11,7 @@ use crate::ring::MemberId;
 use crate::vclock::Start;
 use crate::wire::{RefusalCode, decode_message};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 /// Serves one link until its connection ends or another takes its place.
@@ -124,7 +125,22 @@ impl Search {
                 self.say_once(at, &place, format!("{holder} is there now; start the peer, at whatever address"));
                 continue;
             }
-            match handshake::dial(core, &place, own).await {
+            let address = with_default_port(&place, &core.borrow().peer.introduction().address);
+            // Any address but the member's current one may be an alias of a member that is already linked.
+            if at > 0 {
+                match handshake::identify(&address, own).await {
+                    Ok(other) if core.borrow().link_start(other.member) == Some(other.start) => {
+                        self.met.insert(place, (other.member, other.start));
+                        continue;
+                    }
+                    Ok(_) => {}
+                    Err(reason) => {
+                        self.say_once(at, &place, reason);
+                        continue;
+                    }
+                }
+            }
+            match handshake::dial(core, &address, own).await {
                 Ok((other, greeted)) if other.member == self.member => {
                     self.said.clear();
                     return serve_link(core.clone(), other, greeted).await;
@@ -177,10 +193,40 @@ impl Search {
     }
 }
 
+/// Completes a recorded address that has no port with the port of `own_address`. Version 0.1.0 formed clusters with such addresses,
+/// and peers on separate hosts usually share a port.
+fn with_default_port(recorded: &str, own_address: &str) -> String {
+    let port_of = |address: &str| address.rsplit_once(':')?.1.parse::<u16>().ok();
+    match (recorded.parse::<IpAddr>(), port_of(own_address)) {
+        (Ok(ip), Some(port)) => SocketAddr::new(ip, port).to_string(),
+        (Err(_), Some(port)) if port_of(recorded).is_none() => format!("{recorded}:{port}"),
+        _ => recorded.to_string(),
+    }
+}
+
 /// Returns when there is no link to a member.
 async fn wait_for_no_link(core: &SharedCore, member: MemberId) {
     let signals = core.borrow().signals.clone();
     while core.borrow().has_link(member) {
         signals.link_down.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::with_default_port;
+
+    #[test]
+    fn only_an_address_without_a_port_gets_the_default() {
+        for (recorded, dialled) in [
+            ("db", "db:7"),
+            ("10.0.0.1", "10.0.0.1:7"),
+            ("::1", "[::1]:7"),
+            ("[::1]", "[::1]:7"),
+            ("db:0", "db:0"),
+            ("[::1]:9", "[::1]:9"),
+        ] {
+            assert_eq!(with_default_port(recorded, "self:7"), dialled);
+        }
     }
 }

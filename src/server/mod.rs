@@ -27,6 +27,7 @@ mod preflight;
 mod reader;
 pub(crate) mod refusal;
 mod run;
+mod seeds;
 mod timing;
 
 pub use address::check_dial_address;

@@ -10,6 +10,7 @@ use super::handles::connections;
 use super::handshake::Credentials;
 use super::links::keep_links;
 use super::listener::{Reserved, accept_all, reserve, reserve_door};
+use super::seeds::spawn_seed_dialers;
 use super::timing::Timing;
 use super::{check, data_dir, refusal};
 use crate::limits;
@@ -75,7 +76,7 @@ async fn serve_here(config: Config, options: ServeOptions, gateways: Vec<Gateway
     if config.found {
         found_alone(&core, &config);
     }
-    tracing::debug!(seeds = ?options.seeds, "dialling members");
+    spawn_seed_dialers(&core, &own, &options.seeds);
     spawn_local(keep_links(core.clone(), own.clone()));
     let accepting = spawn_local(accept_all(core.clone(), listener, own, connections.own));
     spawn_local(serve_doors(core.clone(), calls));
@@ -196,6 +197,8 @@ async fn flush_behind(core: SharedCore) {
     let sleep = sleep_until(Instant::now() + Duration::from_secs(86_400));
     tokio::pin!(sleep);
     let mut armed = None;
+    // The first flush arms the timer. A peer without links or clients gets no input that would cause one.
+    signals.want_flush();
     loop {
         let due = tokio::select! {
             biased;
