@@ -6,6 +6,7 @@ mod resp_client;
 
 mod authentication;
 mod comparing_bytes;
+mod compat;
 mod damage;
 mod deployment;
 mod documents;

@@ -1,0 +1,14 @@
+//! Compatibility with the release at commit 8fc7e31. A failure here means that an upgrade would break users.
+
+mod client_program;
+mod data_directory;
+
+use crate::harness::{Folder, Peer};
+
+#[tokio::test]
+async fn a_program_written_against_the_released_client_compiles_and_runs() {
+    let folder = Folder::new("compat-client");
+    let mut peer = Peer::new(folder.path(), "peer");
+    peer.start().await;
+    client_program::run(&peer.address).await;
+}
