@@ -173,3 +173,26 @@ async fn commands_report_values_that_they_cannot_change() {
     assert_eq!(store.stdout("get raw").await, r#"{"a":1}"#);
     store.stderr("incr raw --json", 5).await;
 }
+
+#[tokio::test]
+async fn input_that_is_probably_misread_gets_a_warning() {
+    let store = Store::start("documents-warnings").await;
+    for (line, input, warning) in [
+        ("patch k.tags[0] 1", "", "write .0"),
+        ("patch k.a ```json\n[1]\n```", "", "stored as a string"),
+        ("put k -", "// exported\n{}", "has comments"),
+        ("put k -", "", "input is empty"),
+    ] {
+        says(&store.pipe(line, input.as_bytes(), 0).await.complained, &[warning]);
+    }
+}
+
+#[tokio::test]
+async fn json_output_shows_any_member_name() {
+    let store = Store::start("documents-names").await;
+    let document = r#"{"$serde_json::private::Number":"x"}"#;
+    store.stdout(&format!("put k {document}")).await;
+    for line in ["get k --json", "scan --values --json"] {
+        says(&store.stdout(line).await, &[&format!(r#""value":{document}"#), r#""conflicts":[]"#]);
+    }
+}

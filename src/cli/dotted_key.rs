@@ -24,6 +24,10 @@ pub(super) enum Access {
 /// warning if the parsed reading exists too.
 pub(super) async fn check(argument: &str, access: Access, client: &Client) -> Result<(), Exit> {
     let parsed = KeyPath::read(argument, None)?;
+    let mut subscripts = parsed.path.split('[').skip(1).filter_map(|rest| rest.split_once(']'));
+    if let Some((index, _)) = subscripts.find(|(index, _)| index.parse::<usize>().is_ok()) {
+        output::remark(format!("warning: [{index}] is part of a member name here; write .{index} for an array element"));
+    }
     match find_other_reading(argument, &parsed, access, client).await {
         Ok(None) => {}
         Ok(Some((other, parsed_exists))) => {

@@ -4,10 +4,13 @@ use super::key_path::whole_key;
 use super::request_flags::ReadFlags;
 use super::{Exit, Global, output};
 use crate::client::{Client, Read};
+use crate::gateway::json::{ConflictShown, ValueShown};
 use crate::message::{Conflict, Found, Get, Missing, Value};
 use crate::vclock::Sealed;
 use bytes::Bytes;
 use serde_json::json;
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The flags of `henge get`.
@@ -134,23 +137,35 @@ fn in_conflict(reading: &Reading, found: &Found) -> Exit {
     Exit::new(Exit::SIBLINGS, message)
 }
 
-fn found_json(reading: &Reading, found: &Found) -> serde_json::Value {
-    json!({
+fn found_json(reading: &Reading, found: &Found) -> String {
+    let summary = json!({
         "key": output::key_text(&reading.key),
         "path": reading.path,
         "found": true,
         "kind": match &found.value { Some(Value::Bytes(_) | Value::Typed(_)) => "bytes", Some(Value::Json(_)) => "json",
             Some(Value::Counter(_)) => "counter", Some(Value::Set(_)) => "set", None => "conflict",
         },
-        "value": found.value.as_ref().map(output::value_json),
-        "conflicts": output::conflicts_json(&found.conflicts),
         "hidden": found.hidden,
         "answered": found.answered,
         "agreed": found.agreed,
         "stood_in": found.stood_in,
         "expiry_ms": found.expiry_ms,
         "context": Sealed::to_text(&found.context),
-    })
+    });
+    with_values(&summary, found)
+}
+
+/// A JSON object with `value` and `conflicts` added. Stored JSON stays text, because `serde_json::Value` reserves some member names.
+pub(super) fn with_values(summary: &serde_json::Value, found: &Found) -> String {
+    let mut fields: BTreeMap<&str, _> =
+        summary.as_object().into_iter().flatten().map(|(name, field)| (&**name, raw(field))).collect();
+    fields.insert("value", raw(&found.value.as_ref().map(ValueShown::new)));
+    fields.insert("conflicts", raw(&ConflictShown::all(&found.conflicts)));
+    raw(&fields).to_string()
+}
+
+fn raw(value: &impl serde::Serialize) -> Box<RawValue> {
+    to_raw_value(value).expect("maps with string keys serialize")
 }
 
 fn show_missing(reading: &Reading, missing: &Missing, json: bool) -> Result<(), Exit> {

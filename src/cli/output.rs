@@ -2,8 +2,8 @@
 
 use super::Exit;
 use super::indent::indent;
-use crate::gateway::json::{ConflictShown, ValueShown};
-use crate::message::{Conflict, Value};
+use crate::gateway::json::ValueShown;
+use crate::message::Value;
 use std::io::{ErrorKind, IsTerminal, Write};
 
 tokio::task_local! {
@@ -73,11 +73,6 @@ pub(super) fn print_value(value: &Value) -> Result<(), Exit> {
 /// are UTF-8, else `{"base64": …}`, with their `content_type` if they have one.
 pub(super) fn value_json(value: &Value) -> serde_json::Value {
     as_json(&ValueShown::new(value))
-}
-
-/// What is in conflict, for a JSON answer.
-pub(super) fn conflicts_json(conflicts: &[Conflict]) -> serde_json::Value {
-    as_json(&ConflictShown::all(conflicts))
 }
 
 fn as_json(shown: &impl serde::Serialize) -> serde_json::Value {

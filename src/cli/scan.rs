@@ -107,11 +107,8 @@ fn get(args: &Args, key: Bytes, session: Bytes) -> Get {
 fn show_value(key: &[u8], answer: Read, out: &mut Vec<u8>, json: bool) {
     let Read::Found(found) = answer else { return };
     if json {
-        let value = found.value.as_ref().map(output::value_json);
-        let conflicts = output::conflicts_json(&found.conflicts);
-        let context = Sealed::to_text(&found.context);
-        let line = json!({ "key": output::key_text(key), "value": value, "conflicts": conflicts, "context": context });
-        out.extend(line.to_string().bytes());
+        let summary = json!({ "key": output::key_text(key), "context": Sealed::to_text(&found.context) });
+        out.extend(super::get::with_values(&summary, &found).bytes());
     } else {
         out.extend(key);
         out.push(b'\t');

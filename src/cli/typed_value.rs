@@ -15,6 +15,7 @@ pub(super) fn typed_json(text: &str, at: &Path) -> Result<Bytes, Exit> {
     match leaves_from_json(text.as_bytes(), at) {
         Ok(_) => Ok(Bytes::copy_from_slice(strip_bom(text.as_bytes()))),
         Err(DocumentError::Syntax { .. }) if !looks_like_json(text.as_bytes()) => {
+            warn_if_almost_json(text.as_bytes(), "a string");
             Ok(serde_json::Value::from(text).to_string().into())
         }
         Err(error) => Err(refused(&error)),
@@ -31,15 +32,24 @@ pub(super) fn piped_body(bytes: Bytes) -> Result<Body, Exit> {
     match leaves_from_json(&bytes, &Path::ROOT) {
         Ok(_) => Ok(Body::Json(bytes.slice_ref(strip_bom(&bytes)))),
         Err(DocumentError::Syntax { .. }) if !looks_like_json(&bytes) => {
-            let legible = String::from_utf8_lossy(&bytes).replace('\0', "");
-            if looks_like_json(legible.as_bytes()) && is_json(&legible) {
-                output::remark(
-                    "warning: the input resembles JSON but is not UTF-8, so it is stored as bytes; convert it to store a document",
-                );
+            if bytes.is_empty() {
+                output::remark("warning: standard input is empty, so the value is too");
             }
+            warn_if_almost_json(&bytes, "bytes");
             Ok(Body::Bytes(bytes))
         }
         Err(error) => Err(refused(&error)),
+    }
+}
+
+/// Warns about input that would be a document but for its encoding, comment lines or a Markdown fence.
+fn warn_if_almost_json(bytes: &[u8], stored_as: &str) {
+    let text = String::from_utf8_lossy(strip_bom(bytes)).replace('\0', "");
+    let is_content = |line: &&str| !["//", "#", "```"].iter().any(|mark| line.trim_start().starts_with(mark));
+    let content: String = text.split_inclusive('\n').filter(is_content).collect();
+    if looks_like_json(content.as_bytes()) && leaves_from_json(content.as_bytes(), &Path::ROOT).is_ok() {
+        let cause = if content.len() < text.len() { "has comments or a code fence" } else { "is not UTF-8" };
+        output::remark(format!("warning: the value resembles JSON but {cause}, so it is stored as {stored_as}, not as a document"));
     }
 }
 
