@@ -16,11 +16,13 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout_at};
 
 /// How a call ends that brought no answer.
 #[derive(Debug)]
 pub(super) enum CallError {
-    /// The connection was gone before anything was queued: nothing was done.
+    /// The connection was gone, or its queue stayed full, before anything was queued: nothing was done.
     NotSent,
     /// The connection ended while the answer was due.
     Lost,
@@ -52,6 +54,20 @@ struct State {
     waiting: HashMap<u64, oneshot::Sender<Reply>>,
     received: u64,
     ended: Option<ClientError>,
+    /// The reader and the writer. Either can block for as long as the peer is stalled, so ending the channel aborts them.
+    tasks: Vec<JoinHandle<()>>,
+}
+
+/// Removes a call from `State::waiting` when it times out or its future is dropped.
+struct PendingCall<'a> {
+    shared: &'a Shared,
+    id: u64,
+}
+
+impl Drop for PendingCall<'_> {
+    fn drop(&mut self) {
+        self.shared.lock().waiting.remove(&self.id);
+    }
 }
 
 impl Channel {
@@ -66,8 +82,8 @@ impl Channel {
             queued: Notify::new(),
             taken: Notify::new(),
         });
-        tokio::spawn(read_all(reader, shared.clone()));
-        tokio::spawn(write_all(writer, shared.clone()));
+        let tasks = vec![tokio::spawn(read_all(reader, shared.clone())), tokio::spawn(write_all(writer, shared.clone()))];
+        shared.lock().tasks = tasks;
         Ok(Channel { shared, attempt })
     }
 
@@ -88,9 +104,18 @@ impl Channel {
 
     /// Sends a request and waits for its answer. Dropping the future forgets the answer; the request is not taken back.
     pub(super) async fn call(&self, request: &Request, patience: Duration) -> Result<Reply, CallError> {
-        self.wait_for_room().await;
+        // Capped, because `Options::deadline` may be `Duration::MAX`.
+        let deadline = Instant::now() + patience.min(Duration::from_secs(u32::MAX.into()));
+        let (received, is_full) = {
+            let state = self.shared.lock();
+            (state.received, state.out.len() >= limits::CLIENT_PAUSE_BYTES)
+        };
+        if is_full && timeout_at(deadline, self.wait_for_room()).await.is_err() {
+            self.end_if_silent(received);
+            return Err(CallError::NotSent);
+        }
         let (sender, answer) = oneshot::channel();
-        let (id, received) = {
+        let pending = {
             let mut state = self.shared.lock();
             if state.ended.is_some() {
                 return Err(CallError::NotSent);
@@ -99,25 +124,33 @@ impl Channel {
             state.next += 1;
             encode(id, request, &mut state.out).map_err(CallError::TooLarge)?;
             state.waiting.insert(id, sender);
-            (id, state.received)
+            PendingCall { shared: &self.shared, id }
         };
         self.shared.queued.notify_one();
-        match tokio::time::timeout(patience, answer).await {
-            Ok(Ok(reply)) => Ok(reply),
+        match timeout_at(deadline, answer).await {
+            Ok(Ok(reply)) => {
+                // The reader has removed the entry, so the guard need not take the lock.
+                std::mem::forget(pending);
+                Ok(reply)
+            }
             Ok(Err(_)) => Err(CallError::Lost),
             Err(_) => {
-                let silent = {
-                    let mut state = self.shared.lock();
-                    state.waiting.remove(&id);
-                    state.received == received
-                };
-                if silent {
-                    // Not one answer to anybody in all that time: the other side is stuck, or the network lost it.
-                    self.shared.end(ClientError::Lost { address: self.shared.address.clone() });
-                }
+                self.end_if_silent(received);
                 Err(CallError::TimedOut)
             }
         }
+    }
+
+    /// Ends the channel if no call was answered during a whole timeout: the peer is stalled or unreachable.
+    fn end_if_silent(&self, received_before: u64) {
+        if self.received() == received_before {
+            self.shared.end(ClientError::Lost { address: self.shared.address.clone() });
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn pending_calls(&self) -> usize {
+        self.shared.lock().waiting.len()
     }
 
     /// A queue that grows faster than the socket takes it makes its callers wait.
@@ -149,12 +182,13 @@ impl Shared {
 
     /// Ends the channel: every caller that waits learns it, and both tasks stop.
     fn end(&self, why: ClientError) {
-        let waiting = {
+        let (waiting, tasks) = {
             let mut state = self.lock();
             state.ended.get_or_insert(why);
-            std::mem::take(&mut state.waiting)
+            (std::mem::take(&mut state.waiting), std::mem::take(&mut state.tasks))
         };
         drop(waiting);
+        tasks.iter().for_each(JoinHandle::abort);
         self.queued.notify_one();
         self.taken.notify_waiters();
     }

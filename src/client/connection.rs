@@ -60,15 +60,20 @@ impl Connection {
         Ok(self.next - 1)
     }
 
-    /// Writes all that is queued, with one system call if the socket takes it.
+    /// Writes all that is queued, with one system call if the socket takes it. Otherwise replies are buffered meanwhile.
     ///
     /// Errors: the connection is lost.
     pub async fn flush(&mut self) -> Result<(), ClientError> {
         while !self.out.is_empty() {
             // `write` and `advance`, not `write_all`: so that cancelling loses no count of what has been written.
-            match self.writer.write(&self.out).await {
-                Ok(written) if written > 0 => self.out.advance(written),
-                _ => return Err(self.reader.lost()),
+            tokio::select! {
+                biased;
+                written = self.writer.write(&self.out) => match written {
+                    Ok(written) if written > 0 => self.out.advance(written),
+                    _ => return Err(self.reader.lost()),
+                },
+                // A peer stops reading while its replies are unread, so a long pipeline would deadlock without this.
+                read = self.reader.fill() => read?,
             }
         }
         Ok(())
@@ -114,11 +119,16 @@ impl Reader {
             if let Some(answer) = self.take()? {
                 return Ok(answer);
             }
-            self.inbox.reserve(READ_BYTES);
-            match self.socket.read_buf(&mut self.inbox).await {
-                Ok(0) | Err(_) => return Err(self.lost()),
-                Ok(_) => {}
-            }
+            self.fill().await?;
+        }
+    }
+
+    /// Reads from the socket once. Safe to cancel.
+    async fn fill(&mut self) -> Result<(), ClientError> {
+        self.inbox.reserve(READ_BYTES);
+        match self.socket.read_buf(&mut self.inbox).await {
+            Ok(0) | Err(_) => Err(self.lost()),
+            Ok(_) => Ok(()),
         }
     }
 

@@ -42,6 +42,8 @@ pub(super) struct Inner {
     named: Mutex<BTreeMap<String, Arc<Slot>>>,
     /// The ring as it was learnt; none while the cluster has not been formed.
     view: RwLock<Option<Arc<View>>>,
+    /// Locked during a background refresh of the ring; holds the earliest time for the next one.
+    next_refresh: Arc<tokio::sync::Mutex<Instant>>,
     session: u64,
     number: AtomicU64,
     /// Spreads what has no owner over the members.
@@ -58,6 +60,9 @@ pub(super) struct View {
 
 /// A coordinator that is gone with a write under way is looked for this long: a peer that starts anew right away still knows the write.
 const GONE_DEADLINE: Duration = Duration::from_millis(1_500);
+
+/// Least time between two refreshes of the ring while a member is unreachable.
+const RING_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After the peer's own deadline its answer gets this long to arrive.
 pub(super) const ANSWER_GRACE: Duration = Duration::from_millis(1_000);
@@ -77,6 +82,7 @@ impl Client {
             seeds,
             named: Mutex::default(),
             view: RwLock::new(None),
+            next_refresh: Arc::new(Instant::now().into()),
             session: rand::random(),
             number: AtomicU64::new(1),
             turn: AtomicU64::new(0),
@@ -115,12 +121,14 @@ impl Client {
             // Who is stuck is left alone, if another owner is there to ask.
             if second.is_some() && slot.is_avoided() {
                 self.try_apart(&slot);
+                self.refresh_ring();
                 note(&mut tried, &no_answer(slot.address(), &CallError::TimedOut));
                 continue;
             }
             let channel = match self.dial(&slot, second.is_some()).await {
                 Ok(channel) => channel,
                 Err(why) => {
+                    self.refresh_ring();
                     note(&mut tried, &why);
                     continue;
                 }
@@ -280,6 +288,32 @@ impl Client {
         false
     }
 
+    /// Fetches the ring in the background, because an unreachable member may have moved. A long-lived client would otherwise lose
+    /// the members one by one as they restart at new addresses.
+    fn refresh_ring(&self) {
+        let Ok(mut next) = self.inner.next_refresh.clone().try_lock_owned() else { return };
+        let Some(view) = self.view().filter(|_| Instant::now() >= *next) else { return };
+        let client = self.clone();
+        tokio::spawn(async move {
+            let Inner { options, seeds, .. } = &*client.inner;
+            let mut sources: Vec<&Arc<Slot>> = view.slots.iter().chain(seeds).collect();
+            // Random among equals: one peer's view may be stale.
+            sources.sort_by_cached_key(|slot| (slot.is_avoided(), !slot.is_open(), rand::random::<u32>()));
+            for slot in sources {
+                // A seed's address may belong to another cluster by now.
+                if let Ok(channel) = slot.channel(options).await
+                    && let Ok(Reply::Ring(table)) =
+                        channel.call(&Request::Ring, options.deadline.saturating_add(ANSWER_GRACE)).await
+                    && table.cluster == view.table.cluster
+                {
+                    client.take_ring(table);
+                    break;
+                }
+            }
+            *next = Instant::now() + RING_REFRESH_INTERVAL;
+        });
+    }
+
     /// Takes a ring in. Members keep their place, and with it their connection, while their id and address stay.
     fn take_ring(&self, table: RingTable) -> Arc<RingTable> {
         let old = self.view();
@@ -307,6 +341,10 @@ impl Client {
             return slot.clone();
         }
         let mut named = self.inner.named.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        if !named.contains_key(address) {
+            // Addresses change over a client's lifetime; keep only those in use.
+            named.retain(|_, slot| slot.is_open() || Arc::strong_count(slot) > 1);
+        }
         named.entry(address.to_string()).or_insert_with(|| Arc::new(Slot::new(address, None))).clone()
     }
 

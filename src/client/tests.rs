@@ -423,3 +423,84 @@ async fn a_single_connection_numbers_its_requests_and_gives_the_answers_as_they_
     assert_eq!(connection.send(&Request::Get(get())).unwrap(), 3, "what does not fit takes no number");
     assert!(matches!(connection.recv().await, Err(ClientError::Lost { .. })));
 }
+
+/// A channel to a peer that sends its hello and then neither reads nor writes, and the peer's end of it.
+async fn stalled_channel() -> (channel::Channel, TcpStream) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, options) = (listener.local_addr().unwrap().to_string(), Options::default());
+    let mut hello = BytesMut::new();
+    three_peers().await[0].greet(&mut hello);
+    let (channel, stream) = tokio::join!(channel::Channel::open(&address, &options), async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.write_all(&hello).await.unwrap();
+        stream
+    });
+    (channel.unwrap(), stream)
+}
+
+const LONG: Duration = Duration::from_secs(60);
+const SHORT: Duration = Duration::from_millis(1);
+
+/// Starts and cancels more calls than the socket's buffers and the channel's queue hold.
+async fn saturate(channel: &channel::Channel) {
+    let large = Request::Put(Put { body: Body::Bytes(vec![0; 1 << 20].into()), ..put(0) });
+    for _ in 0..100 {
+        assert!(tokio::time::timeout(SHORT, channel.call(&large, LONG)).await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn cancelled_calls_leave_nothing_behind_and_a_full_queue_respects_the_deadline() {
+    let (channel, _peer) = stalled_channel().await;
+    saturate(&channel).await;
+    assert_eq!(channel.pending_calls(), 0);
+    let called = tokio::time::timeout(LONG, channel.call(&Request::Status, SHORT)).await;
+    assert!(matches!(called, Ok(Err(channel::CallError::NotSent))), "{called:?}");
+    assert!(!channel.is_open());
+}
+
+#[tokio::test]
+async fn dropping_a_channel_to_a_stalled_peer_closes_the_socket() {
+    let (channel, _peer) = stalled_channel().await;
+    saturate(&channel).await;
+    let metrics = tokio::runtime::Handle::current().metrics();
+    let without_channel = metrics.num_alive_tasks() - 2;
+    drop(channel);
+    let ended = async {
+        while metrics.num_alive_tasks() > without_channel {
+            tokio::time::sleep(SHORT).await;
+        }
+    };
+    tokio::time::timeout(LONG, ended).await.expect("the two tasks that own the socket end");
+}
+
+#[tokio::test]
+async fn the_client_follows_a_member_to_its_new_address() {
+    for hedges in [false, true] {
+        let peers = three_peers().await;
+        let current = peers[2].table.lock().unwrap().clone();
+        peers[2].table.lock().unwrap().as_mut().unwrap().members[0].address = "127.0.0.1:0".into();
+        let client = if hedges { hedging_client_of(&peers).await } else { client_of(&peers).await };
+        *peers[2].table.lock().unwrap() = current;
+        let followed = async {
+            while client.put(put(0)).await.unwrap().coordinator != peers[0].attempt() {
+                tokio::time::sleep(SHORT).await;
+            }
+        };
+        tokio::time::timeout(LONG, followed).await.expect("writes reach the first owner again");
+    }
+}
+
+#[tokio::test]
+async fn a_pipeline_larger_than_the_socket_buffers_completes() {
+    let peers = three_peers().await;
+    let megabyte = Bytes::from(vec![0; 1 << 20]);
+    peers[0].plays((0..64).map(|_| Act::Reply(Reply::Missing(Missing { context: megabyte.clone(), answered: 2 }))));
+    let mut connection = Connection::open(&peers[0].founder.address, &Options::default()).await.unwrap();
+    for _ in 0..64 {
+        connection.send(&Request::Put(Put { body: Body::Bytes(megabyte.clone()), ..put(0) })).unwrap();
+    }
+    for id in 0..64 {
+        assert_eq!(tokio::time::timeout(LONG, connection.recv()).await.expect("no deadlock").unwrap().0, id);
+    }
+}
