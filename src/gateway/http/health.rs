@@ -32,17 +32,21 @@ pub(super) async fn ready(State(serving): State<Serving>, request: Request) -> A
     match short_partitions(&status, &ask_ring(&serving).await?) {
         0 => Ok(said("ready\n")),
         short => {
-            let detail = format!("of {short} partitions too many owners are dead in this peer's view: there is no majority");
+            let detail = format!("{short} partitions have no majority of owners that this peer can reach");
             Err(Problem::new(Kind::NotReady, detail).retry_after(1))
         }
     }
 }
 
-/// How many partitions have no majority of owners that are not dead in the view of this peer.
+/// Counts the partitions without a reachable majority of owners. As for the coordinator, reachable means linked and not declared
+/// dead: gossip alone presumes every member alive after a start.
 fn short_partitions(status: &Status, table: &RingTable) -> usize {
     let is_dead = |state: ViewState| state == ViewState::Dead;
-    let dead: BTreeSet<MemberId> = status.gossip.others.iter().filter(|view| is_dead(view.state)).map(|view| view.member).collect();
-    let is_there = |owner: &&u16| table.members.get(usize::from(**owner)).is_some_and(|founder| !dead.contains(&founder.member));
+    let dead = status.gossip.others.iter().filter(|view| is_dead(view.state)).map(|view| view.member);
+    let unlinked = status.links.iter().filter(|link| !link.up).map(|link| link.member);
+    let unreachable: BTreeSet<MemberId> = dead.chain(unlinked).collect();
+    let is_there =
+        |owner: &&u16| table.members.get(usize::from(**owner)).is_some_and(|founder| !unreachable.contains(&founder.member));
     table.owners.iter().filter(|owners| 2 * owners.iter().filter(is_there).count() <= owners.len()).count()
 }
 
