@@ -1,9 +1,9 @@
 //! `/batch/get` and `/batch/put`: many keys in one request, each of them for itself. Nothing is atomic here: every entry has its own answer.
 
+use super::batch_body::{parse_keys, parse_puts};
 use super::body::arrived;
 use super::conditional::refuse_conditions;
-use super::context::{CONTEXT, context_of};
-use super::place::check_key;
+use super::context::CONTEXT;
 use super::problem::{Kind, Problem, Said};
 use super::query::Query;
 use super::read::json_response;
@@ -11,70 +11,15 @@ use super::representation::{require_type, require_whole};
 use super::routes::Answer;
 use super::serving::{Serving, unexpected};
 use crate::gateway::json::{ConflictShown, KeyShown, ValueShown};
-use crate::limits::{BATCH_ANSWER_BYTES_MAX, BATCH_BYTES_MAX, BATCH_ENTRIES_MAX, BATCH_IN_FLIGHT_MAX, TTL_MS_MAX};
+use crate::limits::{BATCH_ANSWER_BYTES_MAX, BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX};
 use crate::message::Request as Asked;
-use crate::message::{Body, Found, Get, Put, Reply, Value};
+use crate::message::{Found, Get, Put, Reply, Value};
 use crate::vclock::Sealed;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
-use std::collections::BTreeSet;
+use serde::Serialize;
 use tokio::task::JoinSet;
-
-/// A key as it comes: text, or `{"base64": …}`.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum KeyGiven {
-    Text(String),
-    Bytes(Base64),
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Base64 {
-    base64: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Gets {
-    keys: Vec<KeyGiven>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Puts {
-    entries: Vec<PutGiven>,
-}
-
-/// A write as it comes, with just one of `json`, `text` and `base64`; beside the latter two `content_type`, which means what the header means in a PUT.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PutGiven {
-    key: KeyGiven,
-    #[serde(default, deserialize_with = "given")]
-    json: Option<Box<RawValue>>,
-    #[serde(default, deserialize_with = "given")]
-    text: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    base64: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    content_type: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    context: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    ttl: Option<u64>,
-}
-
-/// `null` is a value of JSON like any other, and no way to leave a member out.
-fn given<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
-    T::deserialize(from).map(Some)
-}
 
 /// What became of one entry.
 #[derive(Serialize)]
@@ -146,9 +91,7 @@ pub(super) async fn get(State(serving): State<Serving>, request: Request) -> Ans
     let (r, lww, deadline_ms) = (query.quorum("r")?, query.flag("lww")?, query.deadline_ms()?);
     check_headers(&parts.headers)?;
     let arrived = arrived(&serving, &parts.headers, body, BATCH_BYTES_MAX).await?;
-    let Gets { keys } = parsed(&arrived.bytes)?;
-    check_count(keys.len())?;
-    let keys = keys.into_iter().map(key_of).collect::<Result<Vec<Bytes>, Problem>>()?;
+    let keys = parse_keys(&arrived.bytes)?;
     let asked = keys.iter().map(|key| {
         let key = key.clone();
         Asked::Get(Get {
@@ -163,7 +106,8 @@ pub(super) async fn get(State(serving): State<Serving>, request: Request) -> Ans
     });
     let mut room = BATCH_ANSWER_BYTES_MAX;
     let judge = |at: usize, answered: Result<Reply, Problem>| match answered {
-        Ok(Reply::Found(found)) => match room.checked_sub(weight(&found)) {
+        // The first value always fits, so that any key can be read in a batch of its own.
+        Ok(Reply::Found(found)) => match room.checked_sub(weight(&found).min(BATCH_ANSWER_BYTES_MAX)) {
             Some(left) => {
                 room = left;
                 Outcome::found(&keys[at], &found, lww)
@@ -191,25 +135,14 @@ pub(super) async fn put(State(serving): State<Serving>, request: Request) -> Ans
     let (w, strict, deadline_ms) = (query.quorum("w")?, query.flag("strict")?, query.deadline_ms()?);
     check_headers(&parts.headers)?;
     let arrived = arrived(&serving, &parts.headers, body, BATCH_BYTES_MAX).await?;
-    let Puts { entries } = parsed(&arrived.bytes)?;
-    check_count(entries.len())?;
-    let mut puts: Vec<Put> = Vec::with_capacity(entries.len());
-    for (number, entry) in (1..).zip(entries) {
-        let put = put_of(entry).map_err(|problem| problem.in_entry(number))?;
-        puts.push(Put { w, strict, deadline_ms, ..put });
-    }
+    let puts = parse_puts(&arrived.bytes)?;
     let keys: Vec<Bytes> = puts.iter().map(|put| put.key.clone()).collect();
-    if keys.iter().collect::<BTreeSet<_>>().len() < keys.len() {
-        return Err(
-            bad("a key stands there twice, and which of the two would be the last is left to chance").next("give each key once")
-        );
-    }
     let judge = |at: usize, answered: Result<Reply, Problem>| match answered {
         Ok(Reply::Written(receipt)) => Outcome::written(&keys[at], &receipt.context),
         Ok(_) => Outcome::failed(&keys[at], &unexpected()),
         Err(problem) => Outcome::failed(&keys[at], &problem),
     };
-    let results = all_at_once(&serving, puts.into_iter().map(Asked::Put), judge).await;
+    let results = all_at_once(&serving, puts.into_iter().map(|put| Asked::Put(Put { w, strict, deadline_ms, ..put })), judge).await;
     Ok(json_response(StatusCode::OK, &Outcomes { results }))
 }
 
@@ -244,13 +177,25 @@ async fn all_at_once(
 fn weight(found: &Found) -> usize {
     let of = |value: &Value| match value {
         Value::Json(bytes) | Value::Counter(bytes) => bytes.len(),
-        Value::Set(members) => 2 * members.as_packed().len(),
-        // As base64, or with every byte escaped in a text.
-        Value::Bytes(bytes) => 2 * bytes.len(),
-        Value::Typed(typed) => 2 * typed.as_packed().len(),
+        Value::Set(members) => members.iter().map(|member| encoded_bytes(&member)).sum(),
+        Value::Bytes(bytes) => encoded_bytes(bytes),
+        Value::Typed(typed) => 2 * typed.content_type().len() + encoded_bytes(&typed.bytes()),
     };
     let conflicts: usize = found.conflicts.iter().flat_map(|conflict| &conflict.values).map(of).sum();
     found.value.as_ref().map_or(0, of) + conflicts + 2 * found.context.len()
+}
+
+/// The approximate size of bytes in JSON: as an escaped string if they are UTF-8, otherwise as base64.
+fn encoded_bytes(bytes: &[u8]) -> usize {
+    let escaped = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
+        ..0x20 => 6,
+        _ => 1,
+    };
+    match std::str::from_utf8(bytes) {
+        Ok(_) => r#""","#.len() + bytes.iter().map(escaped).sum::<usize>(),
+        Err(_) => r#"{"base64":""},"#.len() + bytes.len().div_ceil(3) * 4,
+    }
 }
 
 fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
@@ -262,113 +207,4 @@ fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
     }
     require_type(headers, &["application/json"])?;
     require_whole(headers)
-}
-
-fn check_count(entries: usize) -> Result<(), Problem> {
-    match entries {
-        0 => Err(bad("the batch is empty").next("give at least one entry")),
-        1..=BATCH_ENTRIES_MAX => Ok(()),
-        more => {
-            Err(Problem::new(Kind::TooLarge, format!("the batch has {more} entries, and at most {BATCH_ENTRIES_MAX} are taken"))
-                .next("split it"))
-        }
-    }
-}
-
-fn parsed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
-    serde_json::from_slice(bytes)
-        .map_err(|error| bad(&error.to_string()).next("see docs/http.md or /openapi.json for what a batch looks like"))
-}
-
-fn bad(detail: &str) -> Problem {
-    Problem::new(Kind::BadBody, detail)
-}
-
-fn key_of(given: KeyGiven) -> Result<Bytes, Problem> {
-    let key = match given {
-        KeyGiven::Text(text) => text.into_bytes(),
-        KeyGiven::Bytes(Base64 { base64 }) => decoded(&base64)?,
-    };
-    check_key(&key).map_err(|detail| Problem::new(Kind::BadKey, detail).next("a key has 1 to 4096 bytes"))?;
-    Ok(key.into())
-}
-
-fn decoded(base64: &str) -> Result<Vec<u8>, Problem> {
-    STANDARD.decode(base64).map_err(|error| bad(&format!("that is no base64 with padding: {error}")))
-}
-
-/// A write of this entry; what all entries have in common is still to be filled in.
-fn put_of(entry: PutGiven) -> Result<Put, Problem> {
-    let typed = |bytes: Bytes| {
-        let content_type = entry.content_type.as_deref().unwrap_or_default();
-        Body::of_type(content_type, bytes).map_err(|error| bad(&format!("content_type: {error}")))
-    };
-    let body = match (entry.json, entry.text, entry.base64) {
-        (Some(_), ..) if entry.content_type.is_some() => {
-            return Err(bad("content_type belongs to text or base64: what is given as json is application/json"));
-        }
-        (Some(json), None, None) => Body::Json(Bytes::from(json.get().to_string())),
-        (None, Some(text), None) => typed(text.into())?,
-        (None, None, Some(base64)) => typed(decoded(&base64)?.into())?,
-        _ => return Err(bad("an entry has just one of json, text and base64")),
-    };
-    let ttl_ms = match entry.ttl {
-        None => 0,
-        Some(seconds @ 1..) if seconds <= TTL_MS_MAX / 1_000 => seconds * 1_000,
-        Some(_) => return Err(bad(&format!("ttl is a number of seconds from 1 to {}", TTL_MS_MAX / 1_000))),
-    };
-    Ok(Put {
-        key: key_of(entry.key)?,
-        body,
-        context: entry.context.as_deref().map(context_of).transpose()?.unwrap_or_default(),
-        w: Default::default(),
-        deadline_ms: 0,
-        retry: None,
-        strict: false,
-        ttl_ms,
-        wants_context: true,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn put(text: &str) -> Result<Put, Problem> {
-        put_of(parsed(text.as_bytes())?)
-    }
-
-    #[test]
-    fn an_entry_has_one_value_and_null_is_one() {
-        assert_eq!(put(r#"{"key":"a","json":null}"#).unwrap().body, Body::Json("null".into()));
-        assert_eq!(put(r#"{"key":"a","json":{"n": 1.0}}"#).unwrap().body, Body::Json(r#"{"n": 1.0}"#.into()));
-        assert_eq!(put(r#"{"key":"a","text":"hi"}"#).unwrap().body, Body::Bytes("hi".into()));
-        let odd = put(r#"{"key":{"base64":"/w=="},"base64":"//4=","ttl":5,"context":"AAEC"}"#).unwrap();
-        assert_eq!((&odd.key[..], odd.body, odd.ttl_ms), (&b"\xff"[..], Body::Bytes(Bytes::from_static(b"\xff\xfe")), 5_000));
-        assert_eq!(odd.context, &[0, 1, 2][..]);
-        let typed = Body::Typed(crate::message::Typed::new("text/css", b"a{}").unwrap());
-        assert_eq!(put(r#"{"key":"a","text":"a{}","content_type":"text/css"}"#).unwrap().body, typed);
-        assert_eq!(put(r#"{"key":"a","base64":"YXt9","content_type":" text/css"}"#).unwrap().body, typed);
-        assert_eq!(put(r#"{"key":"a","text":"1","content_type":"application/json"}"#).unwrap().body, Body::Json("1".into()));
-        for wrong in [
-            r#"{"key":"a","json":1,"content_type":"application/json"}"#,
-            r#"{"key":"a","text":"x","content_type":"image"}"#,
-            r#"{"key":"a","text":"x","content_type":null}"#,
-            r#"{"key":"a","content_type":"image/png"}"#,
-            r#"{"key":"a"}"#,
-            r#"{"key":"a","json":1,"text":"x"}"#,
-            r#"{"key":"","text":"x"}"#,
-            r#"{"key":7,"text":"x"}"#,
-            r#"{"key":{"base64":"?"},"text":"x"}"#,
-            r#"{"key":"a","base64":"a"}"#,
-            r#"{"key":"a","text":"x","ttl":0}"#,
-            r#"{"key":"a","text":"x","context":""}"#,
-            r#"{"key":"a","text":"x","ttl":null}"#,
-            r#"{"key":"a","text":null,"base64":""}"#,
-            r#"{"key":"a","text":"x","more":1}"#,
-            r#"{"text":"x"}"#,
-        ] {
-            assert!(put(wrong).is_err(), "{wrong}");
-        }
-    }
 }

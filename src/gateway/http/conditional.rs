@@ -2,8 +2,9 @@
 
 use super::problem::{Kind, Problem};
 use crate::vclock::Dot;
-use axum::http::header::{CONTENT_RANGE, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE};
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::header::{CACHE_CONTROL, CONTENT_RANGE, ETAG, IF_MATCH, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
 use siphasher::sip128::{Hasher128, SipHasher24};
 use std::hash::Hasher;
 use std::ops::Range;
@@ -32,7 +33,7 @@ pub(super) enum Verdict {
 }
 
 /// Holds the conditions of a read against the ETag of what was found. Dates mean nothing here: values have none.
-pub(super) fn judge(headers: &HeaderMap, etag: &str) -> Verdict {
+pub(super) fn judge(headers: &HeaderMap, etag: Option<&str>) -> Verdict {
     if lists(headers, IF_MATCH).is_some_and(|wanted| !names(&wanted, etag, true)) {
         return Verdict::Failed;
     }
@@ -42,9 +43,25 @@ pub(super) fn judge(headers: &HeaderMap, etag: &str) -> Verdict {
     }
 }
 
+/// Applies `verdict`, the result of [`judge`] without an ETag, to a successful read that has none, such as `/keys`.
+pub(super) fn apply_if_untagged(verdict: Verdict, response: Response) -> Response {
+    if response.status() != StatusCode::OK || response.headers().contains_key(ETAG) {
+        return response;
+    }
+    match verdict {
+        Verdict::Whole => response,
+        Verdict::NotModified => {
+            let caching = response.headers().get(CACHE_CONTROL).map(|value| [(CACHE_CONTROL, value.clone())]);
+            (StatusCode::NOT_MODIFIED, caching, ()).into_response()
+        }
+        Verdict::Failed => Problem::new(Kind::PreconditionFailed, "this resource has no ETag").into_response(),
+    }
+}
+
 /// Nobody can promise that a write is done only if nobody else has written: says so.
 pub(super) fn refuse_conditions(headers: &HeaderMap) -> Result<(), Problem> {
-    let asked = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, IF_MODIFIED_SINCE];
+    // If-Modified-Since applies only to GET and HEAD (section 13.1.3).
+    let asked = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE];
     let Some(name) = asked.iter().find(|name| headers.contains_key(*name)) else { return Ok(()) };
     Err(Problem::new(
         Kind::NoPreconditions,
@@ -115,11 +132,15 @@ fn lists(headers: &HeaderMap, name: axum::http::HeaderName) -> Option<String> {
 }
 
 /// True if a list of ETags names this one. A strong comparison passes over weak ones.
-fn names(list: &str, etag: &str, strong: bool) -> bool {
+fn names(list: &str, etag: Option<&str>, strong: bool) -> bool {
+    if list.trim() == "*" {
+        return true;
+    }
+    let Some(etag) = etag else { return false };
     // Our own ETags hold no comma.
     list.split(',').map(str::trim).any(|one| match one.strip_prefix("W/") {
         Some(weak) => !strong && weak == etag,
-        None => one == etag || one == "*",
+        None => one == etag,
     })
 }
 
@@ -148,7 +169,7 @@ mod tests {
 
     #[test]
     fn conditions_of_reads_are_judged() {
-        let verdict = |name, value| judge(&headers(&[(name, value)]), "\"a\"");
+        let verdict = |name, value| judge(&headers(&[(name, value)]), Some("\"a\""));
         for known in ["\"a\"", "*", "W/\"a\"", "\"b\", \"a\"", "\"b\",W/\"a\""] {
             assert_eq!(verdict("if-none-match", known), Verdict::NotModified, "{known}");
         }
@@ -158,7 +179,7 @@ mod tests {
         assert_eq!(verdict("if-match", "\"a\""), Verdict::Whole);
         assert_eq!(verdict("if-match", "W/\"a\""), Verdict::Failed);
         assert_eq!(verdict("if-match", "\"b\""), Verdict::Failed);
-        assert_eq!(judge(&HeaderMap::new(), "\"a\""), Verdict::Whole);
+        assert_eq!(judge(&HeaderMap::new(), Some("\"a\"")), Verdict::Whole);
     }
 
     #[test]
@@ -199,7 +220,7 @@ mod tests {
     #[test]
     fn writes_take_no_conditions() {
         assert!(refuse_conditions(&headers(&[("range", "bytes=0-1")])).is_ok());
-        for name in ["if-match", "if-none-match", "if-unmodified-since", "if-modified-since"] {
+        for name in ["if-match", "if-none-match", "if-unmodified-since"] {
             assert!(refuse_conditions(&headers(&[(name, "*")])).is_err());
         }
     }

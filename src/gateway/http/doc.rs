@@ -4,7 +4,7 @@ use super::body::arrived;
 use super::place::{Place, document_place};
 use super::problem::{Kind, Problem};
 use super::read::{Wants, read};
-use super::representation::{require_type, require_whole};
+use super::representation::{require_patch_type, require_type, require_whole};
 use super::routes::Answer;
 use super::serving::Serving;
 use super::write::{Terms, write};
@@ -51,7 +51,7 @@ pub(super) async fn patch(State(serving): State<Serving>, request: Request) -> A
     let (parts, body) = request.into_parts();
     let Place { key, path } = document_place(parts.uri.path())?;
     let terms = Terms::of_value(parts.uri.query(), &parts.headers)?;
-    require_type(&parts.headers, &["application/merge-patch+json", "application/json"])?;
+    require_patch_type(&parts.headers)?;
     require_whole(&parts.headers)?;
     let arrived = arrived(&serving, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
     let json = below(&path, arrived.bytes.clone())?;

@@ -5,6 +5,7 @@
 
 mod array_patch;
 mod batch;
+mod batch_body;
 mod body;
 mod conditional;
 mod connection;

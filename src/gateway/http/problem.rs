@@ -29,6 +29,7 @@ pub(super) enum Kind {
     NoPreconditions,
     TooLarge,
     UnsupportedType,
+    UnsupportedTransferCoding,
     RangeNotSatisfiable,
     SlowBody,
     Unavailable,
@@ -105,8 +106,8 @@ impl Kind {
             TooManySiblings => (
                 StatusCode::CONFLICT,
                 "too-many-siblings",
-                "Too many versions of the value are in conflict",
-                "GET the key, and PUT one value with the Henge-Context of that answer",
+                "The write conflicts with other versions of the value",
+                "GET the key and write again with that Henge-Context; if it shows siblings, PUT one value to replace them",
             ),
             LengthRequired => (
                 StatusCode::LENGTH_REQUIRED,
@@ -137,6 +138,12 @@ impl Kind {
                 "unsupported-type",
                 "A body of that kind is not taken here",
                 "send the body with the right Content-Type",
+            ),
+            UnsupportedTransferCoding => (
+                StatusCode::NOT_IMPLEMENTED,
+                "unsupported-transfer-coding",
+                "The transfer coding is not supported",
+                "send the body with Content-Length, or with Transfer-Encoding: chunked alone",
             ),
             RangeNotSatisfiable => (
                 StatusCode::RANGE_NOT_SATISFIABLE,

@@ -22,9 +22,6 @@ const HIDDEN: HeaderName = HeaderName::from_static("henge-hidden");
 /// How many of those who answered only stood in, so that newer versions may exist.
 const STOOD_IN: HeaderName = HeaderName::from_static("henge-stood-in");
 
-/// Who may load what is answered (Fetch standard, section 3.7).
-const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
-
 /// What of a key is asked for.
 pub(super) struct Wants {
     pub(super) key: Bytes,
@@ -86,7 +83,7 @@ fn answer_found(found: Found, lww: bool, method: &Method, headers: &HeaderMap) -
 fn answer_value(value: Value, etag: &str, method: &Method, headers: &HeaderMap) -> Answer {
     let (content_type, bytes) = represent(value);
     let length = bytes.len();
-    let verdict = judge(headers, etag);
+    let verdict = judge(headers, Some(etag));
     // A range is of a GET alone; a HEAD tells of the whole.
     let wanted = if *method == Method::GET { wanted_part(headers, etag, length) } else { Wanted::Whole };
     let (status, body) = match (verdict, &wanted) {
@@ -107,8 +104,6 @@ fn answer_value(value: Value, etag: &str, method: &Method, headers: &HeaderMap) 
         out.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         // Whatever somebody has stored, a browser that shows it must not run it as if it were this peer's own page.
         out.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("default-src 'none'; sandbox"));
-        // Nor may the page of another site show a picture of here, or run a script: it is kept with its type, and would load.
-        out.insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
     }
     if let (Verdict::Whole, Wanted::Part(part)) = (verdict, wanted) {
         out.insert(CONTENT_RANGE, text_value(&format!("bytes {}-{}/{length}", part.start, part.end - 1)));

@@ -1,25 +1,32 @@
 //! Which content type a value has: the one place where bodies and values meet.
 
 use super::problem::{Kind, Problem};
+use super::read::text_value;
 use crate::gateway::json::ValueShown;
 use crate::message::{Body, Value};
-use axum::http::header::{CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE};
+use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, HeaderName, TRANSFER_ENCODING};
 use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
 
+const PATCH_TYPES: [&str; 2] = ["application/merge-patch+json", "application/json"];
+
 /// The value that a PUT with these headers stores: a document if it says that it is JSON, else bytes, with the type that it says they are of.
 pub(super) fn body_of(headers: &HeaderMap, bytes: Bytes) -> Result<Body, Problem> {
-    let mut said = headers.get_all(CONTENT_TYPE).iter();
-    let (first, more) = (said.next(), said.next());
-    let bad = |detail: String| {
-        Problem::new(Kind::BadHeader, detail).next("send one Content-Type such as image/png, or none for bytes of no type")
-    };
-    if more.is_some() {
-        return Err(bad("Content-Type stands there twice, and a value has one type".into()));
+    Body::of_type(content_type(headers)?, bytes).map_err(|error| bad_type(format!("Content-Type: {error}")))
+}
+
+/// The request's single `Content-Type`; empty if there is none.
+fn content_type(headers: &HeaderMap) -> Result<&str, Problem> {
+    let mut lines = headers.get_all(CONTENT_TYPE).iter();
+    match (lines.next(), lines.next()) {
+        (None, _) => Ok(""),
+        (Some(line), None) => line.to_str().map_err(|_| bad_type("Content-Type is not ASCII".into())),
+        _ => Err(bad_type("Content-Type is given more than once".into())),
     }
-    let first = first.map_or(Ok(""), |first| first.to_str());
-    let first = first.map_err(|_| bad("Content-Type: it holds what no content type holds".into()))?;
-    Body::of_type(first, bytes).map_err(|error| bad(format!("Content-Type: {error}")))
+}
+
+fn bad_type(detail: String) -> Problem {
+    Problem::new(Kind::BadHeader, detail).next("send one Content-Type such as image/png, or none for bytes of no type")
 }
 
 /// The content type and the bytes with which a value is answered.
@@ -38,22 +45,29 @@ fn opaque() -> HeaderValue {
     HeaderValue::from_static("application/octet-stream")
 }
 
-/// True if the body is said to be of one of these types, whatever its parameters.
-fn is_type(headers: &HeaderMap, types: &[&str]) -> bool {
-    let said = headers.get(CONTENT_TYPE).and_then(|said| said.to_str().ok()).unwrap_or_default();
-    let said = said.split(';').next().unwrap_or_default().trim();
-    types.iter().any(|one| said.eq_ignore_ascii_case(one))
-}
-
 /// The body has to be one of these, as it says itself. It may be left unsaid nowhere: what a browser sends across sites without
 /// asking first is never JSON, so that no page can write here.
 pub(super) fn require_type(headers: &HeaderMap, types: &[&str]) -> Result<(), Problem> {
-    if is_type(headers, types) {
+    let media_type = content_type(headers)?.split(';').next().unwrap_or_default().trim();
+    if types.iter().any(|accepted| media_type.eq_ignore_ascii_case(accepted)) {
         return Ok(());
     }
     let said = headers.get(CONTENT_TYPE).map_or("nothing".into(), |said| format!("{:?}", String::from_utf8_lossy(said.as_bytes())));
     let problem = Problem::new(Kind::UnsupportedType, format!("the Content-Type says {said}"));
     Err(problem.next(format!("send Content-Type: {}", types.join(" or "))))
+}
+
+/// Requires a merge patch.
+pub(super) fn require_patch_type(headers: &HeaderMap) -> Result<(), Problem> {
+    require_type(headers, &PATCH_TYPES).map_err(|problem| {
+        let (name, value) = accept_patch();
+        problem.with(name, value)
+    })
+}
+
+/// The header that lists the supported patch formats (RFC 5789, section 3.1).
+pub(super) fn accept_patch() -> (HeaderName, HeaderValue) {
+    (HeaderName::from_static("accept-patch"), text_value(&PATCH_TYPES.join(", ")))
 }
 
 /// What is written is a whole value, as it is: neither a part of one, nor packed in a way that nobody would remember.
@@ -63,11 +77,22 @@ pub(super) fn require_whole(headers: &HeaderMap) -> Result<(), Problem> {
             Problem::new(Kind::BadHeader, "Content-Range: a part of a value cannot be written").next("send the whole value")
         );
     }
-    match headers.get(CONTENT_ENCODING) {
-        Some(encoding) if !encoding.as_bytes().eq_ignore_ascii_case(b"identity") => {
-            let detail = format!("Content-Encoding: {} is not kept", String::from_utf8_lossy(encoding.as_bytes()));
-            Err(Problem::new(Kind::UnsupportedType, detail).next("send the value as it is, without Content-Encoding"))
-        }
-        _ => Ok(()),
+    // hyper decodes only `chunked`, and passes on the result of any other coding as if it were the content.
+    if let Some(coding) = coding_other_than("chunked", headers, TRANSFER_ENCODING) {
+        return Err(Problem::new(Kind::UnsupportedTransferCoding, format!("Transfer-Encoding: {coding} is not supported")));
     }
+    if let Some(coding) = coding_other_than("identity", headers, CONTENT_ENCODING) {
+        return Err(Problem::new(Kind::UnsupportedType, format!("Content-Encoding: {coding} is not kept"))
+            .next("send the value as it is, without Content-Encoding")
+            .with(ACCEPT_ENCODING, HeaderValue::from_static("identity")));
+    }
+    Ok(())
+}
+
+/// The first unsupported coding in any line of a list-valued header.
+fn coding_other_than(supported: &str, headers: &HeaderMap, name: HeaderName) -> Option<String> {
+    let codings = headers.get_all(name).into_iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    let other =
+        codings.map(<[u8]>::trim_ascii).find(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(supported.as_bytes()));
+    other.map(|coding| String::from_utf8_lossy(coding).into_owned())
 }

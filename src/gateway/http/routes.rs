@@ -1,12 +1,14 @@
 //! Which function answers which path, and who is let in at all.
 
+use super::conditional::{apply_if_untagged, judge};
 use super::host::{AllowedHost, check_host, host_of};
 use super::problem::{Kind, Problem};
+use super::representation::accept_patch;
 use super::serving::Serving;
 use super::{batch, doc, health, insight, keys, kv, metrics, openapi, page};
 use axum::Router;
 use axum::extract::Request;
-use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
@@ -57,13 +59,20 @@ impl Site {
     pub(super) fn answer(&self, request: Request<Incoming>, is_loopback: bool) -> impl Future<Output = Response> + use<> {
         let admitted = self.admit(&request, is_loopback);
         let mut router = self.router.clone();
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        let verdict = is_read.then(|| judge(request.headers(), None));
         async move {
             let mut response = match admitted {
                 // A router is always ready, and never fails.
                 Ok(()) => router.call(request).await.unwrap_or_else(|never| match never {}),
                 Err(problem) => problem.into_response(),
             };
-            response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+            if let Some(verdict) = verdict {
+                // Caches may reuse a response without this header for as long as they see fit.
+                response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+                response = apply_if_untagged(verdict, response);
+            }
+            finish_headers(&mut response);
             response
         }
     }
@@ -89,18 +98,33 @@ impl Site {
     }
 }
 
+fn finish_headers(response: &mut Response) {
+    if response.status() == StatusCode::NOT_MODIFIED {
+        // The router sets 0, but in a 304 this header would describe the stored value (RFC 9110, section 8.6).
+        response.headers_mut().remove(CONTENT_LENGTH);
+    }
+    let headers = response.headers_mut();
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    // Keeps other sites from embedding values. Errors need it too, or a blocked load would reveal that a key exists.
+    headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+}
+
 fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.as_bytes().split_at_checked(7)?;
     scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
 }
 
-async fn no_such_place(request: Request) -> Problem {
-    Problem::new(Kind::NoSuchPlace, format!("nothing is served at {}", request.uri().path()))
+async fn no_such_place(request: Request) -> Response {
+    if request.method() == Method::OPTIONS && request.uri().path() == "*" {
+        return StatusCode::NO_CONTENT.into_response();
+    }
+    Problem::new(Kind::NoSuchPlace, format!("nothing is served at {}", request.uri().path())).into_response()
 }
 
 /// The header Allow is added by the router.
 async fn method_not_allowed(request: Request) -> Response {
     match *request.method() {
+        Method::OPTIONS if request.uri().path().starts_with("/doc/") => (StatusCode::NO_CONTENT, [accept_patch()]).into_response(),
         Method::OPTIONS => StatusCode::NO_CONTENT.into_response(),
         ref other => Problem::new(Kind::MethodNotAllowed, format!("{other} is not for {}", request.uri().path())).into_response(),
     }

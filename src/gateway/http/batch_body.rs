@@ -1,0 +1,237 @@
+//! The JSON bodies of `/batch/get` and `/batch/put`.
+
+use super::context::context_of;
+use super::place::check_key;
+use super::problem::{Kind, Problem};
+use crate::limits::{BATCH_ENTRIES_MAX, TTL_MS_MAX};
+use crate::message::{Body, Put};
+use crate::vclock::strip_bom;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use std::collections::BTreeSet;
+
+/// The keys of a `/batch/get`.
+pub(super) fn parse_keys(body: &[u8]) -> Result<Vec<Bytes>, Problem> {
+    object::<Gets>(strip_bom(body))?.keys.parse(key_of)
+}
+
+/// The writes of a `/batch/put`, without the options that the query sets.
+pub(super) fn parse_puts(body: &[u8]) -> Result<Vec<Put>, Problem> {
+    let mut keys = BTreeSet::new();
+    object::<Puts>(strip_bom(body))?.entries.parse(|entry| {
+        let put = put_of(object(entry.get().as_bytes())?)?;
+        match keys.insert(put.key.clone()) {
+            true => Ok(put),
+            false => Err(bad("an earlier entry has the same key, and entries are not written in order").next("give each key once")),
+        }
+    })
+}
+
+/// The unparsed elements of an array. Those past the limit are only counted: millions of tiny ones would take many times the
+/// memory that was reserved for the body.
+#[derive(Default)]
+struct Entries {
+    kept: Vec<Box<RawValue>>,
+    count: usize,
+}
+
+impl Entries {
+    fn parse<T>(self, mut parse: impl FnMut(&RawValue) -> Result<T, Problem>) -> Result<Vec<T>, Problem> {
+        check_count(self.count)?;
+        (1..).zip(self.kept).map(|(number, entry)| parse(&entry).map_err(|problem| problem.in_entry(number))).collect()
+    }
+}
+
+impl<'de> Deserialize<'de> for Entries {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Entries, D::Error> {
+        from.deserialize_seq(Entries::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Entries {
+    type Value = Entries;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut elements: A) -> Result<Entries, A::Error> {
+        while let Some(element) = elements.next_element::<&RawValue>()? {
+            self.count += 1;
+            if self.count <= BATCH_ENTRIES_MAX {
+                self.kept.push(element.to_owned());
+            }
+        }
+        Ok(self)
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Base64 {
+    base64: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Gets {
+    keys: Entries,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Puts {
+    entries: Entries,
+}
+
+/// A write as it comes, with just one of `json`, `text` and `base64`; beside the latter two `content_type`, which means what the header means in a PUT.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PutGiven {
+    key: Box<RawValue>,
+    #[serde(default, deserialize_with = "given")]
+    json: Option<Box<RawValue>>,
+    #[serde(default, deserialize_with = "given")]
+    text: Option<String>,
+    #[serde(default, deserialize_with = "given")]
+    base64: Option<String>,
+    #[serde(default, deserialize_with = "given")]
+    content_type: Option<String>,
+    #[serde(default, deserialize_with = "given")]
+    context: Option<String>,
+    #[serde(default, deserialize_with = "given")]
+    ttl: Option<u64>,
+}
+
+/// `null` is a value of JSON like any other, and no way to leave a member out.
+fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
+}
+
+fn check_count(entries: usize) -> Result<(), Problem> {
+    match entries {
+        0 => Err(bad("the batch is empty").next("give at least one entry")),
+        1..=BATCH_ENTRIES_MAX => Ok(()),
+        more => {
+            Err(Problem::new(Kind::TooLarge, format!("the batch has {more} entries, and at most {BATCH_ENTRIES_MAX} are taken"))
+                .next("split it"))
+        }
+    }
+}
+
+/// Parses a JSON object. serde alone would also fill a struct from an array, and read the key `["user"]` as base64.
+fn object<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Problem> {
+    let parsed = match json.trim_ascii_start().first() {
+        Some(b'{') => serde_json::from_slice(json).map_err(|error| bad(&error.to_string())),
+        _ => Err(bad("expected a JSON object")),
+    };
+    parsed.map_err(|problem| problem.next("see docs/http.md or /openapi.json for what a batch looks like"))
+}
+
+fn bad(detail: &str) -> Problem {
+    Problem::new(Kind::BadBody, detail)
+}
+
+fn key_of(json: &RawValue) -> Result<Bytes, Problem> {
+    let json = json.get().as_bytes();
+    let key = match json.first() {
+        Some(b'"') => serde_json::from_slice::<String>(json).map_err(|error| bad(&error.to_string()))?.into_bytes(),
+        Some(b'{') => decoded(&object::<Base64>(json)?.base64)?,
+        _ => return Err(bad(r#"a key is a string or {"base64": "..."}"#)),
+    };
+    check_key(&key).map_err(|detail| Problem::new(Kind::BadKey, detail).next("a key has 1 to 4096 bytes"))?;
+    Ok(key.into())
+}
+
+fn decoded(base64: &str) -> Result<Vec<u8>, Problem> {
+    STANDARD.decode(base64).map_err(|error| bad(&format!("that is no base64 with padding: {error}")))
+}
+
+/// A write of this entry; what all entries have in common is still to be filled in.
+fn put_of(entry: PutGiven) -> Result<Put, Problem> {
+    let typed = |bytes: Bytes| {
+        let content_type = entry.content_type.as_deref().unwrap_or_default();
+        Body::of_type(content_type, bytes).map_err(|error| bad(&format!("content_type: {error}")))
+    };
+    let body = match (entry.json, entry.text, entry.base64) {
+        (Some(_), ..) if entry.content_type.is_some() => {
+            return Err(bad("content_type belongs to text or base64: what is given as json is application/json"));
+        }
+        (Some(json), None, None) => Body::Json(Bytes::from(json.get().to_string())),
+        (None, Some(text), None) => typed(text.into())?,
+        (None, None, Some(base64)) => typed(decoded(&base64)?.into())?,
+        _ => return Err(bad("an entry has just one of json, text and base64")),
+    };
+    let ttl_ms = match entry.ttl {
+        None => 0,
+        Some(seconds @ 1..) if seconds <= TTL_MS_MAX / 1_000 => seconds * 1_000,
+        Some(_) => return Err(bad(&format!("ttl is a number of seconds from 1 to {}", TTL_MS_MAX / 1_000))),
+    };
+    Ok(Put {
+        key: key_of(&entry.key)?,
+        body,
+        context: entry.context.as_deref().map(context_of).transpose()?.unwrap_or_default(),
+        w: Default::default(),
+        deadline_ms: 0,
+        retry: None,
+        strict: false,
+        ttl_ms,
+        wants_context: true,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(text: &str) -> Result<Put, Problem> {
+        put_of(object(text.as_bytes())?)
+    }
+
+    #[test]
+    fn entries_past_the_limit_are_counted_but_not_kept() {
+        let entries: Entries = serde_json::from_str(&format!("{:?}", vec!["a"; 5_000])).unwrap();
+        assert_eq!((entries.kept.len(), entries.count), (BATCH_ENTRIES_MAX, 5_000));
+        assert_eq!(entries.parse(key_of).unwrap_err().status(), 413);
+        let full = format!(r#"{{"keys": {:?}}}"#, vec!["a"; BATCH_ENTRIES_MAX]);
+        assert_eq!(parse_keys(full.as_bytes()).unwrap().len(), BATCH_ENTRIES_MAX);
+    }
+
+    #[test]
+    fn an_entry_has_one_value_and_null_is_one() {
+        assert_eq!(put(r#"{"key":"a","json":null}"#).unwrap().body, Body::Json("null".into()));
+        assert_eq!(put(r#"{"key":"a","json":{"n": 1.0}}"#).unwrap().body, Body::Json(r#"{"n": 1.0}"#.into()));
+        assert_eq!(put(r#"{"key":"a","text":"hi"}"#).unwrap().body, Body::Bytes("hi".into()));
+        let odd = put(r#"{"key":{"base64":"/w=="},"base64":"//4=","ttl":5,"context":"AAEC"}"#).unwrap();
+        assert_eq!((&odd.key[..], odd.body, odd.ttl_ms), (&b"\xff"[..], Body::Bytes(Bytes::from_static(b"\xff\xfe")), 5_000));
+        assert_eq!(odd.context, &[0, 1, 2][..]);
+        let typed = Body::Typed(crate::message::Typed::new("text/css", b"a{}").unwrap());
+        assert_eq!(put(r#"{"key":"a","text":"a{}","content_type":"text/css"}"#).unwrap().body, typed);
+        assert_eq!(put(r#"{"key":"a","base64":"YXt9","content_type":" text/css"}"#).unwrap().body, typed);
+        assert_eq!(put(r#"{"key":"a","text":"1","content_type":"application/json"}"#).unwrap().body, Body::Json("1".into()));
+        for wrong in [
+            r#"{"key":"a","json":1,"content_type":"application/json"}"#,
+            r#"{"key":"a","text":"x","content_type":"image"}"#,
+            r#"{"key":"a","text":"x","content_type":null}"#,
+            r#"{"key":"a","content_type":"image/png"}"#,
+            r#"{"key":"a"}"#,
+            r#"{"key":"a","json":1,"text":"x"}"#,
+            r#"{"key":"","text":"x"}"#,
+            r#"{"key":7,"text":"x"}"#,
+            r#"{"key":{"base64":"?"},"text":"x"}"#,
+            r#"{"key":"a","base64":"a"}"#,
+            r#"{"key":"a","text":"x","ttl":0}"#,
+            r#"{"key":"a","text":"x","context":""}"#,
+            r#"{"key":"a","text":"x","ttl":null}"#,
+            r#"{"key":"a","text":null,"base64":""}"#,
+            r#"{"key":"a","text":"x","more":1}"#,
+            r#"{"text":"x"}"#,
+        ] {
+            assert!(put(wrong).is_err(), "{wrong}");
+        }
+    }
+}
