@@ -1,10 +1,13 @@
 //! The HTTP door, as its users meet it: through sockets, byte for byte.
 
+mod access;
+mod proxy;
+mod semantics;
+
 use crate::harness::process::run;
-use crate::harness::{Cluster, Folder, PATIENCE, Peer, Process, free_base_port, free_ports, says, until};
+use crate::harness::{Cluster, Folder, PATIENCE, Peer, Process, free_base_port, free_ports, says, tools, until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -89,7 +92,10 @@ impl Site {
 
     /// One request on a connection of its own, with the headers given, and a body if there is one.
     async fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: Option<&[u8]>) -> Answer {
-        let mut sent = format!("{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n", self.0);
+        let mut sent = format!("{method} {path} HTTP/1.1\r\nConnection: close\r\n");
+        if headers.iter().all(|(name, _)| *name != "Host") {
+            sent.push_str(&format!("Host: {}\r\n", self.0));
+        }
         for (name, value) in headers {
             sent.push_str(&format!("{name}: {value}\r\n"));
         }
@@ -806,57 +812,14 @@ async fn a_large_document_that_two_clients_patch_at_once_loses_nothing() {
     cluster.check_events();
 }
 
-/// How long other people's programs may take, a package to be fetched counted in.
-const OTHERS_PATIENCE: Duration = Duration::from_secs(600);
-
-/// Runs a program of other people's, if it is there and ends in time: what it has said, and whether it liked it.
-async fn attempt(command: &mut Command) -> Result<(bool, String), String> {
-    let program = command.get_program().to_string_lossy().into_owned();
-    let mut command = tokio::process::Command::from(std::mem::replace(command, Command::new("")));
-    let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
-    match timeout(OTHERS_PATIENCE, running).await {
-        Ok(Ok(output)) => {
-            let said = [output.stdout, output.stderr].concat();
-            Ok((output.status.success(), String::from_utf8_lossy(&said).into_owned()))
-        }
-        Ok(Err(error)) => Err(format!("{program} does not run: {error}")),
-        Err(_) => Err(format!("{program} takes longer than {} s", OTHERS_PATIENCE.as_secs())),
-    }
-}
-
-/// Says so even where the output of tests is caught.
-fn skipped(what: &str, reason: &str) {
-    use std::io::Write;
-    let _ = writeln!(std::io::stderr(), "SKIPPED: {what}: {reason}");
-}
-
-/// The Python of a virtual environment with this package, which is made if it can be. Otherwise why there is none.
-async fn python_with(package: &str) -> Result<String, String> {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("venv-{}", package.replace("==", "-")));
-    let python = folder.join("bin/python").display().to_string();
-    let is_whole = folder.join("whole");
-    if !is_whole.exists() {
-        let (made, said) = attempt(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&folder)).await?;
-        if !made {
-            return Err(format!("no virtual environment can be made: {said}"));
-        }
-        let arguments =
-            ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--retries", "1", "--timeout", "10", package];
-        let (installed, said) = attempt(Command::new(&python).args(arguments)).await?;
-        if !installed {
-            return Err(format!("{package} cannot be installed: {}", said.lines().last().unwrap_or_default()));
-        }
-        std::fs::write(is_whole, "").map_err(|error| error.to_string())?;
-    }
-    Ok(python)
-}
+/// schemathesis sends thousands of requests.
+const SCHEMATHESIS_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[tokio::test]
 async fn the_server_does_what_its_openapi_document_says() {
-    let python = match python_with("schemathesis==4.32.5").await {
-        Ok(python) => python,
-        Err(reason) => return skipped("the OpenAPI document was not tried against the server", &reason),
-    };
+    if !tools::available("schemathesis", &["--version"]) {
+        return;
+    }
     let (cluster, sites) = three("http-openapi").await;
     // Some of its requests have a deadline that nobody can keep.
     let settings = r#"
@@ -869,8 +832,8 @@ expected-statuses = ["400", "401", "404", "405", "409", "411", "412", "413", "41
     let url = format!("http://{}/openapi.json", sites[0].0);
     let checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_headers_conformance,\
                   response_schema_conformance,negative_data_rejection,unsupported_method";
-    let mut command = Command::new(python);
-    command.args(["-m", "schemathesis.cli", "run", &url, "--checks", checks, "--generation-deterministic", "--max-examples", "5"]);
+    let mut command = tokio::process::Command::new("schemathesis");
+    command.args(["run", &url, "--checks", checks, "--generation-deterministic", "--max-examples", "5"]);
     command.args([
         "--phases",
         "examples,coverage,fuzzing",
@@ -880,8 +843,10 @@ expected-statuses = ["400", "401", "404", "405", "409", "411", "412", "413", "41
         "all",
         "--no-color",
     ]);
-    let (liked, said) = attempt(command.current_dir(cluster.folder.path())).await.expect("it runs");
-    assert!(liked, "{said}");
+    let running = command.current_dir(cluster.folder.path()).stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = timeout(SCHEMATHESIS_TIMEOUT, running).await.expect("schemathesis finishes").expect("schemathesis starts");
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
     // It has looked at all there is, but for the document itself.
     let paths = sites[0].get("/openapi.json").await.json()["paths"].clone();
     let members = paths.as_object().expect("paths").values().flat_map(|path| path.as_object().expect("operations").keys());
@@ -934,8 +899,8 @@ fn without_chance(text: &str) -> String {
 
 #[tokio::test]
 async fn every_command_of_the_page_about_this_door_prints_what_the_page_says() {
-    if let Err(reason) = attempt(Command::new("curl").arg("--version")).await {
-        return skipped("the commands of docs/http.md were not tried", &reason);
+    if !tools::available("curl", &["--version"]) {
+        return;
     }
     let folder = Folder::new("http-page");
     let base_port = free_base_port(5);
