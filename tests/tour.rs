@@ -1,7 +1,7 @@
 //! The tour of the README, typed as it is printed: every command, every answer.
 
 use crate::harness::process::PROGRAM;
-use crate::harness::{Folder, Process, free_base_port, until};
+use crate::harness::{Folder, Process, free_base_port, tools, until};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
@@ -55,8 +55,7 @@ fn typed(steps: &[Step], folder: &Path, peer: &str) -> Vec<Step> {
 /// False for a command of a program that is not on this machine, and that henge does not bring.
 fn is_possible(step: &Step) -> bool {
     let program = step.command.split(' ').next().unwrap_or_default();
-    let is_there = |program: &str| Command::new(program).arg("--version").output().is_ok();
-    !["curl", "redis-cli"].contains(&program) || is_there(program)
+    !["curl", "redis-cli"].contains(&program) || tools::available(program, &["--version"])
 }
 
 /// The doors of these peers, in place of those that stand in the README.

@@ -1,10 +1,14 @@
 //! A minute of storm over real processes with every `cargo test`, and its control; `cargo sim chaos` has more of it.
 
+#[path = "../../tests/harness/tools.rs"]
+mod tools;
+
 use super::ALONE;
 use sim::chaos::cluster::Shape;
 use sim::chaos::program::Program;
 use sim::chaos::storm::faults::{KINDS, Kind};
 use sim::chaos::storm::{self, Network, Options};
+use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,6 +24,7 @@ async fn a_minute_of_everything_that_this_machine_allows_breaks_no_promise() {
     let home = network();
     let summary = storm::run(&program, &options(&KINDS.map(|(_, kind)| kind), 50), |_| ()).await;
     println!("{summary}");
+    summary.skipped.iter().for_each(|(kind, reason)| report_skipped(kind, reason));
     assert_eq!(summary.violations, Vec::<String>::new());
     assert!(summary.rounds > 0 && summary.acked > 0 && summary.reads > 0, "something was tried");
     assert!(summary.answered_share() >= 0.6, "most requests came to an answer: {:.2}", summary.answered_share());
@@ -44,7 +49,7 @@ async fn disks_that_lie_about_their_syncs_are_found_out() {
     println!("{summary}");
     // The one needs disks, the other a tracer: this needs both.
     if let Some((kind, reason)) = summary.skipped.iter().find(|(kind, _)| **kind != "clock") {
-        println!("not to be had on this machine: {kind}: {reason}");
+        report_skipped(kind, reason);
         return;
     }
     let is_lost = |line: &&String| line.contains("oracle a: LOST") || line.contains("oracle e:");
@@ -53,6 +58,19 @@ async fn disks_that_lie_about_their_syncs_are_found_out() {
     assert!(std::fs::metadata(folder).is_ok_and(|folder| folder.is_dir()), "it is kept for somebody to look at: {folder}");
     std::fs::remove_dir_all(folder).expect("nobody does");
     nothing_is_left();
+}
+
+/// Reports a fault that could not be injected. In CI a missing tool fails the test; missing privileges, which no installation
+/// can supply, do not.
+fn report_skipped(fault: &str, reason: &str) {
+    let message = format!("fault {fault}: {reason}");
+    let programs = ["ip", "unshare", "nsenter", "mount", "mkfs.ext4", "perl", "strace"];
+    // libfaketime needs no privileges.
+    if fault == "clock" {
+        tools::skip(&message);
+    } else if programs.iter().all(|program| tools::available(program, &["-V"])) {
+        let _ = writeln!(std::io::stderr(), "SKIPPED {message}");
+    }
 }
 
 /// Where this thread is, and the names of the links there.

@@ -3,6 +3,7 @@
 use super::namespaces::{Namespaces, address};
 use super::proxy::Way;
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -20,7 +21,8 @@ async fn network(peers: usize) -> Option<Namespaces> {
     match Namespaces::open(peers).await {
         Ok(network) => Some(network),
         Err(reason) => {
-            println!("not to be had on this machine: {reason}");
+            // The test runner would capture `println!`. sim/tests/chaos.rs fails in CI if the cause is a missing tool.
+            let _ = writeln!(std::io::stderr(), "SKIPPED a test of network namespaces: {reason}");
             None
         }
     }
