@@ -3,6 +3,7 @@
 mod address;
 mod disk;
 mod frames;
+mod hosts;
 mod msgpack;
 mod resp;
 mod texts;
@@ -15,7 +16,8 @@ use std::sync::LazyLock;
 
 /// All targets.
 pub fn all() -> Vec<Target> {
-    [frames::targets(), values::targets(), texts::targets(), disk::targets(), address::targets(), resp::targets()].concat()
+    [frames::targets(), values::targets(), texts::targets(), disk::targets(), address::targets(), hosts::targets(), resp::targets()]
+        .concat()
 }
 
 /// The target of this name.
