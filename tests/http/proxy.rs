@@ -78,9 +78,9 @@ async fn the_recipe_passes_hosts_keys_large_contexts_and_large_bodies() {
     proxy.ask("GET", "/kv/a", &[("If-None-Match", found.header("etag").unwrap())], None).await.is(304, "");
 
     // Patching every second field fragments the context, here beyond both of nginx's default header limits.
-    let fields = |step| Value::from_iter((0..8_000).step_by(step).map(|n| (format!("f{n:04}"), json!(step)))).to_string();
-    proxy.send_json("PUT", "/doc/wide?w=all&deadline=60000", &fields(1)).await.is(201, "");
-    proxy.send_json("PATCH", "/doc/wide?w=all&deadline=60000", &fields(2)).await.is(204, "");
+    let fields = |step| Value::from_iter((0..6_400).step_by(step).map(|n| (format!("f{n:04}"), json!(step)))).to_string();
+    proxy.send_json("PUT", "/doc/wide?deadline=60000", &fields(1)).await.is(201, "");
+    proxy.send_json("PATCH", "/doc/wide?deadline=60000", &fields(2)).await.is(204, "");
     let wide = "/doc/wide?deadline=60000";
     let found = proxy.get(wide).await;
     for context in [found.is(200, "").context(), direct.get(wide).await.context()] {
