@@ -77,6 +77,7 @@ async fn heard(stream: &mut TcpStream) -> [u8; 5] {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs network namespaces")]
 async fn nobody_has_a_way_out_and_nothing_is_left() {
     let links = || {
         let output = Command::new("ip").args(["-o", "link"]).output().expect("it is started");
