@@ -3,7 +3,7 @@
 use super::clock::Clock;
 use super::connection::{Connection, Total, queue_for_all};
 use super::disk::DiskThreads;
-use super::door::Doors;
+use super::door::{Doors, Usage};
 use super::figures::{self, Queues};
 use super::held::Held;
 use super::timing::{RequestId, Timing, place_of};
@@ -382,6 +382,13 @@ impl Core {
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),
         };
         figures::text(&self.peer, now, &self.timing, &queues, self.disk.as_ref().map(DiskThreads::figures))
+    }
+
+    pub(super) fn usage(&self) -> Usage {
+        let store = self.peer.store();
+        let memory = store.memory();
+        let resident_bytes = figures::resident_bytes().map_or((memory.held + memory.cached) as u64, |bytes| bytes as u64);
+        Usage { resident_bytes, keys: store.keys(), expiring_keys: store.expiring_keys() }
     }
 
     /// Answers a client out of turn: its frame was no request.

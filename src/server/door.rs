@@ -51,6 +51,20 @@ pub(super) enum Call {
     Request(&'static str, Request, oneshot::Sender<Reply>),
     /// The figures of this peer.
     Figures(oneshot::Sender<String>),
+    /// This peer's memory use and key counts.
+    Usage(oneshot::Sender<Usage>),
+}
+
+/// Memory use and key counts of one peer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Usage {
+    /// Resident memory of the process in bytes, or the peer's own estimate where the system does not report it.
+    pub resident_bytes: u64,
+    /// Keys in this replica, including expired ones that have not been reclaimed yet.
+    pub keys: u64,
+    /// How many of `keys` have an expiry time.
+    pub expiring_keys: u64,
 }
 
 /// A door: what it is called, where it listens, who serves it.
@@ -89,6 +103,13 @@ impl Door {
         let (answer, figures) = oneshot::channel();
         self.calls.send(Call::Figures(answer)).await.ok()?;
         figures.await.ok()
+    }
+
+    /// This peer's memory use and key counts. `None` once it has stopped.
+    pub async fn usage(&self) -> Option<Usage> {
+        let (answer, usage) = oneshot::channel();
+        self.calls.send(Call::Usage(answer)).await.ok()?;
+        usage.await.ok()
     }
 
     /// The most that the connections of this door may hold together (bytes): its share of the memory of the process.
@@ -205,5 +226,6 @@ fn take(core: &mut Core, call: Call) {
         }
         // Who has asked may be gone.
         Call::Figures(answer) => drop(answer.send(core.figures())),
+        Call::Usage(answer) => drop(answer.send(core.usage())),
     }
 }

@@ -32,7 +32,7 @@ mod timing;
 
 pub use address::check_dial_address;
 pub use config::{Config, Replacement, ServeError, ServeOptions};
-pub use door::{Door, Gateway, Seat, Serve};
+pub use door::{Door, Gateway, Seat, Serve, Usage};
 pub use linger::linger;
 pub use preflight::check;
 pub use reader::{READ_BYTES_MIN, next_read_bytes};

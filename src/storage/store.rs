@@ -552,6 +552,11 @@ impl Store {
         self.tables.partitions.iter().map(|partition| partition.summary().count).sum()
     }
 
+    /// Keys with at least one version that has an expiry time.
+    pub fn expiring_keys(&self) -> u64 {
+        self.tables.partitions.iter().map(|partition| partition.expiries.len() as u64).sum()
+    }
+
     /// Keys with an explicit context.
     pub fn contexts(&self) -> u64 {
         self.tables.partitions.iter().map(|partition| partition.contexts.len() as u64).sum()
