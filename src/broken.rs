@@ -206,6 +206,8 @@ pub enum Rule {
     AbsoluteExpiryLate = 120,
     /// An owner says that it holds the same of a partition without looking at its sum.
     SumsUnread = 93,
+    /// A partition that runs out of dots starts over at the first one.
+    DotsWrap = 123,
 }
 
 impl Rule {
@@ -303,6 +305,7 @@ impl Rule {
         ("losses_forgotten", "peer", Rule::LossesForgotten),
         ("absolute_expiry_late", "peer", Rule::AbsoluteExpiryLate),
         ("sums_unread", "peer", Rule::SumsUnread),
+        ("dots_wrap", "storage", Rule::DotsWrap),
     ];
 }
 

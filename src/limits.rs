@@ -25,6 +25,10 @@ pub const PATH_BYTES_MAX: usize = 4_096;
 pub const DOCUMENT_PATH_BYTES_MAX: usize = 16 << 20;
 /// Most folds of increments that a coordinator remembers because they may not have come anywhere. Beyond it an increment folds nothing.
 pub const FOLDS_MAX: usize = 16_384;
+/// A peer restarts itself when a partition has between half of this and this many dots left, provided that all members are up.
+pub const DOTS_LEFT_RESTART: u32 = 1 << 31;
+/// With fewer dots left it restarts even while another member is down. The rest is for the writes in flight.
+pub const DOTS_LEFT_FORCED_RESTART: u32 = 1 << 28;
 /// Most siblings of one leaf that a client may create: beyond it the client writes blindly in a loop. Repair is never refused.
 pub const SIBLINGS_MAX: usize = 64;
 /// Largest state of one key that a client's write may lead to, siblings included, in bytes: it must fit a frame, and a record of the log

@@ -13,8 +13,8 @@ use std::sync::Arc;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 pub struct Position(pub u64);
 
-/// Names an operation of a coordinator: its start number in the upper 32 bits, a count in the lower.
-/// So an answer that is late by a restart finds nobody.
+/// Identifies an operation at its coordinator. Each start counts up from a different base, so a response that is delayed past a
+/// restart matches no operation. 0 is reserved for messages that belong to none.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct OperationId(pub u64);
 

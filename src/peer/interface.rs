@@ -105,7 +105,7 @@ pub enum Output {
     HangUp,
     /// The list of members has changed: keep a link to each of [`Peer::founders`](super::Peer::founders) but this one.
     Members,
-    /// This start has lost something that the next one finds again: end it, and begin another one by itself.
+    /// Stop gracefully and start again: to recover an unreadable checkpoint, or to get a new range of dots.
     StartAnew {
         /// For people.
         reason: String,

@@ -34,6 +34,7 @@ mod reading;
 mod replica;
 mod requests;
 mod sending;
+mod sequence;
 mod standing;
 mod status;
 #[cfg(test)]
@@ -74,6 +75,7 @@ use pace::Paces;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use replica::Replica;
+use sequence::Sequences;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use words::Words;
 
@@ -117,7 +119,7 @@ pub struct Peer {
     retries: RetryMemory,
     folding: Folding,
     operations: Operations,
-    operation_count: u32,
+    sequences: Sequences,
     /// When each operation is looked at again: for its deadline, and to ask again whoever has not answered.
     checks: VecDeque<(u64, OperationId)>,
     /// How often what has had no answer may be asked again.
@@ -187,6 +189,7 @@ impl Peer {
         let gossip = Gossiping::new(&store, &config, seed);
         let me = store.member();
         let mut peer = Peer {
+            sequences: Sequences::new(store.start(), seed),
             paces: Paces::new(config.hedges),
             config,
             me,
@@ -200,7 +203,6 @@ impl Peer {
             retries,
             folding: Folding::default(),
             operations: Operations::new(),
-            operation_count: 0,
             checks: VecDeque::new(),
             asking_again: Budget::new(ASKED_AGAIN_PERCENT, ASKED_AGAIN_BURST),
             words: Words::default(),
@@ -435,6 +437,7 @@ impl Peer {
         self.wake_confirming(now, outbox);
         self.wake_closing(now, outbox);
         self.wake_healings(now, outbox);
+        self.restart_if_low_on_dots(outbox);
     }
 
     fn on_disk(&mut self, now: Now, done: DiskDone, outbox: &mut Vec<Output>) {
@@ -485,17 +488,6 @@ impl Peer {
     /// True if all members are live, as they mostly are: then nobody has to be looked for. There are links to members only.
     fn are_all_live(&self) -> bool {
         self.gossip.reachable() + 1 == self.founders().len()
-    }
-
-    /// The number that the next operation of this peer will have: that of a request, if it is the next input.
-    pub fn upcoming_operation(&self) -> OperationId {
-        OperationId(self.replica.store().start().base() | (u64::from(self.operation_count) + 1))
-    }
-
-    fn next_operation_id(&mut self) -> OperationId {
-        // The count cannot come round within a start: that would take 4 billion operations a start, and it stops the process.
-        self.operation_count = self.operation_count.checked_add(1).expect("a start has fewer than 2^32 operations");
-        OperationId(self.replica.store().start().base() | u64::from(self.operation_count))
     }
 
     fn sync_mode(&self) -> SyncMode {

@@ -39,7 +39,7 @@ impl Peer {
             return false;
         }
         let store = self.replica.store_mut();
-        if !store.ensure_loaded(partition) {
+        if !store.ensure_loaded(partition) || !store.can_mint(partition, 1) {
             return false;
         }
         let Some(held) = store.plain_held(partition, key, found).filter(|_| store.can_put_plain()) else { return false };

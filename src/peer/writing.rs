@@ -126,6 +126,10 @@ impl Peer {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let until_ms = operation.deadline_ms;
         let Machine::Drafting(drafting) = &mut operation.machine else { return };
+        if !self.replica.store().can_mint(drafting.partition, draft.dots()) {
+            let message = format!("{} is out of version ids and is restarting; nothing was written, try again", self.config.name);
+            return self.fail(id, FailureKind::Unavailable, message, RETRY_HINT_MS, outbox);
+        }
         let is_blind_removal = drafting.sealed.is_none() && draft.dots() == 0;
         let is_fold = matches!(drafting.intent, Intent::Increment { .. }) && !draft.covered().is_empty();
         let (key, demand, expiry_ms, mut retry) =

@@ -100,12 +100,25 @@ impl Partition {
         self.trie.succeed(&before.trie);
     }
 
-    /// Issues a run of `count` dots and returns the first; they enter the clock with their versions.
+    /// Issues a run of `count` dots and returns the first; they enter the clock with their versions. Requires that many to be left.
     pub fn mint(&mut self, actor: Actor, start: Start, count: u32) -> Dot {
+        if is_broken(Rule::DotsWrap) && count > self.dots_left() {
+            self.issued = 0;
+        }
+        assert!(count <= self.dots_left(), "the coordinator checks that enough dots are left");
         let first = self.issued + 1;
-        // 2^32 dots in one start take a year at 136 a second in one partition; going on would issue dots of the next start.
-        self.issued = self.issued.checked_add(count).expect("a start issues fewer than 2^32 dots in a partition: restart the peer");
+        self.issued += count;
         Dot { actor, counter: start.base() | u64::from(first) }
+    }
+
+    /// Dots that this start can still issue.
+    pub fn dots_left(&self) -> u32 {
+        ISSUED_MAX - self.issued
+    }
+
+    /// Skips dots until at most `left` remain.
+    pub fn skip_dots(&mut self, left: u32) {
+        self.issued = self.issued.max(ISSUED_MAX.saturating_sub(left));
     }
 
     /// The last dot that was issued in this start before this copy of the partition began: what came after it this copy has seen all of.
@@ -160,6 +173,9 @@ impl Partition {
         self.trie.bytes()
     }
 }
+
+/// One below the maximum, so that the first dot of an empty run still belongs to this start.
+const ISSUED_MAX: u32 = u32::MAX - 1;
 
 const LOADED: &str = "the keys of a partition are loaded before anybody looks for one";
 

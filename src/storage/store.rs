@@ -264,7 +264,26 @@ impl Store {
         self.checkpoints.last(usize::from(partition.0) + 1)
     }
 
-    /// Issues a run of dots for a write of this store and returns the first.
+    /// True if this start can issue `count` more dots in the partition.
+    #[inline]
+    pub fn can_mint(&self, partition: PartitionId, count: u32) -> bool {
+        if is_broken(Rule::DotsWrap) {
+            return true;
+        }
+        count <= self.tables.partition(partition).dots_left()
+    }
+
+    /// Dots that this start can still issue in its most written partition.
+    pub(crate) fn dots_left(&self) -> u32 {
+        self.tables.partitions.iter().map(|partition| partition.dots_left()).min().unwrap_or(u32::MAX)
+    }
+
+    /// Skips dots until at most `left` remain in each partition.
+    pub(crate) fn skip_dots(&mut self, left: u32) {
+        self.tables.partitions.iter_mut().for_each(|partition| partition.skip_dots(left));
+    }
+
+    /// Issues a run of dots for a write of this store and returns the first. Requires [`Store::can_mint`].
     pub fn mint(&mut self, partition: PartitionId, count: u32) -> Dot {
         self.tables.mint(partition, self.identity.actor, self.identity.start, count)
     }

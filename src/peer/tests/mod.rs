@@ -21,6 +21,7 @@ mod reads;
 mod sets;
 mod stand_in_reads;
 mod turns;
+mod uptime;
 mod writes;
 
 use super::{Input, Now, Origin, Output, Peer, PeerConfig};
@@ -53,6 +54,8 @@ struct Cluster {
     /// Every message that was told to the filter, for tests that want to know (set to `Some`).
     offered: Option<Vec<(usize, Message)>>,
     requests: u64,
+    /// Peers that have asked for a restart. `None` makes such a request fail the test.
+    restarts: Option<Vec<usize>>,
     options: StoreOptions,
 }
 
@@ -73,6 +76,7 @@ impl Cluster {
             filter: Box::new(|_, _| true),
             offered: None,
             requests: 0,
+            restarts: None,
             options,
         };
         (0..peers).for_each(|at| cluster.start(at));
@@ -102,6 +106,10 @@ impl Cluster {
 
     fn peer(&self, at: usize) -> &Peer {
         self.machines[at].peer.as_ref().expect("the peer is up")
+    }
+
+    fn peer_mut(&mut self, at: usize) -> &mut Peer {
+        self.machines[at].peer.as_mut().expect("the peer is up")
     }
 
     fn start(&mut self, at: usize) {
@@ -177,7 +185,8 @@ impl Cluster {
                     Output::Reply { to, reply, after } if after <= released => drop(self.replies.insert(to.request, reply)),
                     Output::Disk(job) => jobs.push(job),
                     Output::Members | Output::HangUp => {}
-                    Output::StartAnew { reason } | Output::Halt { reason } | Output::Refused { reason } => panic!("{reason}"),
+                    Output::StartAnew { reason } => self.restarts.as_mut().expect(&reason).push(at),
+                    Output::Halt { reason } | Output::Refused { reason } => panic!("{reason}"),
                     waiting => self.machines[at].held.push(waiting),
                 }
             }
