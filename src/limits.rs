@@ -128,7 +128,7 @@ pub const RETRY_MEMORY_MAX: usize = 262_144;
 pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600 * 1_000;
 /// What has expired is kept, hidden, for this long (milliseconds): well over what the clocks of peers may differ.
 pub const EXPIRED_KEPT_MS: u64 = 60_000;
-/// Keys of which one turn drops what has expired: others get their turn in between.
+/// Expired keys reclaimed per batch of inputs. Well above [`INPUTS_PER_TURN_MAX`], so that reclaiming outpaces writes.
 pub const EXPIRED_PER_TURN: usize = 256;
 /// Most keys in one page of a scan.
 pub const SCAN_PAGE_KEYS_MAX: usize = 1_000;

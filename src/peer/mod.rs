@@ -218,7 +218,7 @@ impl Peer {
             now,
             started_ms: now.monotonic_ms,
             stripped_ms: now.monotonic_ms,
-            expiring: Expiring { looked: now },
+            expiring: Expiring::new(now),
             stopping: false,
             is_hanging_up: false,
             closing: Closing::new(now.monotonic_ms),
@@ -305,6 +305,7 @@ impl Peer {
         }
         self.hear_itself(now, outbox);
         self.ask_to_confirm(now, outbox);
+        self.reclaim_expired(now, outbox);
         if self.replica.store().is_to_be_weighed() {
             self.weigh();
         }
@@ -339,7 +340,7 @@ impl Peer {
         let hedge = self.paces.next_wake().into_iter().chain(self.confirming.next_wake()).min();
         let pulls = [self.rounds.next_wake(), self.pulls.next_wake()];
         let closing = self.placement.is_some().then(|| self.closing.next_wake());
-        let own = [check, hedge, store.next_wake(), store.next_unload(), self.next_expired(), self.next_payment()];
+        let own = [check, hedge, store.next_wake(), store.next_unload(), self.next_reclaim(), self.next_payment()];
         let rest = own.into_iter().chain([self.gossip.next_wake(), closing, self.next_healing()]);
         rest.chain(pulls).flatten().min()
     }
@@ -426,7 +427,7 @@ impl Peer {
         }
         let is_calm = !self.replica.has_waiting() && self.healings.are_none();
         self.replica.store_mut().unload_unused(now.monotonic_ms, is_calm);
-        self.drop_expired(now, outbox);
+        self.expiring.on_wake(now);
         self.wake_gossip(now, outbox);
         while self.checks.front().is_some_and(|check| check.0 <= now.monotonic_ms) {
             let Some((_, id)) = self.checks.pop_front() else { break };

@@ -35,7 +35,7 @@ pub struct Store {
     /// Records that are not durable yet, oldest first: where they begin, and their position. Only under `always`: else no promise stands on them
     /// (see [`Store::promise`]).
     unsettled: VecDeque<((u32, u32), Position)>,
-    /// Keys whose absence is not durable yet.
+    /// Keys whose absence is not durable yet. Like `unsettled`, only tracked under `always`.
     pub(super) removed: BTreeMap<(PartitionId, Bytes), Position>,
     /// Up to here the log is to be synced, whatever the mode.
     pub(super) sync_wanted: Position,
@@ -445,6 +445,11 @@ impl Store {
         due.map(|(_, partition, key)| (*partition, key.clone())).collect()
     }
 
+    /// The entry after `cursor` in the expiry index, which is ordered by expiry time, partition and key.
+    pub(crate) fn expiry_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
+        self.tables.due_after(cursor)
+    }
+
     /// When the next version expires, in milliseconds since 1970.
     pub fn next_expiry(&self) -> Option<u64> {
         self.tables.due().next().map(|due| due.0)
@@ -480,7 +485,7 @@ impl Store {
         let (position, location) = self.append_entry(partition, key, &packed, gone, retry);
         let old = self.tables.index(partition, key, entry, location);
         self.let_go(old);
-        if entry.versions().is_empty() {
+        if entry.versions().is_empty() && self.sync == SyncMode::Always {
             self.removed.insert((partition, Bytes::copy_from_slice(key)), position);
         }
         position

@@ -12,6 +12,7 @@ use crate::vclock::{Actor, Dot, Entry, Plain, Seen, Start, leaf_hash, plain_leaf
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 /// The tables of a store. They follow from the log alone: a start makes them anew from it.
 #[derive(Debug, Default)]
@@ -230,6 +231,11 @@ impl Tables {
     /// The keys of which a version expires first, in that order: when (milliseconds since 1970), and which key.
     pub fn due(&self) -> impl Iterator<Item = &(u64, PartitionId, Bytes)> {
         self.due.iter()
+    }
+
+    /// The entry of [`Tables::due`] that follows `cursor`.
+    pub fn due_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
+        self.due.range((Bound::Excluded(cursor), Bound::Unbounded)).next()
     }
 
     /// Memory taken by keys that expire, beside their slots (bytes, about).

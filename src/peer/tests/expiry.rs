@@ -162,3 +162,48 @@ fn a_time_to_live_without_an_end_in_sight_is_refused() {
     let mut cluster = Cluster::new(3);
     assert_eq!(failed(cluster.ask(0, put_for("key", "1", u64::MAX))).kind, FailureKind::BadRequest);
 }
+
+/// Wakes each peer exactly when it asks, as the server does.
+fn run_timers(cluster: &mut Cluster, ms: u64) {
+    let end_ms = cluster.now.monotonic_ms + ms;
+    while let Some((due_ms, at)) = (0..cluster.machines.len()).filter_map(|at| Some((cluster.peer(at).next_wake()?, at))).min()
+        && due_ms <= end_ms
+    {
+        let elapsed = due_ms.saturating_sub(cluster.now.monotonic_ms);
+        cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + elapsed, wall_ms: cluster.now.wall_ms + elapsed };
+        cluster.step(at, Input::Wake);
+        cluster.run();
+    }
+}
+
+#[test]
+fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
+    for (sync, value) in [(SyncMode::Never, "1"), (SyncMode::Always, r#"{"a":1,"b":2}"#)] {
+        let mut cluster = Cluster::with_sync(1, sync);
+        for n in 0..10_000 {
+            written(cluster.ask(0, put_for(&format!("k{n}"), value, 1_000)));
+        }
+        run_timers(&mut cluster, EXPIRED_KEPT_MS);
+        assert_eq!((keys(&cluster), cluster.peer(0).store().expiring_keys()), (vec![10_000], 10_000));
+        let held = cluster.peer(0).store().trie_bytes();
+        run_timers(&mut cluster, 2_000);
+        assert_eq!((keys(&cluster), cluster.peer(0).store().expiring_keys()), (vec![0], 0), "{value}");
+        assert!(cluster.peer(0).store().trie_bytes() < held / 10);
+    }
+}
+
+#[test]
+fn reclaiming_advances_with_requests_when_no_timer_fires() {
+    let mut cluster = Cluster::with_sync(1, SyncMode::Never);
+    for n in 0..5_000 {
+        written(cluster.ask(0, put_for(&format!("k{n}"), "1", 1_000)));
+    }
+    cluster.wait(EXPIRED_KEPT_MS);
+    while keys(&cluster) == [5_000] {
+        cluster.wait(50);
+    }
+    for _ in 0..20 {
+        cluster.put(0, "live", "1", &NONE);
+    }
+    assert_eq!(keys(&cluster), [1]);
+}
