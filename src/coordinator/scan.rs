@@ -1,6 +1,7 @@
 //! A page of a scan: R owners of every partition list what they hold; where they differ, the key is read.
 
 use super::{Effects, Outcome};
+use crate::limits::SCAN_PAGE_KEYS_MAX;
 use crate::message::{Message, OperationId, ScanAsk, ScanItem, ScanPage};
 use crate::ring::MemberId;
 use bytes::Bytes;
@@ -146,6 +147,17 @@ impl Scan {
         Outcome::Again
     }
 
+    /// Reassigns the partitions of a member that went down. The caller then sends the scan again under a new id. Returns false if
+    /// too few owners are left.
+    pub(crate) fn fail_over(&mut self, is_live: impl Fn(MemberId) -> bool) -> bool {
+        self.partitions.iter_mut().for_each(|(_, owners)| owners.retain(|owner| is_live(*owner)));
+        let is_assigned = self.assign().is_ok();
+        if is_assigned {
+            self.pages.clear();
+        }
+        is_assigned
+    }
+
     /// A key that was unclear has been read.
     pub fn on_read(&mut self, key: &Bytes, is_live: bool) -> Outcome<ScanStep> {
         if let Some(verdict) = self.verdicts.get_mut(key) {
@@ -168,21 +180,34 @@ impl Scan {
         for item in self.pages.values().flat_map(|page| &page.items).filter(in_order) {
             listed.entry(&item.key).or_default().push((item.hash, item.hidden_ms));
         }
-        let more = cut.is_some() || listed.len() > self.limit;
+        let mut listed = listed.into_iter();
         let mut verdicts = BTreeMap::new();
-        for (key, states) in listed.into_iter().take(self.limit) {
+        let mut visible = 0;
+        // Expired keys do not count towards the limit.
+        while visible < self.limit
+            && verdicts.len() < SCAN_PAGE_KEYS_MAX
+            && let Some((key, states)) = listed.next()
+        {
             let partition = partition_of(key);
             let owners = self.asked.values().filter(|partitions| partitions.binary_search(&partition).is_ok()).count();
-            let agree = states.len() == owners && states.iter().collect::<BTreeSet<_>>().len() == 1;
-            let is_visible = states.iter().all(|(_, hidden_ms)| *hidden_ms == 0 || *hidden_ms > wall_ms);
+            let agree = states.len() == owners && states.iter().all(|state| *state == states[0]);
+            let is_visible = states.iter().any(|(_, hidden_ms)| *hidden_ms == 0 || *hidden_ms > wall_ms);
+            visible += usize::from(is_visible);
             verdicts.insert(key.clone(), agree.then_some(is_visible));
         }
+        let more = cut.is_some() || listed.next().is_some();
         self.resume_after = more.then(|| verdicts.keys().next_back().cloned().unwrap_or_default());
         self.verdicts = verdicts;
     }
 
     fn page(&mut self) -> ScanStep {
-        let keys = self.verdicts.iter().filter(|(_, live)| **live == Some(true)).map(|(key, _)| key.clone()).collect();
+        let mut keys: Vec<Bytes> =
+            self.verdicts.iter().filter(|(_, live)| **live == Some(true)).map(|(key, _)| key.clone()).collect();
+        if keys.len() > self.limit {
+            // A key that was listed as expired turned out to be live when it was read.
+            keys.truncate(self.limit);
+            self.resume_after = keys.last().cloned();
+        }
         ScanStep::Page { keys, resume_after: self.resume_after.take() }
     }
 }

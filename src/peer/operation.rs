@@ -170,7 +170,7 @@ impl Peer {
             let Some(operation) = self.operations.get(&id) else { continue };
             match &operation.machine {
                 Machine::Read { .. } => self.look_around(self.now, id, outbox),
-                Machine::Scan(scan) if scan.waits_for(member) => self.end_late(id, outbox),
+                Machine::Scan(scan) if scan.waits_for(member) => self.fail_over_scan(id, outbox),
                 Machine::Why { .. } => self.explain_without(id, member, outbox),
                 Machine::Forward(_) => self.forward_without(id, member, outbox),
                 Machine::Write { .. } => self.spread_on(id, outbox),

@@ -126,6 +126,15 @@ impl Peer {
         self.advance_scan(now, id, outcome, outbox);
     }
 
+    /// Continues a scan at other owners after a member that it waits for went down.
+    pub(super) fn fail_over_scan(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
+        let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else { return };
+        match scan.fail_over(|owner| owner == self.me || self.gossip.is_reachable(owner)) {
+            true => self.advance_scan(self.now, id, Outcome::Again, outbox),
+            false => self.end_late(id, outbox),
+        }
+    }
+
     fn on_scan_key(&mut self, id: OperationId, key: &Bytes, is_live: bool, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Scan(scan) = &mut operation.machine else { return };

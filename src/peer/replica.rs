@@ -5,7 +5,7 @@ use super::{Now, Output, Peer};
 use crate::anti_entropy::Taking;
 use crate::broken::{Rule, is_broken};
 use crate::coordinator::Own;
-use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
+use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
 use crate::message::{
     Agreed, Apply, Fetch, FetchMode, Fetched, Holding, Message, Naming, OperationId, Position, ScanAsk, ScanItem, ScanPage, Scope,
     Uncovered,
@@ -229,9 +229,8 @@ impl Peer {
         if !self.can_scan(from, ask) {
             return;
         }
-        let limit = (ask.limit as usize).clamp(1, SCAN_PAGE_KEYS_MAX);
         let store = self.replica.store();
-        let (items, more) = store.list(&ask.partitions, &ask.prefix, &ask.after, limit);
+        let (items, more) = store.scan_page(ask, self.now.wall_ms);
         let item = |Listed { key, hash, hidden_ms }: Listed| ScanItem { key: key.into(), hash, hidden_ms };
         let items = items.into_iter().map(item).collect();
         let incomplete: Vec<u16> =

@@ -5,8 +5,8 @@ use super::trie::{Place, Scan, Slot, Trie, Walk, go_together};
 use super::{Listed, Location, Record, Store, StoreError};
 use crate::broken::{Rule, is_broken};
 use crate::fetch::{fetch, fetch_bytes};
-use crate::limits::INPUTS_PER_TURN_MAX;
-use crate::message::Position;
+use crate::limits::{INPUTS_PER_TURN_MAX, SCAN_PAGE_KEYS_MAX};
+use crate::message::{Position, ScanAsk};
 use crate::ring::PartitionId;
 use crate::vclock::{Dot, Entry, Kind, PackError, Path, Plain, Timestamp, Version, plain, unpack};
 use bytes::{Buf, Bytes};
@@ -140,6 +140,27 @@ impl Store {
     /// Keys with a prefix, after a key, in order, over some partitions: at most `limit` of them, and whether there are more. What has
     /// expired and is not dropped yet is among them.
     pub fn list(&self, partitions: &[u16], prefix: &[u8], after: &[u8], limit: usize) -> (Vec<Listed>, bool) {
+        self.list_while(partitions, prefix, after, |listed| listed.len() < limit)
+    }
+
+    /// Like [`Store::list`], but expired keys do not count towards `limit`, up to a full page. Otherwise a scan with a small limit
+    /// would need a round trip for every few expired keys.
+    pub(crate) fn scan_page(&self, ask: &ScanAsk, wall_ms: u64) -> (Vec<Listed>, bool) {
+        let mut visible = 0;
+        self.list_while(&ask.partitions, &ask.prefix, &ask.after, |listed| {
+            visible += u32::from(listed.last().is_some_and(|last| last.hidden_ms == 0 || last.hidden_ms > wall_ms));
+            visible < ask.limit.max(1) && listed.len() < SCAN_PAGE_KEYS_MAX
+        })
+    }
+
+    /// Merges the partitions' keys in order. `wants_more` is called once before each key, with the keys so far.
+    fn list_while(
+        &self,
+        partitions: &[u16],
+        prefix: &[u8],
+        after: &[u8],
+        mut wants_more: impl FnMut(&[Listed]) -> bool,
+    ) -> (Vec<Listed>, bool) {
         let after = (!after.is_empty()).then_some(after);
         let partitions = partitions.iter().map(|partition| PartitionId(*partition)).filter(|partition| self.tables.has(*partition));
         let places: Vec<_> = partitions.map(|partition| self.tables.partition(partition)).collect();
@@ -148,7 +169,7 @@ impl Store {
         let next = |scan: &mut Scan<'_>, at| scan.next_key().map(|(key, slot)| Reverse((key.to_vec(), at, slot.hash)));
         let mut heads: BinaryHeap<_> = scans.iter_mut().enumerate().filter_map(|(at, scan)| next(scan, at)).collect();
         let mut listed = Vec::new();
-        while listed.len() < limit
+        while wants_more(&listed)
             && let Some(mut head) = heads.peek_mut()
         {
             let at = head.0.1;

@@ -6,7 +6,7 @@ use crate::message::FailureKind;
 
 const NONE: Bytes = Bytes::new();
 
-fn put_for(key: &str, json: &str, ttl_ms: u64) -> Request {
+pub(super) fn put_for(key: &str, json: &str, ttl_ms: u64) -> Request {
     match put(key, json, &NONE) {
         Request::Put(put) => Request::Put(Put { ttl_ms, ..put }),
         other => other,

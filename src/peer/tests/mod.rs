@@ -18,6 +18,7 @@ mod memory;
 mod overload;
 mod pauses;
 mod reads;
+mod scans;
 mod sets;
 mod stand_in_reads;
 mod turns;
