@@ -249,12 +249,14 @@ pub const COMPARE_BURST_MS: u64 = 1_000;
 pub const PULLS_MAX: usize = 32;
 /// Pulls that are taken over and wait for the disk, at one peer: behind a full or a slow one there are no more, until some are durable.
 pub const PULLS_SETTLING_MAX: usize = 1_000;
-/// Questions of pulls that wait for an answer, all pulls together, while clients ask for little.
+/// Questions of pulls that wait for an answer, all pulls together.
 pub const PULL_QUESTIONS_MAX: usize = 8;
-/// From so many operations under way on, pulls ask one question at a time and pause between them.
+/// With this many operations in flight a peer counts as busy, and anti-entropy is limited to its share.
 pub const PULL_YIELDS_FROM_OPERATIONS: usize = 32;
-/// That pause, for each key or prefix that was asked for (microseconds): some two thousand a second then, a few percent of what a core does.
-pub const PULL_PAUSE_US_PER_ITEM: u64 = 500;
+/// Anti-entropy's share on a busy peer, in bytes received per second: about a quarter of a gigabit link.
+pub const PULL_BYTES_PER_SECOND: u64 = 32 << 20;
+/// Each requested key or prefix also uses up this much of the share (microseconds), which bounds the CPU time spent on small values.
+pub const PULL_PAUSE_US_PER_ITEM: u64 = 25;
 /// A question of a pull that has not been answered after this long is asked again (milliseconds), and once more after twice that.
 pub const PULL_ANSWER_MS: u64 = 2_000;
 /// So many questions without an answer end a pull.

@@ -21,9 +21,11 @@ mod pull;
 mod rounds;
 mod serve;
 mod strangers;
+mod throttle;
 mod walk;
 
 pub use pull::{Figures, Next, Pull, Taking};
 pub use rounds::{Ended, Pairing, Rounds};
 pub use serve::Serving;
 pub use strangers::Strangers;
+pub(crate) use throttle::Throttle;

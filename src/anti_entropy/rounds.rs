@@ -163,13 +163,14 @@ impl Rounds {
         if now_ms >= self.burst_ms {
             let share = self.share_of_round(now_ms);
             self.burst_ms = now_ms + COMPARE_BURST_MS;
+            // The round goes first. Under constant writes the same pairs need a follow-up every time, and would take all the room.
+            self.go_round(share, room, &mut begun, may);
             let again = |standing: &Standing| standing.again_ms.is_some_and(|at| at <= now_ms);
             for (pair, standing) in self.pairs.iter().filter(|(_, standing)| again(standing)) {
                 if begun.len() < room && may(pair, standing) && !begun.contains(pair) {
                     begun.push(*pair);
                 }
             }
-            self.go_round(share, room, &mut begun, may);
         }
         let wants = self.wants;
         for pair in &begun {
@@ -276,5 +277,25 @@ impl Rounds {
             pairing.all_since_ms = pairing.all_since_ms.zip(since).map(|(a, b)| a.min(b));
         }
         pairings.into_values().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_that_always_differ_do_not_starve_the_others() {
+        let mut rounds = Rounds::default();
+        rounds.set_pairs(0, (0..256).map(|partition| (PartitionId(partition), MemberId(1))));
+        let mut compared = BTreeSet::new();
+        for now_ms in (0..=COMPARE_ROUND_MS).step_by(COMPARE_BURST_MS as usize) {
+            for (partition, partner, _) in rounds.begin(now_ms, 32, |_| true) {
+                let differed = Ended::TakenOver { digest: 1, was_equal: false };
+                rounds.end(now_ms, partition, partner, differed, Figures { fetched: 1, ..Figures::default() });
+                compared.insert(partition);
+            }
+        }
+        assert_eq!(compared.len(), 256);
     }
 }

@@ -2,11 +2,9 @@
 
 use super::replica::Task;
 use super::{Now, Output, Peer};
-use crate::anti_entropy::{Ended, Next, Pull, Serving, Taking};
+use crate::anti_entropy::{Ended, Next, Pull, Serving, Taking, Throttle};
 use crate::broken::{Rule, is_broken};
-use crate::limits::{
-    CLOCK_AHEAD_MS_MAX, PULL_PAUSE_US_PER_ITEM, PULL_QUESTIONS_MAX, PULL_YIELDS_FROM_OPERATIONS, PULLS_MAX, PULLS_SETTLING_MAX,
-};
+use crate::limits::{CLOCK_AHEAD_MS_MAX, PULL_QUESTIONS_MAX, PULL_YIELDS_FROM_OPERATIONS, PULLS_MAX, PULLS_SETTLING_MAX};
 use crate::message::{Comparing, Declined, Message, OperationId, Position, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::StoreError;
@@ -22,8 +20,7 @@ pub(super) struct Pulls {
     ready: VecDeque<OperationId>,
     /// Pulls that were taken over and wait for the disk.
     taken_over: VecDeque<TakenOver>,
-    /// Not before this time is the next question asked, while clients are to be yielded to (monotonic microseconds).
-    pause_us: u64,
+    throttle: Throttle,
     serving: Serving,
 }
 
@@ -55,9 +52,12 @@ impl Pulls {
 
     /// When something is to be done (monotonic milliseconds).
     pub(super) fn next_wake(&self) -> Option<u64> {
-        // While a question is under way, its answer brings the next one up.
-        let due = self.under_way.values().filter_map(Pull::due_ms).min();
-        due.or_else(|| (!self.ready.is_empty()).then(|| self.pause_us.div_ceil(1_000)))
+        let resume = (!self.ready.is_empty() && self.requests_in_flight() < PULL_QUESTIONS_MAX).then(|| self.throttle.resume_ms());
+        self.under_way.values().filter_map(Pull::due_ms).chain(resume).min()
+    }
+
+    fn requests_in_flight(&self) -> usize {
+        self.under_way.values().filter(|pull| pull.is_asking()).count()
     }
 }
 
@@ -174,6 +174,7 @@ impl Peer {
             return;
         }
         let partition = pull.partition();
+        self.pulls.throttle.charge(now.monotonic_ms, 0, answer.bytes_about());
         match pull.on_answer(answer, self.replica.store_mut()) {
             Ok(takings) => {
                 for taking in takings {
@@ -236,17 +237,15 @@ impl Peer {
 
     /// Lets pulls ask, each in its turn.
     pub(super) fn drive_pulls(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        let yields = self.under_way() >= PULL_YIELDS_FROM_OPERATIONS;
-        let questions_max = if yields { 1 } else { PULL_QUESTIONS_MAX };
-        let now_us = now.monotonic_ms * 1_000;
-        let mut asking = self.pulls.under_way.values().filter(|pull| pull.is_asking()).count();
-        while asking < questions_max && !(yields && self.pulls.pause_us > now_us) {
+        self.pulls.throttle.set_busy(self.under_way() >= PULL_YIELDS_FROM_OPERATIONS);
+        let mut asking = self.pulls.requests_in_flight();
+        while asking < PULL_QUESTIONS_MAX && self.pulls.throttle.resume_ms() <= now.monotonic_ms {
             let Some(id) = self.pulls.ready.pop_front() else { return };
             let Some(pull) = self.pulls.under_way.get_mut(&id) else { continue };
             match pull.next(now.monotonic_ms, self.replica.store_mut()) {
                 Next::Ask(question, items) => {
                     asking += 1;
-                    self.pulls.pause_us = self.pulls.pause_us.max(now_us) + items * PULL_PAUSE_US_PER_ITEM;
+                    self.pulls.throttle.charge(now.monotonic_ms, items, 0);
                     self.ask(id, question, outbox);
                 }
                 Next::Wait => {}

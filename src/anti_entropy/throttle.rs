@@ -1,0 +1,62 @@
+//! Rate limit for anti-entropy while the peer is busy with client requests.
+
+use crate::limits::{PULL_BYTES_PER_SECOND, PULL_PAUSE_US_PER_ITEM};
+
+/// Turns finished work into a delay before the next request. Only work done while busy is charged, so a repair that ran at full
+/// speed on an idle peer does not stall when clients arrive.
+#[derive(Default, Debug)]
+pub(crate) struct Throttle {
+    is_busy: bool,
+    /// Monotonic microseconds.
+    resume_us: u64,
+}
+
+impl Throttle {
+    pub fn set_busy(&mut self, is_busy: bool) {
+        self.is_busy = is_busy;
+        if !is_busy {
+            self.resume_us = 0;
+        }
+    }
+
+    /// Charges for `items` keys or prefixes requested and `bytes` received.
+    pub fn charge(&mut self, now_ms: u64, items: u64, bytes: u64) {
+        if self.is_busy {
+            let cost_us = items * PULL_PAUSE_US_PER_ITEM + bytes * 1_000_000 / PULL_BYTES_PER_SECOND;
+            self.resume_us = self.resume_us.max(now_ms * 1_000) + cost_us;
+        }
+    }
+
+    /// The earliest time for the next request (monotonic milliseconds).
+    pub fn resume_ms(&self) -> u64 {
+        self.resume_us / 1_000
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_done_while_idle_causes_no_delay() {
+        let mut throttle = Throttle::default();
+        throttle.charge(1_000, 150_000, 1 << 30);
+        throttle.set_busy(true);
+        assert!(throttle.resume_ms() <= 1_000);
+    }
+
+    #[test]
+    fn a_busy_peer_repairs_at_its_share_whatever_the_response_size() {
+        for response_bytes in [4 << 10, 100_000, 1 << 20] {
+            let (mut throttle, mut received) = (Throttle::default(), 0);
+            throttle.set_busy(true);
+            for now_ms in 0..10_000 {
+                while throttle.resume_ms() <= now_ms {
+                    throttle.charge(now_ms, 0, response_bytes);
+                    received += response_bytes;
+                }
+            }
+            assert!((received / 10).abs_diff(PULL_BYTES_PER_SECOND) < PULL_BYTES_PER_SECOND / 100, "{response_bytes}: {received}");
+        }
+    }
+}
