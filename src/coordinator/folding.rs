@@ -78,7 +78,8 @@ impl Folding {
 
     /// A fold begins.
     pub fn begin(&mut self, key: &Bytes, fold: Dot, covers: Seen) {
-        let folds = self.keys.entry(key.clone()).or_default();
+        // A copy, because the key may be a slice of a large receive buffer.
+        let folds = self.keys.entry(Bytes::copy_from_slice(key)).or_default();
         folds.on_their_way.push(fold);
         folds.open.insert(fold, covers);
         self.count += 1;
@@ -97,6 +98,20 @@ impl Folding {
         if folds.open.is_empty() && folds.on_their_way.is_empty() {
             self.keys.remove(key);
         }
+    }
+
+    /// Forgets keys whose folds are all acknowledged and applied locally. Without this, a counter that is never incremented again
+    /// would keep its entry until the process ends.
+    pub(crate) fn prune(&mut self, is_applied: impl Fn(&[u8], Dot) -> bool) {
+        self.keys.retain(|key, folds| {
+            folds.on_their_way.retain(|dot| !is_applied(key, *dot));
+            !folds.on_their_way.is_empty() || !folds.open.is_empty()
+        });
+    }
+
+    #[cfg(test)]
+    pub(crate) fn tracked_keys(&self) -> usize {
+        self.keys.len()
     }
 
     /// Makes room: of folds that the own replica has seen only a read that meets nobody who knows them could show too much, for a while.
