@@ -2,7 +2,7 @@
 
 use super::write::Demand;
 use crate::broken::{Rule, is_broken};
-use crate::limits::{RETRY_MEMORY_MAX, RETRY_MEMORY_MS, RETRY_NUMBERS_MAX};
+use crate::limits::{REQUEST_DEADLINE_MS_MAX, RETRY_MEMORY_MAX, RETRY_MEMORY_MS, RETRY_NUMBERS_MAX};
 use crate::message::{Attempt, Receipt, Retry};
 use crate::vclock::{Dot, Dots, Seen};
 use std::collections::{BTreeMap, VecDeque};
@@ -75,6 +75,8 @@ pub struct RetryMemory {
     handed_on: BTreeMap<(u64, u64), Attempt>,
     /// As `order`.
     handed_order: VecDeque<(u64, u64, u64)>,
+    /// When the most recently evicted write began (monotonic milliseconds).
+    evicted_ms: Option<u64>,
 }
 
 impl RetryMemory {
@@ -82,6 +84,17 @@ impl RetryMemory {
     pub fn get(&self, session: u64, number: u64) -> Option<&Remembered> {
         let writes = self.sessions.get(&session).filter(|_| !is_broken(Rule::RetryForgotten))?;
         place_of(writes, number).ok().map(|at| &writes[at].1)
+    }
+
+    /// True if a write that is not in the table may have been evicted under load while its client can still retry it. Its absence
+    /// then does not prove that the first attempt never arrived.
+    pub(crate) fn may_have_evicted(&self, monotonic_ms: u64, session: u64, number: u64) -> bool {
+        match self.sessions.get(&session) {
+            // Eviction is oldest first, and an older write of the session is still here.
+            Some(writes) if writes.front().is_some_and(|oldest| oldest.0 < number) => false,
+            Some(writes) if writes.len() >= RETRY_NUMBERS_MAX => true,
+            _ => self.evicted_ms.is_some_and(|began_ms| monotonic_ms <= began_ms + REQUEST_DEADLINE_MS_MAX),
+        }
     }
 
     /// Remembers a write that begins now.
@@ -119,7 +132,8 @@ impl RetryMemory {
         while self.handed_order.len() > RETRY_MEMORY_MAX
             || self.handed_order.front().is_some_and(|first| first.0.saturating_add(RETRY_MEMORY_MS) < monotonic_ms)
         {
-            let Some((_, session, number)) = self.handed_order.pop_front() else { break };
+            let Some((began_ms, session, number)) = self.handed_order.pop_front() else { break };
+            self.evicted_ms = self.evicted_ms.max(Some(began_ms));
             self.handed_on.remove(&(session, number));
         }
     }
@@ -135,7 +149,8 @@ impl RetryMemory {
     }
 
     fn forget_oldest(&mut self) {
-        let Some((_, session, number)) = self.order.pop_front() else { return };
+        let Some((began_ms, session, number)) = self.order.pop_front() else { return };
+        self.evicted_ms = self.evicted_ms.max(Some(began_ms));
         let Some(writes) = self.sessions.get_mut(&session) else { return };
         if let Ok(at) = place_of(writes, number) {
             writes.remove(at);
@@ -239,6 +254,17 @@ mod tests {
         memory.insert(1_001 + RETRY_MEMORY_MS, 8, 1, write(2));
         assert!(memory.get(7, 1).is_none() && memory.get(8, 1).is_some());
         assert_eq!(memory.len(), 1);
+    }
+
+    #[test]
+    fn a_full_table_reports_which_writes_it_may_have_evicted() {
+        let mut memory = RetryMemory::default();
+        memory.insert(1_000, 7, 1, write(1));
+        assert!(!memory.may_have_evicted(1_000, 6, 1));
+        (0..RETRY_MEMORY_MAX as u64).for_each(|n| memory.insert(1_500, 8, n, write(n)));
+        assert!(memory.get(7, 1).is_none() && memory.may_have_evicted(2_000, 7, 1));
+        assert!(!memory.may_have_evicted(2_000, 8, u64::MAX), "newer than writes that are still known");
+        assert!(!memory.may_have_evicted(2_000 + REQUEST_DEADLINE_MS_MAX, 6, 1));
     }
 
     #[test]

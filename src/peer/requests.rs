@@ -316,6 +316,14 @@ impl Peer {
             );
             return Err(Refusal(FailureKind::Unknown, message, 0));
         }
+        let is_retry_here = retry.first.is_some_and(|first| first.member == self.me);
+        if again.is_none() && is_retry_here && self.retries.may_have_evicted(self.now.monotonic_ms, retry.session, retry.number) {
+            let message = format!(
+                "{} has handled too many writes since the first attempt to recognize it: read the key to see whether it took effect",
+                self.config.name
+            );
+            return Err(Refusal(FailureKind::Unknown, message, 0));
+        }
         Ok((again, Some(Box::new(self.note_of(retry, digest)))))
     }
 

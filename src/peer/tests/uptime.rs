@@ -77,3 +77,17 @@ fn idle_counters_leave_no_state_at_their_coordinator() {
     cluster.wait(2_000);
     assert_eq!(cluster.peer(0).folding.tracked_keys(), 0);
 }
+
+#[test]
+fn a_retry_that_was_evicted_under_load_is_not_applied_twice() {
+    let mut cluster = Cluster::new(1);
+    let increment = |key, number, first| {
+        Request::Update(Update { retry: Some(Retry { session: 7, number, first }), ..Update::increment(bytes(key), "", 1) })
+    };
+    let first = written(cluster.ask(0, increment("k", 0, None))).coordinator;
+    for number in 1..=crate::limits::RETRY_NUMBERS_MAX as u64 {
+        written(cluster.ask(0, increment("other", number, None)));
+    }
+    assert_eq!(failed(cluster.ask(0, increment("k", 0, Some(first)))).kind, FailureKind::Unknown);
+    assert_eq!(cluster.found(0, "k").value, Some(Value::Counter(bytes("1"))));
+}
