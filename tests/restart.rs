@@ -84,3 +84,11 @@ async fn all_that_was_acknowledged_is_there_after_a_clean_stop_and_after_killing
     up.signal(Signal::TERM);
     assert_eq!(up.end().await.code(), Some(0), "{}", up.complained());
 }
+
+#[tokio::test]
+async fn a_new_cluster_reports_no_failed_requests() {
+    let cluster = Cluster::formed("no-failures", 3).await;
+    for peer in &cluster.peers {
+        assert_eq!(peer.status().await.unwrap().member.requests.failed, 0);
+    }
+}

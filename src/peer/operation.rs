@@ -255,6 +255,12 @@ impl Peer {
         if matches!(reply, Reply::Failed(_)) {
             self.counts.failed += 1;
         }
+        self.send_reply(to, reply, after, outbox);
+    }
+
+    /// Sends a reply without counting it.
+    #[inline]
+    pub(super) fn send_reply(&mut self, to: ReplyTo, reply: Reply, after: Position, outbox: &mut Vec<Output>) {
         match to {
             ReplyTo::Client(origin) => outbox.push(Output::Reply { to: origin, reply, after }),
             ReplyTo::Peer(member, operation) => {

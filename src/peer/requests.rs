@@ -125,11 +125,17 @@ type Tries = (Option<Box<Remembered>>, Option<Box<RetryNote>>);
 /// A request that is refused before anything was done.
 pub(super) struct Refusal(pub FailureKind, pub String, pub u32);
 
+impl From<Refusal> for Reply {
+    fn from(Refusal(kind, message, retry_after_ms): Refusal) -> Reply {
+        Reply::Failed(Failure { kind, message, retry_after_ms })
+    }
+}
+
 impl Peer {
     /// A request has come, from a client or from a peer that has forwarded it.
     pub(super) fn on_request(&mut self, now: Now, to: ReplyTo, request: Request, outbox: &mut Vec<Output>) {
-        if let Err(Refusal(kind, message, retry_after_ms)) = self.try_request(now, to, request, outbox) {
-            self.reply(to, Reply::Failed(Failure { kind, message, retry_after_ms }), Position(0), outbox);
+        if let Err(refusal) = self.try_request(now, to, request, outbox) {
+            self.reply(to, refusal.into(), Position(0), outbox);
         }
     }
 
@@ -145,8 +151,9 @@ impl Peer {
                 self.reply(to, Reply::Formed, after, outbox);
             }
             Request::Ring => {
-                let table = self.ring_table().ok_or_else(|| self.not_formed())?;
-                self.reply(to, Reply::Ring(table), Position(0), outbox);
+                // Every client asks when it connects, `henge form` included, so having no ring yet is not counted as a failure.
+                let reply = self.ring_table().map_or_else(|| self.not_formed().into(), Reply::Ring);
+                self.send_reply(to, reply, Position(0), outbox);
             }
             work => self.start(now, to, work, outbox)?,
         }
