@@ -46,6 +46,8 @@ pub const FRAME_BYTES_BEFORE_HELLO_MAX: usize = 64 << 10;
 pub const PARTITIONS_DEFAULT: u16 = 256;
 /// Most partitions of a cluster: each costs some hundred bytes per peer when empty.
 pub const PARTITIONS_MAX: u16 = 4_096;
+/// Index memory of one partition (bytes) above which a peer refuses new keys. A trie's handles address at most 8 GiB.
+pub const PARTITION_BYTES_MAX: usize = 6usize.saturating_mul(1 << 30);
 /// Virtual nodes of a member of weight 1 (per unit of weight): with the bound below, balance is within a few percent.
 pub const VIRTUAL_NODES_PER_WEIGHT: usize = 128;
 /// Heaviest member: bounds the ring's size.

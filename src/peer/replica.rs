@@ -24,7 +24,12 @@ pub(super) struct Replica {
     waiting: BTreeMap<(PartitionId, Bytes), (u64, VecDeque<Task>)>,
     tickets: BTreeMap<u64, (PartitionId, Bytes)>,
     last_ticket: u64,
+    /// Earliest time for the next warning about a write from the future (monotonic milliseconds).
+    next_warning_ms: u64,
 }
+
+/// A skewed clock affects every write, so the warning about it is rate-limited.
+const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
 
 /// The ticket of those that wait for the keys of their partition.
 const LOADING: u64 = u64::MAX;
@@ -57,7 +62,7 @@ impl Task {
 
 impl Replica {
     pub(super) fn new(store: Store) -> Replica {
-        Replica { store, waiting: BTreeMap::new(), tickets: BTreeMap::new(), last_ticket: 0 }
+        Replica { store, waiting: BTreeMap::new(), tickets: BTreeMap::new(), last_ticket: 0, next_warning_ms: 0 }
     }
 
     /// True if something that this member said waits for the disk; for member 0, if anybody's words do.
@@ -319,7 +324,8 @@ impl Peer {
 
     /// An entry has been taken in: whoever sent it hears of it. `complete`: by an owner that has lost nothing.
     fn tell_taken(&mut self, now: Now, from: MemberId, (apply, taken): (&Apply, &Taken), complete: bool) {
-        if !self.clock.follow(taken.newest, now.wall_ms, CLOCK_AHEAD_MS_MAX) {
+        if !self.clock.follow(taken.newest, now.wall_ms, CLOCK_AHEAD_MS_MAX) && now.monotonic_ms >= self.replica.next_warning_ms {
+            self.replica.next_warning_ms = now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
             tracing::warn!(from = ?from, ahead_ms = taken.newest.wall_ms() - now.wall_ms, "a write is dated in our future; check the clocks");
         }
         if apply.operation != OperationId(0) {

@@ -264,9 +264,12 @@ impl Peer {
         if !is_new_key && (!is_to_expire || store.expires(partition, write.key)) {
             return Ok(());
         }
+        let advice = match store.has_oversized_partition() {
+            true => "one partition has reached its size limit; remove keys, or spread them over more {hash tags}",
+            false => "start it with a larger --memory, or remove keys (expired keys are freed after a minute)",
+        };
         let message = format!(
-            "{} has no memory left for {}: start it with a larger --memory, remove keys, or spread the data over more peers. Reads, removals and \
-             changes of keys that are there go on",
+            "{} has no memory left for {}: {advice}. Reads, deletes and updates of existing keys still work",
             self.config.name,
             if is_new_key { "new keys" } else { "expiries of further keys" }
         );

@@ -6,7 +6,7 @@
 //! refused; repair goes on for a while longer.
 
 use super::store::Store;
-use crate::limits::LOG_PENDING_BYTES_MAX;
+use crate::limits::{LOG_PENDING_BYTES_MAX, PARTITION_BYTES_MAX};
 use crate::ring::PartitionId;
 
 /// What a store may take, and what it held when it was weighed last. All in bytes.
@@ -22,6 +22,8 @@ pub(super) struct Budget {
     cache_bytes_fit: usize,
     /// When the log has had so many bytes since its start, it is time to weigh again.
     weigh_at: u64,
+    /// Memory of the largest partition.
+    largest_partition: usize,
 }
 
 /// Memory of a peer as it was weighed last. All in bytes, about.
@@ -37,7 +39,7 @@ pub struct Memory {
 
 impl Budget {
     pub fn unbounded(cache_bytes_max: usize) -> Budget {
-        Budget { bytes_max: usize::MAX, cache_bytes_max, held: 0, cache_bytes_fit: usize::MAX, weigh_at: 0 }
+        Budget { bytes_max: usize::MAX, cache_bytes_max, held: 0, cache_bytes_fit: usize::MAX, weigh_at: 0, largest_partition: 0 }
     }
 
     /// What may be held and cached together.
@@ -51,11 +53,11 @@ impl Budget {
     }
 
     fn is_short(&self) -> bool {
-        self.held > self.room() - self.bytes_max / REPAIR_SHARE
+        self.held > self.room() - self.bytes_max / REPAIR_SHARE || self.largest_partition > PARTITION_BYTES_MAX
     }
 
     fn is_used_up(&self) -> bool {
-        self.held > self.room()
+        self.held > self.room() || self.largest_partition > PARTITION_BYTES_MAX.saturating_add(PARTITION_BYTES_MAX / REPAIR_SHARE)
     }
 }
 
@@ -89,7 +91,9 @@ impl Store {
 
     /// Counts what is held, and gives the cache the rest. `beside`: what the process holds beside the store (bytes).
     pub fn weigh(&mut self, beside: usize) {
-        let partitions: usize = self.tables.partitions.iter().map(super::partition::Partition::bytes).sum();
+        let sizes = self.tables.partitions.iter().map(super::partition::Partition::bytes);
+        let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
+        self.budget.largest_partition = largest;
         let tables = partitions + self.tables.expiry_bytes() + self.tables.hints.memory_bytes();
         let waiting = self.log.buffer_bytes() + self.unsettled_bytes();
         self.budget.held = tables + waiting + self.checkpoints.retries.bytes() + beside;
@@ -132,6 +136,11 @@ impl Store {
         self.budget.is_short()
     }
 
+    /// True if new keys are refused because one partition has reached [`PARTITION_BYTES_MAX`], which more memory does not cure.
+    pub(crate) fn has_oversized_partition(&self) -> bool {
+        self.budget.largest_partition > PARTITION_BYTES_MAX
+    }
+
     /// True if nobody may bring anything new.
     pub fn is_out_of_memory(&self) -> bool {
         self.budget.is_used_up()
@@ -153,6 +162,14 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_oversized_partition_stops_new_keys_before_its_trie_overflows() {
+        let with = |largest_partition| Budget { largest_partition, ..Budget::unbounded(0) };
+        assert!(!with(PARTITION_BYTES_MAX).is_short());
+        assert!(with(PARTITION_BYTES_MAX + 1).is_short() && !with(PARTITION_BYTES_MAX + 1).is_used_up());
+        assert!(with(7 << 30).is_used_up());
+    }
 
     #[test]
     fn the_cache_gives_way_to_keys_and_repair_has_the_last_word() {
