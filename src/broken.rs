@@ -208,6 +208,10 @@ pub enum Rule {
     SumsUnread = 93,
     /// A partition that runs out of dots starts over at the first one.
     DotsWrap = 123,
+    /// A forwarded write is sent to a second owner although the first may have applied it.
+    ForwardTwice = 121,
+    /// A stopping peer closes its links without waiting for forwarded requests.
+    DrainSkipped = 122,
 }
 
 impl Rule {
@@ -306,6 +310,8 @@ impl Rule {
         ("absolute_expiry_late", "peer", Rule::AbsoluteExpiryLate),
         ("sums_unread", "peer", Rule::SumsUnread),
         ("dots_wrap", "storage", Rule::DotsWrap),
+        ("forward_twice", "peer", Rule::ForwardTwice),
+        ("drain_skipped", "peer", Rule::DrainSkipped),
     ];
 }
 

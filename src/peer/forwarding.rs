@@ -3,14 +3,16 @@
 //! They go to the first owner that can be reached and is not slow. A read that waits there longer than usual is handed to another owner
 //! too, as reads of an owner ask another replica (`pace`): the first good answer counts. A write is handed to one owner alone: two would
 //! make two writes of it, since no coordinator knows what another one has begun.
+//! Only when that owner answers that it is unavailable, and so has done nothing, is the next one tried.
 
+use super::drain::DRAIN_NOTICE;
 use super::operation::{Machine, Operation, ReplyTo};
 use super::requests::{Refusal, Write, deadline, deadline_of};
 use super::{Now, Output, Peer};
 use crate::broken::{Rule, is_broken};
 use crate::coordinator::Pace;
 use crate::limits::RETRY_HINT_MS;
-use crate::message::{Attempt, FailureKind, Forward, Forwarded, Get, Message, OperationId, Position, Reply, Request, Retry};
+use crate::message::{Attempt, FailureKind, Forward, Forwarded, Message, OperationId, Position, Reply, Request, Retry};
 use crate::ring::{MemberId, PartitionId};
 
 /// A request handed on.
@@ -18,8 +20,8 @@ use crate::ring::{MemberId, PartitionId};
 pub(super) struct Forwarding {
     /// To whom, and since when (monotonic milliseconds); those that have answered, or cannot any more, have no time.
     asked: Vec<(MemberId, Option<u64>)>,
-    /// What is read, to be handed on again; none of a write.
-    read: Option<Box<Get>>,
+    /// The request, kept so that another owner can be tried. `None` for a write that is tied to one coordinator.
+    request: Option<Box<Request>>,
     /// The first try of a write that this peer, an owner of its key, has handed on: session and number.
     first_try: Option<(u64, u64)>,
 }
@@ -27,12 +29,12 @@ pub(super) struct Forwarding {
 impl Forwarding {
     /// True if it is a write.
     pub(super) fn is_write(&self) -> bool {
-        self.read.is_none()
+        !matches!(self.request.as_deref(), Some(Request::Get(_)))
     }
 
-    /// Whoever it was handed to first.
-    pub(super) fn first(&self) -> MemberId {
-        self.asked[0].0
+    /// The owner that it was forwarded to last.
+    pub(super) fn target(&self) -> MemberId {
+        self.asked[self.asked.len() - 1].0
     }
 
     /// Those who may still answer, and since when they have it (monotonic milliseconds).
@@ -47,18 +49,23 @@ impl Forwarding {
 }
 
 impl Peer {
-    /// The first owner that can be reached and is not slow; if all of those are slow, the first of them.
+    /// The first reachable owner. Slow ones are chosen only if there is no other, and draining ones last of all.
     fn best_owner(&self, partition: PartitionId, counts: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let paces = self.owner_paces(partition).into_iter();
-        let best = paces.filter(|(owner, pace)| *pace != Pace::Down && counts(*owner)).min_by_key(|(_, pace)| *pace);
+        let best = paces
+            .filter(|(owner, pace)| *pace != Pace::Down && counts(*owner))
+            .min_by_key(|(owner, pace)| (self.is_draining(*owner), *pace));
         best.map(|(owner, _)| owner)
     }
 
-    /// An owner that a read can be handed to besides those that have it.
+    /// An owner that has not been asked yet.
     pub(super) fn another_owner(&self, forwarding: &Forwarding) -> Option<MemberId> {
-        let get = forwarding.read.as_ref()?;
+        let key = match forwarding.request.as_deref()? {
+            Request::Get(get) => &get.key,
+            write => Write::of(write)?.key,
+        };
         let is_new = |owner| forwarding.asked.iter().all(|(asked, _)| *asked != owner);
-        self.best_owner(self.partition_of(&get.key), is_new)
+        self.best_owner(self.partition_of(key), is_new)
     }
 
     /// Where a request is to be handed on: nowhere if this peer can coordinate it. A retry goes to whoever took the first try.
@@ -214,15 +221,16 @@ impl Peer {
         let id = self.next_operation_id();
         let first_try = self.remember_handing_on(now, target, &mut request);
         let deadline_ms = deadline(now, deadline_of(&request));
-        let read = match &request {
-            Request::Get(get) => Some(Box::new(get.clone())),
-            _ => None,
-        };
-        if let Some(get) = &read {
+        // A retry belongs to the coordinator of its first attempt, and an owner that forwards has recorded the target for retries.
+        let is_tied = Write::of(&request).is_some_and(|write| {
+            write.retry.is_some_and(|retry| retry.first.is_some()) || self.is_owner(self.partition_of(write.key))
+        });
+        let kept = (!is_tied).then(|| Box::new(request.clone()));
+        if let Request::Get(get) = &request {
             let owners = self.owner_paces(self.partition_of(&get.key));
             self.try_the_slow(now, &get.key, &owners);
         }
-        let forwarding = Forwarding { asked: vec![(target, Some(now.monotonic_ms))], read, first_try };
+        let forwarding = Forwarding { asked: vec![(target, Some(now.monotonic_ms))], request: kept, first_try };
         let is_read = !forwarding.is_write();
         self.begin(
             now,
@@ -237,25 +245,36 @@ impl Peer {
         Ok(())
     }
 
-    /// Hands a read to one owner more, if there is one. True if it did.
+    /// Forwards a request to one more owner, if there is one. True if it did.
     pub(super) fn forward_on(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) -> bool {
         let Some(Machine::Forward(forwarding)) = self.operations.get(&id).map(|operation| &operation.machine) else { return false };
         let Some(another) = self.another_owner(forwarding) else { return false };
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return false;
         };
-        let Some(get) = &forwarding.read else { return false };
-        let request = Request::Get(Get::clone(get));
+        let Some(request) = forwarding.request.as_deref().cloned() else { return false };
         forwarding.asked.push((another, Some(now.monotonic_ms)));
         self.effects.send(another, Message::Forward(Box::new(Forward { operation: id, request })));
         self.flush_effects(outbox);
         true
     }
 
+    /// Coordinates a request that another peer has forwarded.
+    pub(super) fn on_forward(&mut self, now: Now, from: MemberId, forward: Forward, outbox: &mut Vec<Output>) {
+        match forward.operation {
+            DRAIN_NOTICE => self.on_drain_notice(from),
+            _ => self.drain.note_work(),
+        }
+        self.on_request(now, ReplyTo::Peer(from, forward.operation), forward.request, outbox);
+    }
+
     /// An owner to which a request was handed on has answered. A failure is none yet while another one may do better.
     pub(super) fn on_forwarded(&mut self, now: Now, from: MemberId, forwarded: Forwarded, outbox: &mut Vec<Output>) {
         let id = forwarded.operation;
         self.paces.on_forwarded(from);
+        if id == DRAIN_NOTICE {
+            return self.drain.on_acknowledged(from);
+        }
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
@@ -263,6 +282,12 @@ impl Peer {
         let is_last = forwarding.waits_for().next().is_none();
         if !forwarding.is_write() {
             self.paces.note_forward(from, now.monotonic_ms.saturating_sub(since), true);
+        }
+        // An owner that has just restarted may be linked to this peer before it reaches a quorum.
+        let is_unavailable = matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == FailureKind::Unavailable);
+        let has_time = self.operations.get(&id).is_some_and(|operation| now.monotonic_ms < operation.deadline_ms);
+        if is_last && is_unavailable && has_time && self.forward_on(now, id, outbox) {
+            return;
         }
         if (is_last || !matches!(forwarded.reply, Reply::Failed(_)))
             && let Some(operation) = self.operations.remove(&id)
@@ -287,7 +312,15 @@ impl Peer {
             return;
         };
         let is_waiting = forwarding.take(member).is_none() || forwarding.waits_for().next().is_some();
-        if !is_waiting && !self.forward_on(self.now, id, outbox) {
+        if is_waiting {
+            return;
+        }
+        // The member may have applied a write before it went down.
+        let mut may_repeat = !forwarding.is_write();
+        if is_broken(Rule::ForwardTwice) {
+            may_repeat = true;
+        }
+        if !(may_repeat && self.forward_on(self.now, id, outbox)) {
             self.end_late(id, outbox);
         }
     }

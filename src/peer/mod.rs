@@ -15,6 +15,7 @@ mod ahead;
 mod closing;
 mod comparing;
 mod confirming;
+mod drain;
 mod expiring;
 mod forwarding;
 mod getting;
@@ -63,6 +64,7 @@ use acknowledging::Acknowledgement;
 use acquaintance::KnownStart;
 use comparing::Pulls;
 use confirming::Confirming;
+use drain::Drain;
 use expiring::Expiring;
 use gossiping::Gossiping;
 use healing::Healings;
@@ -145,6 +147,7 @@ pub struct Peer {
     started_ms: u64,
     stripped_ms: u64,
     expiring: Expiring,
+    drain: Drain,
     stopping: bool,
     /// What is taken now has arrived while the process stood still for very long.
     is_hanging_up: bool,
@@ -219,6 +222,7 @@ impl Peer {
             started_ms: now.monotonic_ms,
             stripped_ms: now.monotonic_ms,
             expiring: Expiring::new(now),
+            drain: Drain::default(),
             stopping: false,
             is_hanging_up: false,
             closing: Closing::new(now.monotonic_ms),
@@ -317,6 +321,7 @@ impl Peer {
         }
         self.drop_idle_hedges();
         self.send_acknowledgements(outbox);
+        self.drive_drain(outbox);
     }
 
     /// The next batch for the log, if there is something to write and no batch is under way. The driver runs it in order with other
@@ -461,10 +466,7 @@ impl Peer {
             Message::ApplyAll(all) => self.apply_all(now, from, (&all, &[]), outbox),
             Message::Fetch(fetch) => self.on_fetch(now, from, fetch, outbox),
             Message::ScanAsk(ask) => self.on_scan_ask(from, &ask, outbox),
-            Message::Forward(forward) => {
-                let to = ReplyTo::Peer(from, forward.operation);
-                self.on_request(now, to, forward.request, outbox);
-            }
+            Message::Forward(forward) => self.on_forward(now, from, *forward, outbox),
             Message::Applied(applied) => {
                 self.paces.on_applied(from);
                 self.on_applied(now, from, &applied, outbox);

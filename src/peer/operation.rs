@@ -216,11 +216,11 @@ impl Peer {
                 (FailureKind::Unavailable, format!("{answered} of {asked} peers answered the scan in time: try again"))
             }
             Machine::Forward(forwarding) if forwarding.is_write() => {
-                let name = self.name_of(forwarding.first());
+                let name = self.name_of(forwarding.target());
                 (FailureKind::Unknown, format!("{name}, which took the write, did not answer. It may or may not take effect"))
             }
             Machine::Forward(forwarding) => {
-                let name = self.name_of(forwarding.first());
+                let name = self.name_of(forwarding.target());
                 (FailureKind::Unavailable, format!("{name}, an owner of the key, did not answer in time: try again"))
             }
         };

@@ -36,7 +36,7 @@ pub(super) struct Write<'a> {
 
 impl Write<'_> {
     /// None of a request that does not write.
-    fn of(request: &Request) -> Option<Write<'_>> {
+    pub fn of(request: &Request) -> Option<Write<'_>> {
         let ttl_ms = match request {
             Request::Put(put) => put.ttl_ms,
             Request::Update(update) => update.ttl_ms,

@@ -477,15 +477,17 @@ impl Core {
         self.links.get(&member).map(|link| link.start)
     }
 
-    /// From here on clients begin nothing new.
+    /// Refuses new client requests and asks the other members to stop forwarding requests here.
     pub(super) fn finish(&mut self) {
         self.life = Life::Finishing;
         self.doors.finish();
+        self.peer.begin_drain();
+        self.step(Input::Wake);
     }
 
-    /// True if no client waits for an answer.
+    /// True if neither a client nor another peer is waiting for a reply.
     pub(super) fn is_quiet(&self) -> bool {
-        self.clients.values().all(|side| side.in_flight == 0) && self.doors.is_empty()
+        self.clients.values().all(|side| side.in_flight == 0) && self.doors.is_empty() && self.peer.is_ready_to_stop()
     }
 
     /// Ends the log: from here on only its last writes are done. The links are closed, so that the others count on us no more.

@@ -7,6 +7,7 @@ mod confirming;
 mod counters;
 mod damage;
 mod damaged_hints;
+mod drain;
 mod expiry;
 mod explanations;
 mod full_disks;

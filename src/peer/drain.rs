@@ -1,0 +1,98 @@
+//! Graceful shutdown without failing requests that other peers have forwarded here.
+//!
+//! A forwarded write whose link closes has an unknown outcome. So a stopping peer first sends every member a drain notice, after
+//! which that member forwards to other owners. Links deliver in order, which makes the acknowledgement a barrier: all earlier
+//! forwards have arrived, and all earlier replies have been read. The peer repeats the notice until a round passes without work.
+//!
+//! The notice is a forwarded `Ring` request with operation id 0. A peer that predates draining answers it like any other request.
+
+use super::{Output, Peer};
+use crate::broken::{Rule, is_broken};
+use crate::message::{Forward, Message, OperationId, Request};
+use crate::ring::MemberId;
+use crate::vclock::Start;
+use std::collections::BTreeMap;
+
+/// The operation id of a drain notice and of its acknowledgement.
+pub(super) const DRAIN_NOTICE: OperationId = OperationId(0);
+
+#[derive(Default, Debug)]
+pub(super) struct Drain {
+    /// The current round of notices, once this peer is draining.
+    round: Option<Round>,
+    /// Other members that are draining, with the start that sent the notice.
+    others: BTreeMap<MemberId, Start>,
+}
+
+#[derive(Default, Debug)]
+struct Round {
+    /// Notified members, and whether each has acknowledged.
+    acknowledged: BTreeMap<MemberId, bool>,
+    /// A request was in flight during this round, so another one has to follow.
+    had_work: bool,
+}
+
+impl Drain {
+    pub(super) fn on_acknowledged(&mut self, from: MemberId) {
+        if let Some(round) = &mut self.round {
+            round.acknowledged.insert(from, true);
+        }
+    }
+
+    pub(super) fn note_work(&mut self) {
+        if let Some(round) = &mut self.round {
+            round.had_work = true;
+        }
+    }
+}
+
+impl Peer {
+    /// Asks the other members, from the next step on, to stop forwarding requests here. The peer keeps serving. Its driver calls
+    /// [`Peer::stop`] once [`Peer::is_ready_to_stop`], or after a timeout.
+    pub fn begin_drain(&mut self) {
+        self.drain.round.get_or_insert_default();
+    }
+
+    /// True after [`Peer::begin_drain`] once closing the links would fail no request.
+    pub fn is_ready_to_stop(&self) -> bool {
+        if is_broken(Rule::DrainSkipped) {
+            return true;
+        }
+        self.drain.round.as_ref().is_some_and(|round| self.is_finished(round) && !round.had_work)
+    }
+
+    fn is_finished(&self, round: &Round) -> bool {
+        let has_acknowledged = |member| round.acknowledged.get(member) == Some(&true);
+        self.under_way() == 0 && self.links.keys().filter(|member| self.is_live(**member)).all(has_acknowledged)
+    }
+
+    /// Sends the notices that are due.
+    pub(super) fn drive_drain(&mut self, outbox: &mut Vec<Output>) {
+        let Some(mut round) = self.drain.round.take() else { return };
+        if round.had_work && self.is_finished(&round) {
+            round = Round::default();
+        }
+        round.had_work |= self.under_way() > 0;
+        // A notice may have been lost with its link.
+        round.acknowledged.retain(|member, _| self.links.contains_key(member));
+        for member in self.links.keys() {
+            round.acknowledged.entry(*member).or_insert_with(|| {
+                self.effects.send(*member, Message::Forward(Box::new(Forward { operation: DRAIN_NOTICE, request: Request::Ring })));
+                false
+            });
+        }
+        self.drain.round = Some(round);
+        self.flush_effects(outbox);
+    }
+
+    pub(super) fn on_drain_notice(&mut self, from: MemberId) {
+        if let Some(link) = self.links.get(&from) {
+            self.drain.others.insert(from, link.start);
+        }
+    }
+
+    /// True if another member has announced that it is stopping, and has not restarted since.
+    pub(super) fn is_draining(&self, member: MemberId) -> bool {
+        self.drain.others.get(&member).is_some_and(|start| self.links.get(&member).is_some_and(|link| link.start == *start))
+    }
+}

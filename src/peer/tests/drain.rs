@@ -1,0 +1,46 @@
+//! Forwarded requests while their owner stops and restarts.
+
+use super::*;
+
+#[test]
+fn a_draining_owner_finishes_forwarded_writes_and_gets_no_new_ones() {
+    let mut cluster = Cluster::new(5);
+    let [owner, _, _, outsider, _] = cluster.owners("k")[..] else { unreachable!() };
+    cluster.filter = Box::new(|_, message| !matches!(message, Message::Applied(_)));
+    let in_flight = cluster.begin(outsider, put("k", "1", &NONE));
+    cluster.peer_mut(owner).begin_drain();
+    cluster.wait(100);
+    assert!(!cluster.peer(owner).is_ready_to_stop());
+
+    cluster.filter = Box::new(|_, _| true);
+    cluster.wait(500);
+    assert!(cluster.peer(owner).is_ready_to_stop());
+    assert_eq!(written(cluster.replies.remove(&in_flight).unwrap()).coordinator.member, cluster.id(owner));
+    assert_ne!(cluster.put(outsider, "k", "2", &NONE).coordinator.member, cluster.id(owner));
+
+    cluster.kill(owner);
+    cluster.start(owner);
+    cluster.connect(owner);
+    assert_eq!(cluster.put(outsider, "k", "3", &NONE).coordinator.member, cluster.id(owner));
+}
+
+#[test]
+fn peers_that_drain_together_all_finish() {
+    let mut cluster = Cluster::new(3);
+    (0..3).for_each(|at| cluster.peer_mut(at).begin_drain());
+    assert!(!cluster.peer(0).is_ready_to_stop());
+    cluster.wait(50);
+    assert!((0..3).all(|at| cluster.peer(at).is_ready_to_stop()));
+}
+
+#[test]
+fn a_request_moves_on_from_an_owner_that_has_no_quorum_yet() {
+    let mut cluster = Cluster::new(5);
+    let [owner, second, third, outsider, _] = cluster.owners("k")[..] else { unreachable!() };
+    cluster.put(outsider, "k", "1", &NONE);
+    for other in [second, third] {
+        cluster.step(owner, Input::LinkDown { member: cluster.id(other) });
+    }
+    assert_eq!(written(cluster.ask(outsider, remove("k", "", &NONE))).coordinator.member, cluster.id(second));
+    assert!(matches!(cluster.get(outsider, "k"), Reply::Missing(_)));
+}
