@@ -27,7 +27,7 @@ pub struct Directed {
 }
 
 /// All of them.
-pub const DIRECTED: [Directed; 10] = [
+pub const DIRECTED: [Directed; 11] = [
     Directed {
         rule: Rule::StaleArrayEdit,
         name: "each coordinator edits an array after missing the previous write",
@@ -78,6 +78,7 @@ pub const DIRECTED: [Directed; 10] = [
         name: "a write is tried again when the only record of the first try has been given up",
         run: a_retry_of_what_is_lost,
     },
+    Directed { rule: Rule::DrainSkipped, name: "an owner stops while it coordinates a forwarded write", run: stop_during_forward },
 ];
 
 pub(crate) const SECOND: u64 = 1_000_000;
@@ -405,6 +406,30 @@ fn a_retry_of_what_is_lost(seed: u64, prints: bool) -> Vec<Violation> {
     world.open_gate();
     world.ask_again(client);
     world.expect("the client is done", World::clients_are_done);
+    world.end();
+    world.violations
+}
+
+/// A client of another peer must not notice that the coordinator of its write is stopped gracefully.
+fn stop_during_forward(seed: u64, prints: bool) -> Vec<Violation> {
+    let mut world = begin((seed, prints), 5, 1);
+    let key = KeyId(0);
+    let owners = world.owners(key);
+    let outsider = (0..5).find(|n| !owners.contains(n)).expect("three of five peers own the key");
+    let client = world.add_teller();
+    world.set_gate(|_, _, message| if matches!(message, Message::Applied(_)) { Passage::Kept } else { Passage::Goes });
+    world.ask_for(client, outsider, |workload| workload.put_plain(key, Quorum::Default));
+    world.expect("a replica acknowledges", |world| !world.kept_back.is_empty());
+    world.drain(owners[0]);
+    wait(&mut world, SECOND / 10);
+    world.open_gate();
+    let acknowledgements = world.take_kept_back();
+    world.let_arrive(acknowledgements);
+    world.expect("the write is answered", World::clients_are_done);
+    if !world.has_all_acknowledged(client) || world.stats.retries > 0 {
+        world.violations.push(Violation::new("i", "a graceful stop failed a forwarded write"));
+    }
+    wait(&mut world, 3 * SECOND);
     world.end();
     world.violations
 }

@@ -88,6 +88,10 @@ pub struct Node {
     pub paused_until: u64,
     /// It was asked to stop, and does nothing but finish its log.
     pub stopping: bool,
+    /// It stops as soon as its forwarded requests are finished.
+    pub(crate) is_draining: bool,
+    /// Set once its counters are near their limits: how long it runs on after asking for a restart (microseconds).
+    pub(crate) restart_delay: Option<u64>,
     /// The clocks of its machine.
     pub clock: MachineClock,
     /// What it has promised.
@@ -154,6 +158,8 @@ impl Node {
             wake_at: None,
             paused_until: 0,
             stopping: false,
+            is_draining: false,
+            restart_delay: None,
             clock: MachineClock::default(),
             shadow: Shadow::default(),
             asked: Questions::default(),
@@ -267,6 +273,7 @@ impl Node {
         (self.member, self.actor, self.start) = (store.member(), store.actor(), store.start());
         self.incarnation += 1;
         (self.wake_at, self.stopping) = (None, false);
+        (self.is_draining, self.restart_delay) = (false, None);
         (self.has_failed, self.is_halted, self.beliefs) = (false, false, Beliefs::default());
         let (name, address, zone) = (self.name.clone(), self.address(), self.zone.clone());
         let config = PeerConfig { name, address, zone, weight: 1, hedges: self.tuning.hedges };

@@ -190,6 +190,8 @@ pub struct ProcessPlan {
     pub kills: f64,
     /// The share of clean stops.
     pub clean_stops: f64,
+    /// Mean time between jumps of a peer's counters to their limits (microseconds).
+    pub uptime_interval: Option<u64>,
     /// The share of promises and messages behind which the peer loses power at once.
     pub crash_at_send: f64,
     /// The share of recoveries that are cut short by the next crash.
@@ -267,6 +269,9 @@ pub const STALL: u64 = SECOND;
 /// How long the way of a hint is cut at most (microseconds): long enough for others to come up, be linked, and close gaps.
 pub const PAYMENT_CUT: u64 = 12 * SECOND;
 
+/// The random stream that decides whether peers run near their counter limits.
+const UPTIME_STREAM: u64 = 40;
+
 impl Plan {
     /// A plan in which nothing goes wrong by itself: for scenarios that say what does.
     pub fn calm(seed: u64, peers: usize) -> Plan {
@@ -331,6 +336,8 @@ impl Plan {
         }
         let disk_faults = DiskFaultPlan::draw(seed, plant, sync);
         let may_crash = sync == SyncMode::Always && plant == Plant::None;
+        let uptime = &mut Dice::of(seed, UPTIME_STREAM);
+        process.uptime_interval = (may_crash && uptime.chance(0.25)).then(|| uptime.spread(SECOND, 6 * SECOND));
         let ambush = if may_crash { AmbushPlan::draw(seed) } else { AmbushPlan::default() };
         // With two owners a stand-in is soon the only one that holds a write.
         let replicas = if ambush.before_payment > 0.0 && seed.is_multiple_of(2) { 2 } else { replicas };
@@ -494,6 +501,7 @@ impl ProcessPlan {
             },
             long_pause: Some(dice.between(30, 600) * SECOND).filter(|_| dice.chance(0.03)),
             while_forming: dice.chance(0.25),
+            uptime_interval: None,
         }
     }
 
@@ -504,6 +512,7 @@ impl ProcessPlan {
             blackout_interval: None,
             kills: 0.0,
             clean_stops: 0.0,
+            uptime_interval: None,
             crash_at_send: 0.0,
             crash_in_recovery: 0.0,
             pause_interval: None,

@@ -61,11 +61,13 @@ pub enum Kind {
     FailedStart,
     /// A disk is full for a while.
     FullDisk,
+    /// A peer's counters approach their limits.
+    Uptime,
 }
 
 impl Kind {
     /// All of them, with the names by which they are called.
-    pub const ALL: [(&'static str, Kind); 25] = [
+    pub const ALL: [(&'static str, Kind); 26] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
         ("blackout", Kind::Blackout),
@@ -91,6 +93,7 @@ impl Kind {
         ("failed-sync", Kind::FailedSync),
         ("failed-start", Kind::FailedStart),
         ("full-disk", Kind::FullDisk),
+        ("uptime", Kind::Uptime),
     ];
 
     /// Its name.

@@ -25,6 +25,8 @@ pub enum Fault {
     Cut,
     /// A disk is lost, hurt, or put back from an earlier time.
     Disaster,
+    /// A peer's counters approach their limits.
+    Uptime,
 }
 
 impl Fault {
@@ -38,6 +40,7 @@ impl Fault {
             Fault::Clock => Kind::Clock,
             Fault::Cut => Kind::Cut,
             Fault::Disaster => Kind::Disaster,
+            Fault::Uptime => Kind::Uptime,
         }
     }
 }
@@ -52,7 +55,16 @@ impl World {
     /// From now on faults happen.
     pub(crate) fn start_faults(&mut self) {
         self.is_chaotic = true;
-        for fault in [Fault::Crash, Fault::Blackout, Fault::Pause, Fault::LongPause, Fault::Clock, Fault::Cut, Fault::Disaster] {
+        for fault in [
+            Fault::Crash,
+            Fault::Blackout,
+            Fault::Pause,
+            Fault::LongPause,
+            Fault::Clock,
+            Fault::Cut,
+            Fault::Disaster,
+            Fault::Uptime,
+        ] {
             self.schedule(fault);
         }
         self.start_disk_faults();
@@ -77,6 +89,9 @@ impl World {
             if self.plan.expiry.is_some() {
                 // Where clocks differ for ever, nothing is dropped by those that are wrong.
                 self.nodes[n].clock.set_wall_off(self.time, 0);
+            }
+            if self.nodes[n].restart_delay.is_some() {
+                self.stop(n);
             }
             self.set_timer_anew(n);
             self.after(0, Event::Start { node: n });
@@ -109,6 +124,7 @@ impl World {
             Fault::Clock => plan.clock_interval,
             Fault::Cut => self.plan.network.cut_interval,
             Fault::Disaster => self.plan.disasters.interval,
+            Fault::Uptime => plan.uptime_interval,
         };
         if let Some(interval) = interval {
             let delay = (-(1.0 - self.schedule.dice(fault.kind()).unit()).ln() * interval as f64) as u64;
@@ -162,6 +178,7 @@ impl World {
             }
             Fault::Clock => self.disturb_clock(n, name, dice),
             Fault::Cut => self.cut(name, dice),
+            Fault::Uptime => self.age(n, name, dice),
             Fault::Disaster => {}
         }
     }
@@ -179,15 +196,7 @@ impl World {
             if is_up {
                 self.note(name, |world| format!("{} is asked to stop", world.nodes[n].name));
             }
-            let node = &mut self.nodes[n];
-            if let Some(peer) = node.peer.as_mut()
-                && !node.stopping
-            {
-                node.stopping = true;
-                peer.stop();
-                self.trace.event(self.time, format_args!("stop {n}"), || format!("{} is asked to stop", node.name));
-                self.settle(n);
-            }
+            self.stop(n);
         } else {
             let how = if dice.chance(process.kills) { Down::Kill } else { Down::PowerCut };
             if is_up {

@@ -17,6 +17,7 @@ mod gate;
 mod links;
 mod notes;
 mod process;
+mod restarts;
 mod streams;
 
 pub use faults::Fault;
@@ -81,6 +82,10 @@ pub(crate) enum Event {
     Fault(Fault),
     /// A peer goes down, if this is still the same start of it.
     Down { node: usize, incarnation: u64, how: Down },
+    /// A peer starts a graceful stop.
+    Drain { node: usize, incarnation: u64 },
+    /// A draining peer runs out of time.
+    Stop { node: usize, incarnation: u64 },
     /// A peer is started.
     Start { node: usize },
     /// Change 0 is handed to a peer, if it has not acknowledged it.
@@ -325,6 +330,9 @@ impl World {
                     self.go_down(node, how);
                 }
             }
+            Event::Drain { node, incarnation } if self.nodes[node].incarnation == incarnation => self.drain(node),
+            Event::Stop { node, incarnation } if self.nodes[node].incarnation == incarnation => self.stop(node),
+            Event::Drain { .. } | Event::Stop { .. } => {}
             Event::Start { node } => self.start_node(node),
             Event::Halted { node, incarnation } => self.on_halted(node, incarnation),
             Event::FillDisk => self.fill_disk(),
@@ -399,6 +407,8 @@ impl Event {
             Event::Hangup { node, .. }
             | Event::Job { node, .. }
             | Event::Wake { node, .. }
+            | Event::Drain { node, .. }
+            | Event::Stop { node, .. }
             | Event::Ask { node, .. }
             | Event::Turn { node, .. } => Some(*node),
             _ => None,

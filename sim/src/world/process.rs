@@ -89,6 +89,9 @@ impl World {
                 self.after(0, Event::Refused { node: n, incarnation, reason });
             }
             Output::StartAnew { .. } | Output::Halt { .. } if self.nodes[n].has_failed => self.halt(n),
+            Output::StartAnew { .. } if let Some(delay) = self.nodes[n].restart_delay => {
+                self.after(delay, Event::Drain { node: n, incarnation: self.nodes[n].incarnation });
+            }
             // Bad bytes have hit the image that alone had these keys.
             Output::StartAnew { .. } if self.nodes[n].has_scars => self.halt(n),
             Output::StartAnew { reason } | Output::Halt { reason } | Output::Refused { reason } => {
@@ -111,6 +114,7 @@ impl World {
         let (leave, stay) = std::mem::take(&mut node.held).into_iter().partition(|held| held.after <= released);
         node.held = stay;
         let is_finished = node.stopping && peer.is_drained() && node.jobs.is_empty();
+        let is_drained = node.is_draining && peer.is_ready_to_stop();
         if let Some(wake_ms) = peer.next_wake() {
             let at = node.clock.when(wake_ms).max(self.time + 1);
             if node.wake_at.is_none_or(|earlier| at < earlier) {
@@ -129,6 +133,8 @@ impl World {
         }
         if is_finished {
             self.go_down(n, Down::Clean);
+        } else if is_drained {
+            self.stop(n);
         }
     }
 
