@@ -48,6 +48,8 @@ enum Command {
     Fuzz(fuzzing::FuzzArguments),
     /// Real processes in trouble, judged by the same oracles.
     Chaos(rehearsal::ChaosArguments),
+    /// Real peers under a session-store workload; fails on client errors or resources that keep growing.
+    Soak(rehearsal::SoakArguments),
     /// All of it, for some minutes: fresh seeds, planted bugs, crash states, repeated seeds, decoders, real processes. One line of the ledger.
     Night(night::NightArguments),
     /// What must hold of every commit: a few minutes of it, the same ones every time.
@@ -79,6 +81,7 @@ fn main() -> ExitCode {
         Command::Gate => night::gate(),
         Command::Fuzz(arguments) => fuzzing::obey(arguments),
         Command::Chaos(arguments) => rehearsal::chaos(arguments),
+        Command::Soak(arguments) => rehearsal::soak(arguments),
         Command::Gossip { peers, deaths, peer_hours, seed } => {
             print_table(&sim::gossip::Extent { sizes: peers, deaths, peer_hours }, seed);
             ExitCode::SUCCESS

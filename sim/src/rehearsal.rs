@@ -1,4 +1,4 @@
-//! The command that tries real processes: `chaos`.
+//! The commands that test real processes: `chaos` and `soak`.
 
 use clap::Args;
 use henge::limits::SYNC_INTERVAL_MS_MAX;
@@ -8,6 +8,7 @@ use sim::chaos::fates::Cut;
 use sim::chaos::halves;
 use sim::chaos::machine::{begin_anew_in_user_namespace, namespaces};
 use sim::chaos::program::Program;
+use sim::chaos::soak;
 use sim::chaos::storm::faults::{KINDS, Kind};
 use sim::chaos::storm::{self, NETWORKS, Network, Summary};
 use std::io::{IsTerminal, Write};
@@ -109,6 +110,25 @@ pub fn chaos(arguments: ChaosArguments) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Arguments of `soak`.
+#[derive(Args)]
+pub struct SoakArguments {
+    #[command(flatten)]
+    options: soak::Options,
+    /// The henge binary to test [default: built from these sources, in the profile of this program]
+    #[arg(long)]
+    program: Option<PathBuf>,
+}
+
+/// Runs the soak test and reports its failures.
+pub fn soak(arguments: SoakArguments) -> ExitCode {
+    let program = arguments.program.map_or_else(Program::build, |path| Ok(Program::at(&path)));
+    let outcome = program.and_then(|program| runtime()?.block_on(soak::run(&program, &arguments.options)));
+    let failures = outcome.unwrap_or_else(|error| vec![error]);
+    failures.iter().for_each(|failure| eprintln!("FAILED: {failure}"));
+    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn program(arguments: &ChaosArguments) -> Result<Program, String> {

@@ -7,3 +7,4 @@ use tokio::sync::Mutex;
 
 /// One cluster at a time: they would only wait for each other.
 static ALONE: Mutex<()> = Mutex::const_new(());
+mod soak;

@@ -445,7 +445,7 @@ const PORTS_FROM: u16 = 30_000;
 const PORTS_TO: u16 = 32_700;
 
 /// A port on 127.0.0.1 that is free at this moment, and that no other call of this process has returned for long.
-fn free_port() -> Option<u16> {
+pub(super) fn free_port() -> Option<u16> {
     // Where to go on looking. Begins at another place in each process.
     static NEXT: Mutex<Option<u16>> = Mutex::new(None);
     let mut next = NEXT.lock().unwrap_or_else(|poisoned| poisoned.into_inner());

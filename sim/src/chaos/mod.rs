@@ -11,6 +11,7 @@
 //! | `keeper` | a process that keeps a namespace open |
 //! | `disks`, `machine` | file systems that lose power and run full; what this machine allows |
 //! | `storm` | the scenario of many faults: clients at work, faults, healing, judgement, round after round |
+//! | `soak` | sustained load with rolling restarts, checked for resource leaks |
 //! | `halves` | the scenario: a cluster cut in two, both parts at work, healed |
 //! | `fates` | its kinds of cuts, and what happens to each key |
 
@@ -30,6 +31,7 @@ pub mod program;
 pub mod proxy;
 #[cfg(test)]
 mod proxy_tests;
+pub mod soak;
 pub mod storm;
 pub mod verdict;
 pub mod witness;
