@@ -100,20 +100,6 @@ impl Folding {
         }
     }
 
-    /// Forgets keys whose folds are all acknowledged and applied locally. Without this, a counter that is never incremented again
-    /// would keep its entry until the process ends.
-    pub(crate) fn prune(&mut self, is_applied: impl Fn(&[u8], Dot) -> bool) {
-        self.keys.retain(|key, folds| {
-            folds.on_their_way.retain(|dot| !is_applied(key, *dot));
-            !folds.on_their_way.is_empty() || !folds.open.is_empty()
-        });
-    }
-
-    #[cfg(test)]
-    pub(crate) fn tracked_keys(&self) -> usize {
-        self.keys.len()
-    }
-
     /// Makes room: of folds that the own replica has seen only a read that meets nobody who knows them could show too much, for a while.
     fn forget_the_seen(&mut self) {
         self.keys.retain(|_, folds| !folds.on_their_way.is_empty());

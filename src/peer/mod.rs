@@ -428,9 +428,6 @@ impl Peer {
             self.replica.store_mut().strip_contexts();
             // A hint in a bad place may have been handed over meanwhile.
             self.replica.store_mut().close_gaps();
-            if let Some(placement) = &self.placement {
-                self.folding.prune(|key, dot| self.replica.store().clock(placement.partition(key)).contains(dot));
-            }
             self.weigh();
         }
         let is_calm = !self.replica.has_waiting() && self.healings.are_none();

@@ -68,17 +68,6 @@ fn a_peer_out_of_dots_refuses_writes_until_it_has_restarted() {
 }
 
 #[test]
-fn idle_counters_leave_no_state_at_their_coordinator() {
-    let mut cluster = Cluster::new(3);
-    for n in 0..200 {
-        written(cluster.ask(0, Request::Update(Update::increment(bytes(&format!("k{}", n / 2)), "", 1))));
-    }
-    assert_eq!(cluster.peer(0).folding.tracked_keys(), 100);
-    cluster.wait(2_000);
-    assert_eq!(cluster.peer(0).folding.tracked_keys(), 0);
-}
-
-#[test]
 fn a_retry_that_was_evicted_under_load_is_not_applied_twice() {
     let mut cluster = Cluster::new(1);
     let increment = |key, number, first| {
