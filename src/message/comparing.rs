@@ -1,173 +1,173 @@
-//! What peers say to each other when one of them, a, learns from another, b: a *pull* of one partition.
+//! Anti-entropy messages. In a *pull*, one owner of a partition (the initiator) catches up from another (the responder).
 //!
-//! Every question is a's and every answer b's; the operation names a's pull. Only explicit contexts that do not fit one answer are kept by b
-//! between two questions.
+//! The initiator sends every request, and its operation ID identifies the pull. The responder is stateless between requests, except
+//! for a snapshot of the explicit contexts that did not fit one response.
 
 use super::OperationId;
 use crate::vclock::Seen;
 use bytes::Bytes;
 
-/// A message of a pull.
+/// An anti-entropy message.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Comparing {
-    /// a: what do you hold of this partition?
+    /// Requests a summary of a partition.
     Compare(Compare),
-    /// b: this, all of it read in one step.
+    /// Response to `Compare`, read atomically.
     Compared(Compared),
-    /// a: what lies below these prefixes?
+    /// Requests the Merkle trie nodes below some prefixes.
     Walk(Walk),
-    /// b: this.
+    /// Response to `Walk`.
     Walked(Walked),
-    /// a: what do you hold of these keys?
+    /// Requests the entries of some keys.
     FetchEntries(FetchEntries),
-    /// b: this.
+    /// Response to `FetchEntries`.
     Entries(Entries),
-    /// b: I do not answer this now.
+    /// The responder cannot serve the request now.
     Declined(Declined),
 }
 
-/// The beginning of a pull; or, with a snapshot, the question for more of the explicit contexts.
+/// Starts a pull or, given a snapshot, requests another page of explicit contexts.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Compare {
-    /// The pull.
+    /// Pull ID.
     pub pull: OperationId,
-    /// The partition.
+    /// Partition to compare.
     pub partition: u16,
-    /// Digest of the clock of b that a has taken over last; 0 for none.
+    /// Digest of the responder's partition clock as the initiator last merged it; 0 for none.
     pub known: u64,
-    /// The snapshot of which more is asked for; 0: a new one is to be made.
+    /// Snapshot to continue; 0 to take a new one.
     pub snapshot: u64,
-    /// Which of its pages; 0 for a new one.
+    /// Page of the snapshot; 0 for a new snapshot.
     pub page: u32,
 }
 
-/// What b held in the step in which it made the snapshot.
+/// The responder's partition state at the time of the snapshot.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Compared {
-    /// The pull.
+    /// Pull ID.
     pub pull: OperationId,
-    /// Which page of the explicit contexts this is, from 0.
+    /// Zero-based page number of the explicit contexts.
     pub page: u32,
     /// The number of live keys.
     pub count: u64,
-    /// The sum of the hashes of their states.
+    /// Merkle hash of the partition: the sum of its keys' state hashes.
     pub sum: u64,
-    /// Digest of the clock.
+    /// Digest of the partition clock.
     pub digest: u64,
-    /// The clock, unless a has said that it knows this one, and on the first page only.
+    /// The partition clock. Sent only on the first page, and only if the initiator does not already have it.
     pub clock: Option<Seen>,
     /// Keys with an explicit context.
     pub contexts: Vec<KeyContext>,
-    /// The snapshot of which the next page can be asked for; 0 if this is the last.
+    /// Snapshot from which to request the next page; 0 on the last page.
     pub snapshot: u64,
-    /// True if b has lost nothing.
+    /// Whether the responder's replica is complete (has no unrepaired data loss).
     pub complete: bool,
 }
 
-/// An explicit context, and of which live state of its key it speaks.
+/// A key's explicit context and the live state it applies to.
 #[derive(Clone, PartialEq, Debug)]
 pub struct KeyContext {
     /// The key.
     pub key: Bytes,
-    /// The hash of its live state; 0 if nothing is live. Equal hashes: the same live dots.
+    /// Hash of the key's live state; 0 if nothing is live. Equal hashes imply equal live dots.
     pub hash: u64,
-    /// Its context, without what the clock has seen.
+    /// The key's causal context, minus the dots in the partition clock.
     pub context: Seen,
 }
 
-/// What lies below these prefixes?
+/// Requests the Merkle trie nodes below some prefixes.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Walk {
-    /// The pull.
+    /// Pull ID.
     pub pull: OperationId,
-    /// Counts the questions of the pull.
+    /// Request sequence number within the pull.
     pub ask: u32,
     /// The partition.
     pub partition: u16,
-    /// The prefixes.
+    /// Prefixes to expand.
     pub prefixes: Vec<Prefix>,
 }
 
-/// A prefix of keys, in half bytes.
+/// A key prefix, measured in nibbles.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Prefix {
-    /// The bytes; with `odd` the low half of the last one is 0 and does not count.
+    /// Packed nibbles. If `odd`, the low nibble of the last byte is zero padding.
     pub bytes: Vec<u8>,
-    /// True if the number of half bytes is odd.
+    /// Whether the number of nibbles is odd.
     pub odd: bool,
 }
 
-/// What lies there.
+/// Response to [`Walk`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct Walked {
-    /// The pull.
+    /// Pull ID.
     pub pull: OperationId,
-    /// The question.
+    /// Sequence number of the request.
     pub ask: u32,
-    /// For the first so many of the prefixes what lies below them; the others are to be asked for again.
+    /// One result per prefix, in request order. If the list is short, the remaining prefixes must be requested again.
     pub steps: Vec<Step>,
 }
 
-/// What lies below one prefix.
+/// The contents of the Merkle trie below one prefix.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Step {
-    /// The sums of the 16 sub-trees one half byte below a longer prefix that all keys share.
+    /// Merkle hashes of up to 16 subtrees, one nibble below a longer prefix that all the keys share.
     Sums {
-        /// The half bytes, each below 16, by which that one is longer than the prefix asked for.
+        /// Nibbles (one per byte) by which the shared prefix extends the requested one.
         beyond: Vec<u8>,
-        /// The hash of the key that is the longer prefix itself, if it is live.
+        /// State hash of the key equal to the shared prefix, if that key is live.
         own: Option<u64>,
-        /// The half bytes that keys go on with, in order, and the sum of the hashes of those keys.
+        /// The next nibble and Merkle hash of each non-empty subtree, in order.
         sums: Vec<(u8, u64)>,
     },
-    /// All keys in order, each without the whole bytes of the prefix, and the hashes of their states.
+    /// All keys in order, with their state hashes. The prefix's whole bytes are stripped from each key.
     Keys(Vec<(Bytes, u64)>),
 }
 
-/// What do you hold of these keys?
+/// Requests the entries of some keys.
 #[derive(Clone, PartialEq, Debug)]
 pub struct FetchEntries {
-    /// The pull.
+    /// Pull ID.
     pub pull: OperationId,
-    /// Counts the questions of the pull.
+    /// Request sequence number within the pull.
     pub ask: u32,
     /// The partition.
     pub partition: u16,
-    /// Digest of a clock of b that a has at hand; 0 for none.
+    /// Digest of the responder's partition clock as the initiator has it; 0 for none.
     pub known: u64,
-    /// The keys.
+    /// Keys to fetch.
     pub keys: Vec<Bytes>,
 }
 
-/// This is what I hold of them.
+/// Response to [`FetchEntries`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct Entries {
-    /// The pull.
+    /// Pull ID.
     pub pull: OperationId,
-    /// The question.
+    /// Sequence number of the request.
     pub ask: u32,
-    /// Digest of the clock by which the contexts are to be filled.
+    /// Digest of the partition clock that completes the entries' contexts.
     pub digest: u64,
-    /// That clock, unless a has it at hand.
+    /// That clock, unless the initiator already has it.
     pub clock: Option<Seen>,
-    /// Places of keys in the question, and their packed entries. An entry's context is complete together with the clock. Keys that are
-    /// missing here did not fit: they are to be asked for again.
+    /// Packed entries, each with its key's index in the request. Their contexts must be filled from the clock. Omitted keys did not
+    /// fit and must be requested again.
     pub entries: Vec<(u16, Bytes)>,
-    /// Places of keys that are held and cannot be read.
+    /// Request indexes of keys that are stored but unreadable.
     pub unreadable: Vec<u16>,
 }
 
-/// This is not answered now.
+/// The responder cannot serve the request now.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Declined {
-    /// The pull.
+    /// Pull ID.
     pub pull: OperationId,
-    /// Why, for people.
+    /// Human-readable reason.
     pub reason: String,
 }
 
 impl Comparing {
-    /// The pull that it belongs to.
+    /// The ID of the pull this message belongs to.
     pub fn pull(&self) -> OperationId {
         match self {
             Comparing::Compare(Compare { pull, .. })
@@ -180,7 +180,7 @@ impl Comparing {
         }
     }
 
-    /// About how many bytes its frame takes, for bounds and for figures that people read.
+    /// Approximate frame size in bytes, for limits and metrics.
     pub fn bytes_about(&self) -> u64 {
         const HEADER: usize = 20;
         let body = match self {
@@ -203,14 +203,14 @@ impl Comparing {
 }
 
 impl KeyContext {
-    /// About how many bytes it takes in a frame.
+    /// Approximate encoded size in bytes.
     pub fn bytes_about(&self) -> usize {
         self.key.len() + 14 + seen_bytes_about(&self.context)
     }
 }
 
 impl Step {
-    /// About how many bytes it takes in a frame.
+    /// Approximate encoded size in bytes.
     pub fn bytes_about(&self) -> usize {
         match self {
             Step::Sums { beyond, own, sums } => 8 + beyond.len() / 2 + own.map_or(0, |_| 8) + 8 * sums.len(),
@@ -219,7 +219,7 @@ impl Step {
     }
 }
 
-/// About how many bytes a set of dots takes when it is written down.
+/// Approximate encoded size of a dot set, in bytes.
 pub fn seen_bytes_about(seen: &Seen) -> usize {
     2 + seen.runs().map(|(_, intervals)| 10 + 10 * intervals.len()).sum::<usize>()
 }

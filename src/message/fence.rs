@@ -1,49 +1,50 @@
-//! Closing the gaps of starts that are over: what a peer asks of every member, and what they answer and promise.
+//! Messages for sealing the clock gaps left by finished generations.
 
 use super::OperationId;
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Start};
 use serde::{Deserialize, Serialize};
 
-/// Promise to take in nothing any more that this actor says in a start below this one.
+/// Asks a member to fence an actor: to reject, from now on, anything sent by its generations before `below`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FenceAsk {
-    /// The asker's operation.
+    /// The requester's operation.
     pub operation: OperationId,
-    /// The actor.
+    /// Actor to fence.
     pub actor: Actor,
-    /// The member whose actor it is or was; 0: it has ended, and nobody knows whose it was.
+    /// The member the actor belongs or belonged to; 0 for a retired actor whose member is unknown.
     pub member: MemberId,
-    /// The first start that may still speak.
+    /// The first generation that is not fenced.
     pub below: Start,
 }
 
-/// Is this your actor, or do you know whose it is? Asked of every member about an actor that clocks speak of and nobody tells of.
+/// Asks whether a member owns an actor or knows its owner. Sent to every member when an actor appears in partition clocks but no
+/// member advertises it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ActorAsk {
-    /// The actor.
+    /// The possibly orphaned actor.
     pub actor: Actor,
 }
 
-/// It is not mine, and I know of nobody who writes as it. Whoever cannot say that says nothing.
+/// States that the sender neither owns the actor nor knows a member that writes as it. Otherwise no response is sent.
 ///
-/// It holds for ever: whoever asks has seen what the actor wrote, so the actor is older than this answer, and a member that has another one by
-/// then does not go back to it.
+/// A denial never expires. The requester has seen the actor's writes, so the actor predates the denial, and a member never returns
+/// to an earlier actor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ActorDenial {
     /// The actor.
     pub actor: Actor,
 }
 
-/// It is promised, durably. Whoever cannot promise says nothing.
+/// Confirms that a fence is durable. A member that cannot set the fence does not respond.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FencePromise {
-    /// The asker's operation.
+    /// The requester's operation.
     pub operation: OperationId,
-    /// The actor.
+    /// The fenced actor.
     pub actor: Actor,
-    /// The first start that may still speak.
+    /// The first generation that is not fenced.
     pub below: Start,
-    /// The partitions for which a hint here holds a live dot of that actor from a start below, sorted.
+    /// Partitions for which the sender holds a hint with a live dot from a fenced generation, sorted.
     pub hinted: Vec<u16>,
 }

@@ -1,104 +1,105 @@
-//! What peers say to each other of themselves and of each other: probes, records, news.
+//! SWIM gossip messages: probes, member records and broadcasts.
 
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Start};
 
-/// What a member says of itself. Written by that member alone; everybody else hands it on as it is.
+/// A member's description of itself. Only that member writes it; others relay it unchanged.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct MemberRecord {
     /// The member.
     pub member: MemberId,
     /// The actor under which its store writes.
     pub actor: Actor,
-    /// The actors under which it wrote before and never will again, sorted; at most `limits::ENDED_ACTORS_MAX`.
+    /// Its retired actors, which never write again. Sorted; at most `limits::ENDED_ACTORS_MAX`.
     pub ended: Vec<EndedActor>,
-    /// Its start.
+    /// Its generation.
     pub start: Start,
-    /// Drawn at this start: tells twins of one start number apart.
+    /// Random value drawn at startup. Distinguishes cloned peers that have the same generation.
     pub nonce: u64,
-    /// Counts what the member has said of itself in this start: raised to refute a suspicion, and when anything here changes.
+    /// SWIM incarnation within this generation. Incremented to refute a suspicion and whenever the record changes.
     pub incarnation: u32,
-    /// What people call it.
+    /// Human-readable name.
     pub name: String,
-    /// Where it is reached: `host:port`.
+    /// Advertised address, as `host:port`.
     pub address: String,
-    /// Partitions that it owns and in which it has lost something.
+    /// Number of owned partitions with unrepaired data loss.
     pub incomplete: u32,
 }
 
-/// An actor that will not write any more.
+/// A retired actor, which never writes again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct EndedActor {
     /// The actor.
     pub actor: Actor,
-    /// The last start under it.
+    /// The last generation that used it.
     pub last: Start,
 }
 
-/// How new something is that is said of a member. A member's ranks only grow.
+/// Orders gossip about a member by recency. A member's rank only increases.
 ///
-/// The count of actors comes first: a store that has lost its disk takes a new actor, and its start number may be below the last one of the
-/// old actor, if its clock is behind.
+/// The actor count is compared first: a peer that lost its disk takes a new actor, and if its wall clock is behind, its generation
+/// may be lower than the old actor's last one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Rank {
-    /// How many actors of the member have ended.
+    /// Number of the member's retired actors.
     pub actors: u16,
-    /// Its start.
+    /// Its generation.
     pub start: Start,
-    /// Its incarnation within the start.
+    /// Its incarnation within the generation.
     pub incarnation: u32,
 }
 
 impl Default for Rank {
-    /// Below whatever a member says of itself.
+    /// Lower than the rank of any real record.
     fn default() -> Rank {
         Rank { actors: 0, start: Start(0), incarnation: 0 }
     }
 }
 
 impl MemberRecord {
-    /// How new it is.
+    /// The record's recency.
     pub fn rank(&self) -> Rank {
-        // A list of actors is bounded far below what the number holds.
+        // The list is bounded far below `u16::MAX`.
         Rank { actors: self.ended.len().min(usize::from(u16::MAX)) as u16, start: self.start, incarnation: self.incarnation }
     }
 
-    /// True if it takes the place of the other. Of two different ones of one rank, which only twins can make, the same one wins everywhere.
+    /// Whether this record replaces `other`. Only cloned peers produce different records of equal rank; every peer breaks that tie
+    /// the same way.
     pub fn supersedes(&self, other: &MemberRecord) -> bool {
         (self.rank(), self) > (other.rank(), other)
     }
 
-    /// The last start of an actor, if it has ended.
+    /// The last generation of `actor`, if it is retired.
     pub fn ended_at(&self, actor: Actor) -> Option<Start> {
         self.ended.iter().find(|ended| ended.actor == actor).map(|ended| ended.last)
     }
 }
 
-/// Something that is told on.
+/// A gossip broadcast.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum News {
-    /// What a member says of itself: with it, it is alive.
+    /// A member's own record, which doubles as SWIM's alive message.
     Record(Box<MemberRecord>),
     /// A probe of the member has failed.
     Suspect {
         /// The member.
         member: MemberId,
-        /// What was known of it then: anything newer from it refutes this.
+        /// The member's rank when it was suspected. Any higher rank refutes the suspicion.
         rank: Rank,
-        /// Whose probe it was.
+        /// The member that sent the failed probe.
         from: MemberId,
     },
-    /// Nobody has refuted the suspicion in time.
+    /// A suspicion was not refuted in time.
     Dead {
         /// The member.
         member: MemberId,
-        /// What was known of it then.
+        /// The member's rank when it was declared dead.
         rank: Rank,
     },
 }
 
 impl News {
-    /// About the bytes that it takes in a frame; never too few.
+    /// Upper bound on the encoded size, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             News::Record(record) => 64 + record.name.len() + record.address.len() + 16 * record.ended.len(),
@@ -107,7 +108,7 @@ impl News {
         }
     }
 
-    /// Whom it is about.
+    /// The member this broadcast is about.
     pub fn member(&self) -> MemberId {
         match self {
             News::Record(record) => record.member,
@@ -116,66 +117,66 @@ impl News {
     }
 }
 
-/// How a member stands in somebody's view.
+/// Summary of one member's state in a peer's view.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Standing {
     /// The member.
     pub member: MemberId,
-    /// Its record; `Rank::default()` if there is none.
+    /// Rank of its record; `Rank::default()` if there is none.
     pub record: Rank,
-    /// Until where it is known to be dead, if it is.
+    /// The highest rank at which it was declared dead, if any.
     pub dead: Option<Rank>,
 }
 
-/// A probe, and the answer to one.
+/// A probe or its ack.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Probe {
-    /// The probe: the prober's start number in the upper 32 bits, a count in the lower.
+    /// Probe ID: the prober's generation in the upper 32 bits, a counter in the lower.
     pub number: u64,
-    /// The sender's wall clock (milliseconds since 1970).
+    /// The sender's wall clock, in Unix milliseconds.
     pub wall_ms: u64,
-    /// The sender's view in one number: equal views, equal numbers.
+    /// Digest of the sender's membership view. Equal views have equal digests.
     pub digest: u64,
-    /// What rides on it.
+    /// Piggybacked broadcasts.
     pub news: Vec<News>,
 }
 
-/// One message of the gossip.
+/// A gossip message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Gossip {
-    /// Are you there?
+    /// Direct probe (SWIM's ping).
     Probe(Probe),
-    /// I am here; or: the member that you asked me to probe is.
+    /// Acks a direct probe, or relays the target's ack of an indirect one.
     ProbeAck(Probe),
-    /// Probe this member for me: I have no answer from it.
+    /// Requests an indirect probe after a direct one went unanswered (SWIM's ping-req).
     ProbeFor {
-        /// The sender's probe.
+        /// The sender's probe ID.
         number: u64,
-        /// Whom to probe.
+        /// Member to probe.
         target: MemberId,
-        /// What rides on it.
+        /// Piggybacked broadcasts.
         news: Vec<News>,
     },
-    /// I have no answer either.
+    /// The indirect probe also went unanswered (Lifeguard's nack).
     ProbeMissed {
-        /// The asker's probe.
+        /// The requester's probe ID.
         number: u64,
     },
-    /// News that did not wait for a probe.
+    /// Broadcasts sent without waiting for a probe.
     Tell {
-        /// The news.
+        /// The broadcasts.
         news: Vec<News>,
     },
-    /// Our views differ: this is how all members stand in mine.
+    /// A summary of the sender's whole view, sent when views differ.
     Compare {
-        /// All members that I know.
+        /// One entry per member known to the sender.
         standings: Vec<Standing>,
     },
-    /// What I know better, and of whom you know more.
+    /// Sends state that is newer at the sender and requests records that are newer at the recipient.
     CatchUp {
-        /// What the other side lacks.
+        /// Updates the recipient lacks.
         news: Vec<News>,
-        /// Whose records the sender lacks.
+        /// Members whose records the sender lacks.
         wanted: Vec<MemberId>,
     },
 }

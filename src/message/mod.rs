@@ -1,4 +1,4 @@
-//! Every message and request as plain data.
+//! Client requests, responses and peer-to-peer messages, as plain data.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -1,4 +1,4 @@
-//! What peers say to each other.
+//! Peer-to-peer messages.
 
 use super::{ActorAsk, ActorDenial, Comparing, FenceAsk, FencePromise, Gossip, Holding, Reply, Request, SyncMode};
 use crate::ring::{MemberId, PartitionId};
@@ -9,70 +9,70 @@ use smallvec::{SmallVec, smallvec};
 use std::slice;
 use std::sync::Arc;
 
-/// How far a log has come: the number of its last record. 0 is before the first.
+/// A log sequence number (LSN) in the write-ahead log. 0 precedes the first record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 pub struct Position(pub u64);
 
-/// Identifies an operation at its coordinator. Each start counts up from a different base, so a response that is delayed past a
+/// Identifies an operation at its coordinator. Each generation counts up from a different base, so a response delayed past a
 /// restart matches no operation. 0 is reserved for messages that belong to none.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct OperationId(pub u64);
 
-/// To whom a message goes: mostly to one, or to the owners of a key.
+/// The recipients of a message: usually one member, or the owners of a key.
 pub type Recipients = SmallVec<[MemberId; 3]>;
 
 /// A message from one peer to another.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Message {
-    /// Coordinator to replica: take this entry in.
+    /// Coordinator to replica: applies an entry.
     Apply(Apply),
-    /// Coordinator to replica: take in these, in order. Never none; each says what most writes say ([`Apply::is_usual`]).
+    /// Coordinator to replica: applies a batch of entries in order. Never empty; each satisfies [`Apply::is_usual`].
     ApplyAll(Vec<Apply>),
-    /// Replica to coordinator: it is stored as safely as my sync mode says.
+    /// Replica to coordinator: acks a write, with the durability of the replica's sync mode.
     Applied(Applied),
-    /// Coordinator to replica: what do you hold of this key?
+    /// Coordinator to replica: reads a key.
     Fetch(Fetch),
-    /// Replica to coordinator: this.
+    /// Replica to coordinator: the replica's entry for the key.
     Fetched(Fetched),
-    /// Replica to coordinator: the same as you.
+    /// Replica to coordinator: the key's digest matches.
     Agreed(Agreed),
-    /// Coordinator to replica: do you hold the same as I of these partitions?
+    /// Coordinator to replica: a digest read of whole partitions.
     Confirm(Confirm),
-    /// Replica to coordinator: but for some of them, yes.
+    /// Replica to coordinator: the result of `Confirm`.
     Confirmed(Confirmed),
-    /// Coordinator to replica: which keys do you hold?
+    /// Coordinator to replica: lists keys.
     ScanAsk(ScanAsk),
-    /// Replica to coordinator: these.
+    /// Replica to coordinator: a page of keys.
     ScanPage(ScanPage),
-    /// A peer that is no owner hands a request to one that is.
+    /// Forwards a client request to an owner of its key.
     Forward(Box<Forward>),
-    /// The owner's answer.
+    /// The owner's response to a forwarded request.
     Forwarded(Box<Forwarded>),
-    /// One owner learns from another.
+    /// Anti-entropy between two owners.
     Comparing(Box<Comparing>),
-    /// Who is alive.
+    /// Membership and failure detection.
     Gossip(Box<Gossip>),
-    /// Whoever closes a gap to every member: refuse what this start said, from now on.
+    /// Asks a member to fence an actor's old generations, so that a clock gap can be sealed.
     FenceAsk(FenceAsk),
-    /// Every member to it: promised.
+    /// Response to `FenceAsk`: the fence is durable.
     FencePromise(FencePromise),
-    /// Whoever looks for gaps to every member: is this actor yours?
+    /// Asks a member whether it owns an unknown actor.
     ActorAsk(ActorAsk),
-    /// Every member to it: it is not.
+    /// Response to `ActorAsk`: it does not.
     ActorDenial(ActorDenial),
 }
 
-/// Whose operations a message serves.
+/// Which side owns the operation IDs in a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Serves {
-    /// A question: those of its sender.
+    /// The sender: the message is a request.
     Sender,
-    /// An answer: those of its recipient.
+    /// The recipient: the message is a response.
     Recipient,
 }
 
 impl Message {
-    /// The entries that it brings to be taken in.
+    /// The writes this message carries, if any.
     #[inline]
     pub fn applies(&self) -> &[Apply] {
         match self {
@@ -82,7 +82,7 @@ impl Message {
         }
     }
 
-    /// The same, to be changed.
+    /// Mutable version of [`Message::applies`].
     pub fn applies_mut(&mut self) -> &mut [Apply] {
         match self {
             Message::Apply(apply) => slice::from_mut(apply),
@@ -91,7 +91,7 @@ impl Message {
         }
     }
 
-    /// What it is called, and which clients' requests it serves, if it serves any.
+    /// The message's name and the client operations it belongs to; `None` for background traffic.
     pub fn serves(&self) -> Option<(&'static str, Serves, SmallVec<[OperationId; 1]>)> {
         use Serves::{Recipient, Sender};
         let (name, whose, operation) = match self {
@@ -101,7 +101,7 @@ impl Message {
             Message::Fetch(fetch) => ("fetch", Sender, fetch.operation),
             Message::Fetched(fetched) => ("fetched", Recipient, fetched.operation),
             Message::Agreed(agreed) => ("agreed", Recipient, agreed.operation),
-            // Of the reads that they serve they name the first.
+            // These serve a batch of reads but carry only the first one's ID.
             Message::Confirm(confirm) => ("confirm", Sender, confirm.operation),
             Message::Confirmed(confirmed) => ("confirmed", Recipient, confirmed.operation),
             Message::ScanAsk(ask) => ("scan", Sender, ask.operation),
@@ -115,7 +115,7 @@ impl Message {
     }
 }
 
-/// Take this entry in: the one way by which a value arrives at a replica.
+/// Applies an entry at a replica. Writes, retries, read repair and hint delivery all use it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Apply {
     /// The coordinator's operation.
@@ -124,201 +124,202 @@ pub struct Apply {
     pub key: Bytes,
     /// The packed entry (`vclock::packed`): versions and context.
     pub entry: Bytes,
-    /// Which versions the replica should name that the write does not cover.
+    /// Which versions the replica should report if the write does not supersede them.
     pub naming: Naming,
-    /// Empty: the recipient takes it in as an owner. Else it stands in, and owes the entry to these owners, sorted.
+    /// Hint targets, sorted. If empty, the recipient applies the entry as an owner; otherwise it stores a hint for these owners.
     pub owed: Vec<MemberId>,
-    /// True: the sender lets something go on the strength of the answer, which therefore waits for the disk in every sync mode.
+    /// Sync before acking, in every sync mode, because the sender discards its copy on the ack.
     pub relief: bool,
 }
 
 impl Apply {
-    /// True if it says what most writes do: here is a new whole value for its owners, name what it leaves.
+    /// Whether this is the common case: a whole-value write to an owner, with [`Naming::Rest`] and no forced sync.
     pub fn is_usual(&self) -> bool {
         matches!(self.naming, Naming::Rest) && self.owed.is_empty() && !self.relief
     }
 }
 
-/// Which of its live dots a replica is asked to name: those that a write without a context should have covered, and has not.
+/// Selects the live dots a replica reports in its ack: those that a write without a context should have superseded but did not.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Naming {
-    /// None: the write has a context, or is none of a client.
+    /// None: the write has a context or is not a client write.
     Nothing,
-    /// All that is older than the versions of the entry: they are a new whole value. Most writes ask this.
+    /// All that are older than the entry's versions, which form a new whole value. The common case.
     Rest,
-    /// Those.
+    /// Those that match the filter.
     Of(Arc<Uncovered>),
 }
 
-/// Live dots that a write without a context has not covered.
+/// Filter for the live dots that a write without a context has yet to supersede.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Uncovered {
-    /// What the write replaces.
+    /// The paths the write replaces.
     pub scope: Scope,
-    /// The dots of the write. The replica names nothing unless all of them are live there after the merge: else the write has
-    /// itself been replaced, and must not cover what came after it.
+    /// The write's own dots. The replica reports nothing unless all are live after the merge: otherwise the write has itself been
+    /// superseded and must not supersede later writes.
     pub dots: Dots,
-    /// Only versions before this time are named, and of this time those whose dot is below the write's first. Of two writes without a context
-    /// that meet, only the later is told of the other: if each were told, each would cover the other, and both would be gone.
-    /// A write that makes no dot, which a removal is, cannot be covered itself, and has whatever there is named: `Timestamp(u64::MAX)`.
+    /// Only versions older than this are reported; on a tie, those whose dot is lower than the write's first dot. Of two concurrent
+    /// writes without a context, only the later may learn of the other, or each would supersede the other and both would be lost.
+    ///
+    /// A write that creates no dot, such as a delete, cannot be superseded and uses `Timestamp(u64::MAX)` to match everything.
     pub before: Timestamp,
 }
 
 impl Uncovered {
-    /// What a write of a whole value is to have covered: this is its entry, and holds nothing else.
+    /// The filter for a whole-value write. `written` must contain only that write's versions.
     pub fn by_whole(written: &Entry) -> Uncovered {
         let before = written.versions().first().map_or(Timestamp(u64::MAX), |version| version.time);
         Uncovered { scope: Scope::whole(), dots: written.dots().collect(), before }
     }
 }
 
-/// What a write replaces in a document. Each list is sorted.
+/// The parts of a document that a write replaces. Each list is sorted.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Scope {
-    /// What is set: replaces what lies at and below these paths, and leaves above them. The root path: everything.
+    /// Paths that are set. Replaces their subtrees and any leaves at their ancestors; the root path replaces everything.
     pub set: SmallVec<[Path; 1]>,
-    /// What is removed: replaces what lies at and below these paths.
+    /// Paths that are deleted. Replaces their subtrees.
     pub removed: Vec<Path>,
-    /// What shall be an object: replaces leaves other than empty maps at and above these paths.
+    /// Paths that must be objects. Replaces leaves, other than empty maps, at these paths and their ancestors.
     pub objects: Vec<Path>,
 }
 
 impl Scope {
-    /// What a write of a whole key replaces: everything.
+    /// The scope of a write that replaces the whole value.
     pub fn whole() -> Scope {
         Scope { set: smallvec![Path::ROOT], ..Scope::default() }
     }
 
-    /// True if it is that.
+    /// Whether this equals [`Scope::whole`].
     pub fn is_whole(&self) -> bool {
         matches!(self.set.as_slice(), [only] if only.is_root()) && self.removed.is_empty() && self.objects.is_empty()
     }
 }
 
-/// It is stored.
+/// Response to [`Apply`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct Applied {
-    /// The coordinator's operations: never none, and several only if there is nothing to say of any that is not said of all.
+    /// The coordinator's operations. Never empty; several share a message only if its other fields apply to all of them.
     pub operations: SmallVec<[OperationId; 1]>,
-    /// The sync mode under which it is stored.
+    /// The replica's sync mode.
     pub sync: SyncMode,
-    /// The named dots, if naming was asked for.
+    /// The dots selected by the request's [`Naming`].
     pub uncovered: Dots,
-    /// Why it was refused, if it was; for people.
+    /// Human-readable reason, if the write was rejected.
     pub refused: Option<String>,
-    /// True if it was taken in by an owner that has lost nothing: it knows what a write without a context has to cover.
+    /// Whether a complete owner (one with no unrepaired data loss) applied it. Only then is `uncovered` authoritative.
     pub complete: bool,
 }
 
-/// What do you hold of this key?
+/// Reads a key from a replica.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Fetch {
     /// The coordinator's operation.
     pub operation: OperationId,
     /// The key.
     pub key: Bytes,
-    /// How much of it.
+    /// How much of the entry to return.
     pub mode: FetchMode,
-    /// With [`FetchMode::Dots`]: the hash of the live state that the coordinator's own replica holds (`vclock::leaf_hash`). Whoever holds the same has
-    /// no more to say than that it [`Agreed`]. 0: there is none, or what has been seen counts too.
+    /// With [`FetchMode::Dots`]: the digest (`vclock::leaf_hash`) of the coordinator's own live state. A replica with the same
+    /// digest responds with just [`Agreed`]. 0 if there is no such state, or if the replica's context is needed too.
     pub hash: u64,
 }
 
-/// How much of an entry is asked for.
+/// How much of an entry a [`Fetch`] returns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FetchMode {
-    /// Everything.
+    /// The whole entry.
     Full,
-    /// Dots and context only: the versions of the answer have no values.
+    /// Dots and context only, without values.
     Dots,
-    /// Everything, and what belongs to an explanation.
+    /// The whole entry, plus diagnostics for a `Why` request.
     Explain,
 }
 
-/// This is what I hold.
+/// Response to [`Fetch`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct Fetched {
     /// The coordinator's operation.
     pub operation: OperationId,
-    /// The packed entry, its context filled from the partition clock. With `FetchMode::Dots` the versions are bare.
+    /// The packed entry, its context filled from the partition clock. With `FetchMode::Dots` the versions have no values.
     pub entry: Bytes,
-    /// What was asked for.
+    /// The mode of the request.
     pub mode: FetchMode,
-    /// True if this store has lost nothing, so that absence means something.
+    /// Whether the replica has no unrepaired data loss, so that absence is authoritative.
     pub complete: bool,
-    /// With `FetchMode::Explain`: more about it.
+    /// Diagnostics, with `FetchMode::Explain`.
     pub holding: Option<Box<Holding>>,
 }
 
-/// I hold what you hold. What else I have seen of the key is not said.
+/// Digest match: the replica has the same live state as the coordinator. Their causal contexts may still differ.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Agreed {
     /// The coordinator's operation.
     pub operation: OperationId,
-    /// True if this store has lost nothing.
+    /// Whether the replica has no unrepaired data loss.
     pub complete: bool,
 }
 
-/// Do you hold the same as I of these partitions? For reads of any keys in them.
+/// A digest read of whole partitions, which validates a batch of reads of any keys in them.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Confirm {
-    /// The coordinator's operation: the first of those reads.
+    /// The operation of the first read in the batch.
     pub operation: OperationId,
-    /// Partitions, and the sums of all that the coordinator holds of them: one for each read.
+    /// For each read, its partition and the coordinator's Merkle hash of that partition.
     pub sums: Vec<(PartitionId, u64)>,
 }
 
-/// I do, but for some.
+/// Response to [`Confirm`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct Confirmed {
     /// The coordinator's operation.
     pub operation: OperationId,
-    /// The places in the question at which this replica holds something else, or cannot vouch for what it holds.
+    /// Request indexes at which the replica's hash differs or is not authoritative. All others match.
     pub others: Vec<u32>,
 }
 
-/// Which keys do you hold?
+/// Lists a replica's keys.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ScanAsk {
     /// The coordinator's operation.
     pub operation: OperationId,
-    /// The partitions to look into.
+    /// Partitions to scan.
     pub partitions: Vec<u16>,
     /// Only keys with this prefix.
     pub prefix: Bytes,
     /// Only keys after this one.
     pub after: Bytes,
-    /// At most this many.
+    /// Maximum number of keys.
     pub limit: u32,
 }
 
-/// These keys.
+/// Response to [`ScanAsk`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ScanPage {
     /// The coordinator's operation.
     pub operation: OperationId,
-    /// In key order, over all partitions that were asked for.
+    /// Keys from all requested partitions, in key order.
     pub items: Vec<ScanItem>,
-    /// True if there is more after the last of them.
+    /// Whether more keys follow.
     pub more: bool,
-    /// True if this store has lost nothing of any of the partitions.
+    /// Whether none of the requested partitions has unrepaired data loss.
     pub complete: bool,
-    /// Of the partitions that were asked for those of which it has lost something: for them, what is not listed means nothing.
+    /// Requested partitions with unrepaired data loss. In these, an unlisted key may still exist.
     pub incomplete: Vec<u16>,
 }
 
-/// One key and the keyed hash of its live state: equal hashes, equal states.
+/// A key and the keyed hash of its live state. Equal hashes imply equal states.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ScanItem {
     /// The key.
     pub key: Bytes,
     /// The leaf's hash in the trie.
     pub hash: u64,
-    /// When its last version expires, in milliseconds since 1970; 0: never.
+    /// When its last version expires, in Unix milliseconds; 0 for never.
     pub hidden_ms: u64,
 }
 
-/// A request handed on. It is handed on only once.
+/// A forwarded client request. A request is forwarded at most once.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Forward {
     /// The forwarding peer's operation.
@@ -327,11 +328,11 @@ pub struct Forward {
     pub request: Request,
 }
 
-/// The answer to a forwarded request.
+/// Response to [`Forward`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct Forwarded {
     /// The forwarding peer's operation.
     pub operation: OperationId,
-    /// The answer.
+    /// The response for the client.
     pub reply: Reply,
 }

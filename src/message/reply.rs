@@ -1,4 +1,4 @@
-//! What a peer answers to a client.
+//! Responses from a peer to a client.
 
 use super::why::Explained;
 use crate::ring::{Change, ClusterId, Founder, MemberId};
@@ -7,78 +7,78 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Reply {
     /// A write was acknowledged by W replicas.
     Written(Receipt),
-    /// A read found something.
+    /// A read found a value.
     Found(Found),
-    /// R complete owners say that there is nothing.
+    /// The key or path does not exist, according to R complete owners (owners with no unrepaired data loss).
     Missing(Missing),
-    /// Keys in order.
+    /// A page of keys, in order.
     Listed(Listed),
-    /// The membership and the owners.
+    /// The members and partition owners.
     Ring(RingTable),
-    /// How the peer is.
+    /// The peer's health and metrics.
     Status(Box<Status>),
-    /// Who the peer is.
+    /// The peer's identity.
     Description(Description),
-    /// Change 0 has been taken in, durably.
+    /// The initial membership (change 0) is durable.
     Formed,
-    /// Not done, or not known to be done.
+    /// The request failed, or its outcome is unknown.
     Failed(Failure),
-    /// Why a read of a key says what it says.
+    /// Diagnostics for a key, in response to `Why`.
     Explained(Box<Explained>),
 }
 
-/// How a store syncs its log; an ack says it.
+/// When a peer syncs its write-ahead log. Reported in every ack.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum SyncMode {
-    /// An ack waits for the disk.
+    /// Before each ack.
     #[default]
     Always,
-    /// The log is synced every so many milliseconds.
+    /// Periodically, at this interval in milliseconds.
     Interval(u32),
-    /// The log is synced when the operating system likes.
+    /// When the operating system chooses to.
     Never,
 }
 
 /// One replica's acknowledgement of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Ack {
-    /// Who.
+    /// The replica.
     pub member: MemberId,
-    /// Under which sync mode.
+    /// Its sync mode.
     pub sync: SyncMode,
 }
 
-/// The acknowledgements of a write: mostly two, which then take no memory of their own.
+/// The acknowledgements of a write. The usual two are stored inline.
 pub type Acks = SmallVec<[Ack; 2]>;
 
-/// What became of a write.
+/// The result of a successful write.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Receipt {
-    /// Who coordinated the write, and its start: what a retry has to name.
+    /// The write's coordinator and its generation, which a retry must specify.
     pub coordinator: Attempt,
-    /// The replicas that had acknowledged it when this was sent.
+    /// The replicas that had acknowledged the write when the response was sent.
     pub acks: Acks,
-    /// The dots that were made: one per leaf.
+    /// The dots (version IDs) the write created, one per leaf.
     pub dots: Dots,
-    /// The dots of the versions that the write replaced.
+    /// The dots of the versions the write superseded.
     pub covered: Dots,
-    /// The sealed context of the key after this write. Empty if none was wanted.
+    /// The key's signed causal context after the write. Empty unless requested.
     pub context: Bytes,
-    /// Those among `acks` that stood in for owners that were down.
+    /// The fallback nodes among `acks`.
     pub stood_in: Vec<StoodIn>,
 }
 
-/// A peer that has stored a write in the place of owners that are down, and hands it to them when they are back.
+/// A fallback node that stored a write as a hint, to deliver when the unavailable owners return.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoodIn {
-    /// The stand-in.
+    /// The fallback node.
     pub member: MemberId,
-    /// The owners whom it owes the write.
+    /// The hint targets.
     pub owed: Vec<MemberId>,
 }
 
@@ -86,130 +86,130 @@ use super::request::Attempt;
 
 pub use crate::vclock::{Conflict, Members, Typed, TypedError, Value};
 
-/// What a read found.
+/// The result of a read that found a value.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Found {
-    /// The value without the paths in conflict; none if the value as a whole is in conflict.
+    /// The value, without its conflicting paths; `None` if the whole value is in conflict.
     pub value: Option<Value>,
-    /// The paths in conflict, in order.
+    /// The paths that have siblings, in order.
     pub conflicts: Vec<Conflict>,
-    /// Siblings that last-writer-wins has hidden from this answer.
+    /// Number of siblings that last-writer-wins omitted from this response.
     pub hidden: u32,
-    /// The sealed context: covers what this answer shows. Empty if none was wanted.
+    /// Signed causal context. A write that passes it supersedes the versions read. Empty unless requested.
     pub context: Bytes,
-    /// How many replicas answered.
+    /// Number of replicas that responded.
     pub answered: u8,
-    /// How many of them held exactly what is answered.
+    /// Number of those that held exactly the returned versions.
     pub agreed: u8,
-    /// The dots that were live, in (path, dot) order.
+    /// The live dots, in (path, dot) order.
     pub dots: Dots,
-    /// How many of those that answered count only for what is found: stand-ins, and owners that are not complete. What they lack may
-    /// have been written; 0 as long as enough complete owners answer.
+    /// Number of responses from fallback nodes and owners with unrepaired data loss. These can supply a value but cannot prove
+    /// absence. 0 if enough complete owners responded.
     pub stood_in: u8,
-    /// When what is shown expires, in milliseconds since 1970, or the first part of it that does; 0: never.
+    /// Earliest expiry of any returned part of the value, in Unix milliseconds; 0 for never.
     pub expiry_ms: u64,
 }
 
-/// Nothing is there.
+/// The result of a read that found no value.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Missing {
-    /// The sealed context of the absence. Empty if none was wanted.
+    /// Signed causal context of the read. Empty unless requested.
     pub context: Bytes,
-    /// How many complete owners said so.
+    /// Number of complete owners (owners with no unrepaired data loss) that responded.
     pub answered: u8,
 }
 
 /// A page of keys.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Listed {
-    /// In order.
+    /// The keys, in byte order.
     pub keys: Vec<Bytes>,
     /// True if there may be more after the last key.
     pub more: bool,
-    /// Where the next page begins: all keys up to and with this one have been looked at. Empty when there is no more.
+    /// Cursor to pass as `after` for the next page: all keys up to and including it were scanned. Empty on the last page.
     pub resume_after: Bytes,
 }
 
 /// The membership and the owners of every partition.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct RingTable {
-    /// The cluster.
+    /// Cluster ID.
     pub cluster: ClusterId,
-    /// Replicas of each key (N).
+    /// Replication factor (N).
     pub replicas: u8,
-    /// The members, in the order in which `owners` counts them.
+    /// The members, indexed by `owners`.
     pub members: Vec<Founder>,
-    /// For each partition its owners in order, as indexes into `members`. There are a power of two of them.
+    /// Each partition's owners in preference order, as indexes into `members`. The number of partitions is a power of two.
     pub owners: Vec<Vec<u16>>,
 }
 
-/// Who a peer is, for `form`.
+/// A peer's identity, used by `henge form`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Description {
-    /// The peer as a founder.
+    /// The peer's entry for the initial membership.
     pub founder: Founder,
-    /// The membership list that it has, empty before it was formed. Secrets are blank unless the asker is on loopback or has
-    /// proved the secret.
+    /// Its membership log; empty until the cluster is formed. Secrets are blanked unless the client is on loopback or has
+    /// authenticated with the shared secret.
     pub changes: Vec<Change>,
-    /// The newest start of each member that it has met or heard of: who takes a member's place begins after it.
+    /// The latest generation it knows for each member. A member's replacement must use a later one.
     pub starts: Vec<(MemberId, Start)>,
 }
 
-/// How a peer is.
+/// A peer's health and metrics.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Status {
-    /// The peer.
+    /// The peer's own state.
     pub member: MemberStatus,
-    /// What it knows of the others.
+    /// Its links to the other members.
     pub links: Vec<LinkStatus>,
-    /// How its comparisons with each of them stand.
+    /// Its anti-entropy progress with each of them.
     pub comparisons: Vec<ComparisonStatus>,
-    /// Who is alive, as far as it knows.
+    /// Its failure detector's state.
     pub gossip: GossipStatus,
 }
 
-/// Who is alive in a peer's view, and how well it can judge.
+/// The state of a peer's failure detector.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct GossipStatus {
-    /// How often it had to say in this start that it is alive, or how it is.
+    /// SWIM incarnation: how often the peer has refuted a suspicion or updated its record since startup.
     pub incarnation: u32,
-    /// 0: it answers and is answered in time. Each step above it makes it probe more slowly, and suspect others later; at most 7.
+    /// Lifeguard local health score, from 0 (healthy) to 7. A higher score slows probing and delays suspicion of others.
     pub local_health: u8,
-    /// What is wrong with its wall clock, if something is; for people.
+    /// Human-readable description of a problem with the wall clock, if any.
     pub clock_trouble: Option<String>,
     /// Every other member.
     pub others: Vec<MemberView>,
 }
 
-/// A member in the view of another.
+/// One member as seen by a peer's failure detector.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MemberView {
     /// The member.
     pub member: MemberId,
-    /// What is believed of it.
+    /// Its liveness state.
     pub state: ViewState,
-    /// For how long (milliseconds).
+    /// Time in that state, in milliseconds.
     pub since_ms: u64,
-    /// Its start, as far as it is known; 0 if it is not.
+    /// Its latest known generation; 0 if unknown.
     pub start: Start,
-    /// Its incarnation in that start.
+    /// Its incarnation within that generation.
     pub incarnation: u32,
-    /// Partitions that it owns and in which it has lost something, as it says.
+    /// Number of its partitions with unrepaired data loss, as it reports.
     pub incomplete: u32,
-    /// How far its wall clock is ahead of the viewer's (milliseconds), if that has been measured.
+    /// How far its wall clock is ahead of the observer's, in milliseconds, if measured.
     pub wall_offset_ms: Option<i64>,
 }
 
-/// What is believed of a member, numbered for the wire.
+/// A member's SWIM state. The discriminants are wire values.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 #[repr(u8)]
 pub enum ViewState {
-    /// It is there.
+    /// The member is considered up.
     Alive = 0,
-    /// A probe has failed, and it may still say that it is alive.
+    /// A probe failed; the member can still refute the suspicion.
     Suspect = 1,
-    /// It has not said so in time.
+    /// The member did not refute a suspicion in time.
     Dead = 2,
 }
 
@@ -229,114 +229,114 @@ impl TryFrom<u8> for ViewState {
     }
 }
 
-/// The peer's own figures.
+/// A peer's own state and metrics.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct MemberStatus {
-    /// Its id.
+    /// Member ID.
     pub member: MemberId,
-    /// Its name.
+    /// Human-readable name.
     pub name: String,
-    /// Where it is reached.
+    /// Advertised address.
     pub address: String,
-    /// The cluster, if it has been formed.
+    /// Cluster ID, once the cluster is formed.
     pub cluster: Option<ClusterId>,
-    /// Its start number.
+    /// Generation, which increases at every startup.
     pub start: Start,
-    /// The version of the program.
+    /// The henge version.
     pub version: String,
-    /// How its log is synced.
+    /// Sync mode of the write-ahead log.
     pub sync: SyncMode,
-    /// Milliseconds since it started.
+    /// Uptime, in milliseconds.
     pub uptime_ms: u64,
-    /// Partitions that it owns.
+    /// Number of partitions owned.
     pub partitions: u32,
-    /// Keys that it holds.
+    /// Number of keys stored.
     pub keys: u64,
-    /// Explicit contexts that it keeps for keys (what is left of deletes and of writes that have not met yet).
+    /// Number of explicit per-key contexts, left by deletes and by writes that have not converged yet.
     pub contexts: u64,
-    /// Bytes of its log.
+    /// Log size, in bytes.
     pub log_bytes: u64,
-    /// Bytes of memory taken by the tries.
+    /// Memory used by the index tries, in bytes.
     pub trie_bytes: u64,
-    /// Memory that the whole process may take (bytes).
+    /// Memory limit of the whole process, in bytes.
     pub memory_bytes_max: u64,
-    /// What it holds in memory and cannot let go (bytes, about).
+    /// Approximate memory that cannot be evicted, in bytes.
     pub memory_held_bytes: u64,
-    /// Memory taken by records that are kept for reads as long as there is room (bytes, about).
+    /// Approximate memory used by the evictable read cache, in bytes.
     pub memory_cache_bytes: u64,
-    /// Requests under way.
+    /// Requests in flight.
     pub in_flight: u32,
-    /// Since the start: puts, removes, updates, gets, lists, and of all requests those that failed.
+    /// Request counts since startup.
     pub requests: RequestCounts,
-    /// Since the start: replicas that read repair has brought up to date.
+    /// Replicas updated by read repair since startup.
     pub repairs: u64,
-    /// What it keeps for owners that were down, one row for each of them.
+    /// Pending hints, one entry per hint target.
     pub debts: Vec<DebtStatus>,
-    /// True if it keeps so much for others already that it stands in for nothing new.
+    /// Whether hint storage is full, so that new hints are rejected.
     pub hints_full: bool,
-    /// Partitions that it owns and others too.
+    /// Number of owned partitions that also have other owners.
     pub shared: u32,
-    /// Those of them of which the last comparison with each of the others found equal contents and equal clocks.
+    /// Shared partitions that are in sync: the last anti-entropy exchange with each other owner found equal contents and clocks.
     pub in_step: u32,
-    /// Since the start: reads that waited longer than usual and asked one replica more.
+    /// Hedged reads since startup: slow reads that queried one extra replica.
     pub hedges: u64,
-    /// Since the start: reads that were answered with the help of stand-ins.
+    /// Reads since startup that used fallback nodes.
     pub stood_in: u64,
-    /// Partitions of which this peer has lost something that comparisons have not brought back yet.
+    /// Partitions with data loss that anti-entropy has not repaired yet.
     pub incomplete_partitions: u32,
-    /// The comparisons with complete owners that they have behind them.
+    /// Anti-entropy exchanges with complete owners that those partitions have finished.
     pub comparisons_done: u32,
-    /// And how many they need.
+    /// Exchanges they need in order to become complete.
     pub comparisons_needed: u32,
-    /// Gaps of starts that are over in the clocks of its partitions; 0 while a member is away.
+    /// Unsealed gaps in the partition clocks, left by finished generations; 0 while a member is down.
     pub open_gaps: u32,
-    /// What people have to know, as long as the process runs.
+    /// Alarms for the operator, kept until the process exits.
     pub alarms: Vec<String>,
-    /// Times that all of its disk has been looked through for damage, as long as the process runs.
+    /// Full scrubs of the disk since startup.
     pub scrub_rounds: u64,
-    /// The bytes that were looked at by that.
+    /// Bytes scrubbed since startup.
     pub scrubbed_bytes: u64,
-    /// The damaged places that were found by it.
+    /// Corrupt ranges found by scrubbing since startup.
     pub scrub_damage: u64,
 }
 
-/// What a peer owes to an owner that was down when it stood in for it.
+/// The hints a peer holds for one target.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DebtStatus {
-    /// The owner.
+    /// The hint target.
     pub member: MemberId,
     /// Its name.
     pub name: String,
-    /// How many keys are owed to it.
+    /// Number of keys with a pending hint.
     pub hints: u64,
-    /// About how many bytes.
+    /// Approximate size of the pending hints, in bytes.
     pub bytes: u64,
-    /// About how long the oldest of them has been owed (milliseconds).
+    /// Approximate age of the oldest hint, in milliseconds.
     pub oldest_ms: u64,
-    /// How many have been handed to it since this peer started.
+    /// Hints delivered since this peer started.
     pub paid: u64,
-    /// How many are on their way to it.
+    /// Deliveries in flight.
     pub in_flight: u32,
 }
 
-/// How a peer's comparisons with another stand: what it has learned from that one.
+/// Progress of a peer's anti-entropy pulls from one other member.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ComparisonStatus {
-    /// The other.
+    /// The other member.
     pub member: MemberId,
-    /// Partitions that both own.
+    /// Number of partitions that both own.
     pub partitions: u32,
-    /// Those of them of which the last comparison found equal contents and equal clocks.
+    /// Number of those that are in sync: the last exchange found equal contents and clocks.
     pub in_step: u32,
-    /// All of them have been compared within so many milliseconds; none: not all yet.
+    /// Milliseconds within which every shared partition was last compared; `None` until all have been.
     pub all_within_ms: Option<u64>,
-    /// Comparisons that were finished, since the start.
+    /// Pulls completed since startup.
     pub pulls: u64,
-    /// Keys whose entries they have fetched.
+    /// Keys fetched by those pulls.
     pub keys: u64,
-    /// Bytes of their questions, about.
+    /// Approximate request bytes sent.
     pub sent_bytes: u64,
-    /// Bytes of the answers, about.
+    /// Approximate response bytes received.
     pub received_bytes: u64,
 }
 
@@ -345,12 +345,12 @@ pub use counts::RequestCounts;
 mod counts {
     use serde::{Deserialize, Serialize};
 
-    /// How many requests of each kind a peer has coordinated since its start.
+    /// Requests a peer has coordinated since startup, by kind.
     #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
     pub struct RequestCounts {
         /// Puts.
         pub puts: u64,
-        /// Removes of keys and paths.
+        /// Deletes of keys and paths.
         pub removes: u64,
         /// Updates.
         pub updates: u64,
@@ -358,19 +358,19 @@ mod counts {
         pub gets: u64,
         /// Lists.
         pub lists: u64,
-        /// Requests of any kind that were answered with a failure.
+        /// Failed requests of any kind.
         pub failed: u64,
     }
 }
 
-/// What a peer knows of another.
+/// The state of a peer's link to another member.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct LinkStatus {
-    /// The other.
+    /// The other member.
     pub member: MemberId,
     /// Its name.
     pub name: String,
-    /// Where it is reached.
+    /// Its advertised address.
     pub address: String,
     /// True while the link is up.
     pub up: bool,
@@ -379,38 +379,38 @@ pub struct LinkStatus {
 /// Why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Failure {
-    /// What kind of failure.
+    /// The kind of failure.
     pub kind: FailureKind,
-    /// What happened, to what, and what to do next, for a person.
+    /// Human-readable description of the failure and how to proceed.
     pub message: String,
-    /// Milliseconds after which trying again makes sense; 0 if it does not.
+    /// Suggested delay before a retry, in milliseconds; 0 if no retry is suggested.
     pub retry_after_ms: u32,
 }
 
-/// The kinds of failure, numbered for the wire.
+/// The kinds of failure. The discriminants are wire values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 #[repr(u8)]
 pub enum FailureKind {
-    /// The request itself is wrong. Nothing was done.
+    /// The request is invalid. It had no effect.
     BadRequest = 1,
-    /// Something is over its limit. Nothing was done.
+    /// A size limit was exceeded. The request had no effect.
     TooLarge = 2,
-    /// The context is not one that this cluster sealed for this key. Nothing was done; read again.
+    /// The context was not signed by this cluster for this key. The request had no effect; read the key again.
     BadContext = 3,
-    /// The leaf has too many siblings; read it and write with that context. Nothing was done.
+    /// The leaf has too many siblings. The write had no effect; read the key and write with the returned context.
     TooManySiblings = 4,
-    /// Too few replicas can be reached. Of a read: nothing is known. Of a write: nothing was done.
+    /// Too few replicas are reachable. A write had no effect; a read implies nothing about the key.
     Unavailable = 5,
-    /// The write was begun, and whether it will last is not known: it may or may not take effect.
+    /// The outcome of the write is unknown: it may or may not take effect.
     Unknown = 6,
-    /// The peer has too much to do. Nothing was done; try again after the hint.
+    /// The peer is overloaded. The request had no effect; retry after `retry_after_ms`.
     Overloaded = 7,
-    /// The peer belongs to no cluster yet, or to another one.
+    /// The peer is not in a cluster yet, or is in a different one.
     NotFormed = 8,
-    /// The peer's disk fails or is full. Nothing was done.
+    /// The peer's disk is failing or full. The request had no effect.
     Storage = 9,
-    /// The peer has no memory left for new keys. Nothing was done; reads, removals and changes of keys that are there go on.
+    /// The peer has no memory for new keys. The request had no effect. Reads, deletes and updates of existing keys still work.
     OutOfMemory = 10,
 }
 

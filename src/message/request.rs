@@ -1,4 +1,4 @@
-//! What a client asks of a peer.
+//! Requests from a client to a peer.
 
 use super::why::Why;
 use crate::ring::{Change, MemberId};
@@ -6,39 +6,39 @@ use crate::vclock::{Start, Typed, TypedError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Set in the `ttl_ms` of a [`Put`] or [`Update`], makes the other bits an absolute time in Unix milliseconds.
+/// Flag for the `ttl_ms` of a [`Put`] or [`Update`]: the remaining bits are an absolute time in Unix milliseconds.
 ///
-/// Increments do not take it. They are refused with `BadRequest`, as is any such write by a coordinator that predates the flag.
+/// An increment with this flag fails with `BadRequest`, as does any flagged write sent to a coordinator that predates the flag.
 pub const TTL_ABSOLUTE: u64 = 1 << 63;
 
-/// A client's request, as any peer takes it.
+/// A client request. Any peer accepts any request.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request {
     /// Writes a whole value: bytes, or a document.
     Put(Put),
-    /// Removes a key, or what lies at and below a path of it.
+    /// Deletes a key, or a subtree of its document.
     Remove(Remove),
     /// Changes some paths of a document.
     Update(Update),
-    /// Reads a key, or what lies at and below a path of it.
+    /// Reads a key, or a subtree of its document.
     Get(Get),
     /// Lists keys in order.
     List(List),
-    /// Asks for the membership and the owners of every partition.
+    /// Returns the members and the owners of every partition.
     Ring,
-    /// Asks this peer how it is.
+    /// Returns the receiving peer's health and metrics.
     Status,
-    /// Asks this peer who it is, for `form`.
+    /// Returns the receiving peer's identity, for `henge form`.
     Describe,
-    /// Hands change 0 of the membership list to a founder.
+    /// Installs the initial membership (change 0) on a founding member.
     Form(Form),
-    /// Asks why a read of a key says what it says.
+    /// Explains the result of reading a key.
     Why(Why),
-    /// Sets when what a key holds expires.
+    /// Sets or clears a key's expiry.
     Expire(Expire),
 }
 
-/// How many replicas must answer: R of a read, W of a write.
+/// The number of replicas that must respond: R for a read, W for a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "u8", into = "u8")]
 pub enum Quorum {
@@ -71,43 +71,43 @@ impl From<Quorum> for u8 {
     }
 }
 
-/// Lets a coordinator recognise a retry of a write.
+/// Idempotency token that lets a coordinator deduplicate retries of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Retry {
-    /// Drawn at random by the client when it starts.
+    /// Session ID, chosen at random when the client starts.
     pub session: u64,
-    /// Counts the writes of the session.
+    /// Sequence number of the write within the session.
     pub number: u64,
-    /// On a retry: the coordinator that took the first try, and its start then.
+    /// On a retry, the coordinator of the first attempt; otherwise `None`.
     pub first: Option<Attempt>,
 }
 
-/// Where a first try went.
+/// Identifies the coordinator process that received a write attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Attempt {
     /// The coordinator.
     pub member: MemberId,
-    /// Its start at that time.
+    /// Its generation at the time.
     pub start: Start,
 }
 
-/// A value as it travels: bytes, opaque or of a content type, or JSON text, which becomes a document.
+/// A value to write: opaque bytes, bytes with a content type, or JSON text, which is stored as a document.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body {
     /// Opaque bytes.
     Bytes(Bytes),
     /// JSON text in UTF-8.
     Json(Bytes),
-    /// Bytes of a content type.
+    /// Bytes with a content type.
     Typed(Typed),
 }
 
 impl Body {
-    /// What somebody gives who says what type it is of: `application/json`, whatever its parameters, is a document; `application/octet-stream`, which
-    /// says nothing, and an empty text are opaque bytes; anything else is kept as it is said.
+    /// Chooses the variant from a content type. `application/json`, with any parameters, gives a document.
+    /// `application/octet-stream` and the empty string give opaque bytes. Any other type is stored as given.
     ///
     /// # Errors
-    /// It is no content type.
+    /// Fails if `content_type` is not a valid content type.
     pub fn of_type(content_type: &str, bytes: Bytes) -> Result<Body, TypedError> {
         let essence = content_type.split(';').next().unwrap_or_default().trim();
         match content_type.trim() {
@@ -126,38 +126,40 @@ pub struct Put {
     pub key: Bytes,
     /// The value.
     pub body: Body,
-    /// A sealed context from an earlier answer: covers what that answer showed. Empty: covers what the replicas hold.
+    /// Signed causal context from an earlier response; the write supersedes the versions in it. If empty, the write supersedes the
+    /// versions the replicas hold.
     pub context: Bytes,
-    /// W.
+    /// Write quorum.
     pub w: Quorum,
-    /// Milliseconds until the caller gives up; 0 for the default.
+    /// Timeout in milliseconds; 0 for the default.
     pub deadline_ms: u32,
-    /// Recognises retries; without it a retry is a new write.
+    /// Idempotency token. Without one, a retry is a new write.
     pub retry: Option<Retry>,
-    /// True: only owners count for W, and nobody stands in for one that is down.
+    /// Requires a strict quorum: only owners count towards W, and no fallback nodes are used.
     pub strict: bool,
-    /// How long the value lives, in milliseconds, by the coordinator's clock; 0: for ever.
+    /// Time to live in milliseconds, by the coordinator's clock; 0 for no expiry. See also [`TTL_ABSOLUTE`].
     pub ttl_ms: u64,
-    /// True: the receipt is to bring a context, for a later write or a session. To make one costs its coordinator a good part of the whole write.
+    /// Whether to return a context for a later write or session read. Building one is a significant share of the coordinator's
+    /// work.
     pub wants_context: bool,
 }
 
-/// Removes a key, or what lies at and below a path of it.
+/// Deletes a key, or a subtree of its document.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Remove {
     /// The key.
     pub key: Bytes,
-    /// The path in the client's syntax (`a.b`, with `\.` for a dot in a name); empty for the whole key.
+    /// Dotted path (`a.b`, with `\.` for a dot in a name); empty for the whole key.
     pub path: String,
-    /// A sealed context; empty for none.
+    /// Signed causal context from an earlier response; empty for none.
     pub context: Bytes,
-    /// W.
+    /// Write quorum.
     pub w: Quorum,
-    /// Milliseconds until the caller gives up; 0 for the default.
+    /// Timeout in milliseconds; 0 for the default.
     pub deadline_ms: u32,
-    /// Recognises retries.
+    /// Idempotency token. Without one, a retry is a new write.
     pub retry: Option<Retry>,
-    /// True: only owners count for W, and nobody stands in for one that is down.
+    /// Requires a strict quorum: only owners count towards W, and no fallback nodes are used.
     pub strict: bool,
 }
 
@@ -168,26 +170,26 @@ pub struct Update {
     pub key: Bytes,
     /// The changes.
     pub patch: PatchBody,
-    /// A sealed context; empty for none.
+    /// Signed causal context from an earlier response; empty for none.
     pub context: Bytes,
-    /// W.
+    /// Write quorum.
     pub w: Quorum,
-    /// Milliseconds until the caller gives up; 0 for the default.
+    /// Timeout in milliseconds; 0 for the default.
     pub deadline_ms: u32,
-    /// Recognises retries.
+    /// Idempotency token. Without one, a retry is a new write.
     pub retry: Option<Retry>,
-    /// True: only owners count for W, and nobody stands in for one that is down.
+    /// Requires a strict quorum: only owners count towards W, and no fallback nodes are used.
     pub strict: bool,
-    /// How long what is set lives, in milliseconds, by the coordinator's clock; 0: for ever.
+    /// Time to live of the written values in milliseconds, by the coordinator's clock; 0 for no expiry. See also [`TTL_ABSOLUTE`].
     pub ttl_ms: u64,
 }
 
-/// The changes of an update.
+/// The change that an [`Update`] makes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PatchBody {
-    /// Puts a JSON value at a path (in the client's syntax), over whatever lies there.
+    /// Sets a path to a JSON value, replacing its current contents.
     Set {
-        /// The path; not empty.
+        /// Dotted path; must not be empty.
         path: String,
         /// The JSON text.
         json: Bytes,
@@ -197,58 +199,59 @@ pub enum PatchBody {
         /// The JSON text.
         json: Bytes,
     },
-    /// Adds to the counter at a path. It replaces nothing, whatever lies there, and no other increment; a context is only carried on.
+    /// Adds to the counter at a path. Supersedes neither an existing value nor other increments; the request's context is only
+    /// carried into the receipt.
     Increment {
-        /// The path; empty for a counter that is all of its key.
+        /// Dotted path; empty if the counter is the key's whole value.
         path: String,
-        /// How much; may be negative.
+        /// Amount to add; may be negative.
         amount: i64,
     },
-    /// Puts members into the set at a path and takes members out of it, each for itself. Who is in both lists is put in.
+    /// Adds and removes elements of the set at a path, each independently. An element in both lists is added.
     Elements {
-        /// The path; empty for a set that is all of its key.
+        /// Dotted path; empty if the set is the key's whole value.
         path: String,
-        /// Any bytes, as long as a path may be long.
+        /// Elements to add: arbitrary bytes, subject to the path length limit.
         add: Vec<Bytes>,
-        /// Any bytes.
+        /// Elements to remove.
         remove: Vec<Bytes>,
     },
 }
 
-/// Sets when what a key holds expires, or that it never does. Values and their times stay.
+/// Sets or clears a key's expiry, preserving its values and their timestamps.
 ///
-/// The coordinator first reads a majority of the owners, and whatever its context has seen. The answer is a receipt, or `Missing` if the key
-/// holds nothing.
+/// The coordinator first reads from a majority of the owners and catches up to the request's context. The response is a receipt, or
+/// `Missing` if the key does not exist.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Expire {
     /// The key.
     pub key: Bytes,
-    /// When it expires, in milliseconds since 1970; 0: never. A time that is over hides it at once.
+    /// Expiry in Unix milliseconds; 0 for never. A time in the past expires the key immediately.
     pub expiry_ms: u64,
-    /// A sealed context, which must have been seen; empty for none.
+    /// Signed causal context that the coordinator must catch up to first; empty for none.
     pub context: Bytes,
-    /// W.
+    /// Write quorum.
     pub w: Quorum,
-    /// Milliseconds until the caller gives up; 0 for the default.
+    /// Timeout in milliseconds; 0 for the default.
     pub deadline_ms: u32,
-    /// Recognises retries.
+    /// Idempotency token. Without one, a retry is a new write.
     pub retry: Option<Retry>,
-    /// True: only owners count for W, and nobody stands in for one that is down.
+    /// Requires a strict quorum: only owners count towards W, and no fallback nodes are used.
     pub strict: bool,
 }
 
 impl Update {
-    /// Adds to a counter; everything else is as usual.
+    /// Builds a counter increment with the defaults of [`Update::of`].
     pub fn increment(key: Bytes, path: &str, amount: i64) -> Update {
         Update::of(key, PatchBody::Increment { path: path.to_string(), amount })
     }
 
-    /// Puts members into a set and takes members out of it; everything else is as usual.
+    /// Builds a set update with the defaults of [`Update::of`].
     pub fn elements(key: Bytes, path: &str, add: Vec<Bytes>, remove: Vec<Bytes>) -> Update {
         Update::of(key, PatchBody::Elements { path: path.to_string(), add, remove })
     }
 
-    /// Changes a key; everything else is as usual: no context, the default W and deadline, stand-ins allowed, no expiry.
+    /// Builds an update with no context, the default quorum and timeout, fallback nodes allowed, and no expiry.
     pub fn of(key: Bytes, patch: PatchBody) -> Update {
         let (context, w) = (Bytes::new(), Quorum::Default);
         Update { key, patch, context, w, deadline_ms: 0, retry: None, strict: false, ttl_ms: 0 }
@@ -256,7 +259,7 @@ impl Update {
 }
 
 impl Expire {
-    /// Sets when a key expires (milliseconds since 1970; 0: never); everything else is as usual.
+    /// Builds a request with default options. `expiry_ms` is in Unix milliseconds; 0 clears the expiry.
     pub fn of(key: Bytes, expiry_ms: u64) -> Expire {
         let (context, w) = (Bytes::new(), Quorum::Default);
         Expire { key, expiry_ms, context, w, deadline_ms: 0, retry: None, strict: false }
@@ -268,17 +271,18 @@ impl Expire {
 pub struct Get {
     /// The key.
     pub key: Bytes,
-    /// The path in the client's syntax; empty for the whole key.
+    /// Dotted path; empty for the whole key.
     pub path: String,
-    /// R.
+    /// Read quorum.
     pub r: Quorum,
-    /// A sealed context whose live dots the answer must have seen (a session); empty for none.
+    /// Signed causal context for read-your-writes and monotonic reads: the result must reflect all its live dots. Empty for none.
     pub session: Bytes,
-    /// True: conflicts are resolved by last-writer-wins in the answer, and counted.
+    /// Resolves conflicts in the response by last-writer-wins and counts the hidden siblings.
     pub last_writer_wins: bool,
-    /// Milliseconds until the caller gives up; 0 for the default.
+    /// Timeout in milliseconds; 0 for the default.
     pub deadline_ms: u32,
-    /// True: the answer is to bring a context, for a later write or a session. To make one costs its coordinator a good part of the whole read.
+    /// Whether to return a context for a later write or session read. Building one is a significant share of the coordinator's
+    /// work.
     pub wants_context: bool,
 }
 
@@ -287,19 +291,19 @@ pub struct Get {
 pub struct List {
     /// The prefix; empty for all keys.
     pub prefix: Bytes,
-    /// Only keys after this one; empty for the beginning.
+    /// Exclusive lower bound; empty to start at the first key.
     pub after: Bytes,
-    /// At most this many keys: 1 to `limits::SCAN_PAGE_KEYS_MAX`.
+    /// Maximum number of keys: 1 to `limits::SCAN_PAGE_KEYS_MAX`.
     pub limit: u32,
-    /// R.
+    /// Read quorum.
     pub r: Quorum,
-    /// Milliseconds until the caller gives up; 0 for the default.
+    /// Timeout in milliseconds; 0 for the default.
     pub deadline_ms: u32,
 }
 
-/// Hands change 0 of the membership list to a founder.
+/// Installs the initial membership on a founding member.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Form {
-    /// The change.
+    /// Change 0 of the membership log.
     pub change: Change,
 }

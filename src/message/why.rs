@@ -1,163 +1,164 @@
-//! Why a read of a key says what it says.
+//! The `Why` request and its response, which explain the result of reading a key.
 
 use crate::ring::MemberId;
 use crate::vclock::Dot;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Asks why a read of a key says what it says.
+/// Requests an explanation of the result of reading a key.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Why {
     /// The key.
     pub key: Bytes,
-    /// The path in the client's syntax; empty for the whole key.
+    /// Dotted path; empty for the whole key.
     pub path: String,
-    /// Milliseconds until the caller gives up; 0 for the default.
+    /// Timeout in milliseconds; 0 for the default.
     pub deadline_ms: u32,
 }
 
-/// What a replica says of what it holds of a key, beside the entry itself.
+/// Diagnostics that a replica returns along with a key's entry.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Holding {
-    /// Intervals of the explicit context that it keeps for the key.
+    /// Number of intervals in the key's explicit context.
     pub context_intervals: u32,
-    /// To whom it owes what it holds, if it stands in.
+    /// The hint targets, if the replica is a fallback node.
     pub owed: Vec<MemberId>,
 }
 
-/// Why a read of a key says what it says.
+/// Response to [`Why`]: a key's placement, its versions on each replica, and the result at each read quorum.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Explained {
     /// The key.
     pub key: Bytes,
-    /// The path in the client's syntax; empty for the whole key.
+    /// Dotted path; empty for the whole key.
     pub path: String,
-    /// What of the key is hashed.
+    /// The hashed part of the key: its `{group}` if it has one, otherwise the whole key.
     pub group: Bytes,
-    /// The hash of it.
+    /// Hash of `group`.
     pub hash: u64,
-    /// The partition, its top bits.
+    /// The key's partition: the top bits of `hash`.
     pub partition: u16,
-    /// Of so many.
+    /// Total number of partitions.
     pub partitions: u16,
-    /// The owners in their order, then the others that can be reached, in the order of the walk.
+    /// The owners, then the other reachable members, in preference list order.
     pub replicas: Vec<Replica>,
-    /// The versions that any of them holds at and below the path, in (path, dot) order; at most `limits::WHY_VERSIONS_MAX`.
+    /// The versions that any replica holds at or below the path, in (path, dot) order; at most `limits::WHY_VERSIONS_MAX`.
     pub versions: Vec<Judged>,
-    /// So many more are not listed.
+    /// Number of versions omitted by that limit.
     pub more: u32,
-    /// What reads with R = 1, 2, … would have said.
+    /// The possible results of reads with R = 1, 2, ….
     pub quorums: Vec<Would>,
 }
 
-/// A member, as far as the key is concerned.
+/// One member's role and state for the key.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Replica {
     /// The member.
     pub member: MemberId,
     /// Its name.
     pub name: String,
-    /// Where it is reached.
+    /// Its advertised address.
     pub address: String,
     /// Its zone.
     pub zone: String,
-    /// True if it owns the key; the others may stand in.
+    /// Whether it is an owner rather than a possible fallback node.
     pub is_owner: bool,
-    /// True if it can be reached, as the peer sees it that was asked.
+    /// Whether the peer that served the request can reach it.
     pub is_live: bool,
-    /// What it said; none if it did not answer.
+    /// Its state for the key; `None` if it did not respond.
     pub held: Option<Held>,
 }
 
-/// What a replica holds of the key.
+/// Summary of a replica's entry for the key.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Held {
-    /// False if it cannot read what it holds.
+    /// Whether the replica can read its entry.
     pub is_readable: bool,
-    /// True if it is an owner that has lost nothing, so that absence means something.
+    /// Whether it is an owner with no unrepaired data loss, so that absence is authoritative.
     pub complete: bool,
-    /// Live versions, of the whole key.
+    /// Number of live versions in the whole key.
     pub versions: u32,
-    /// Intervals of the explicit context that it keeps for the key.
+    /// Number of intervals in the key's explicit context.
     pub context_intervals: u32,
-    /// To whom it owes what it holds, if it stands in.
+    /// The hint targets, if the replica is a fallback node.
     pub owed: Vec<MemberId>,
 }
 
-/// A version, and what became of it.
+/// A version and its status across the replicas.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Judged {
     /// Its dot.
     pub dot: Dot,
-    /// The member whose store made it, if it is known.
+    /// The member that created it, if known.
     pub author: Option<MemberId>,
-    /// The path of the leaf, in the client's syntax.
+    /// Dotted path of the leaf.
     pub path: String,
-    /// The number of its kind: 0 bytes, 1 scalar, 2 array, 3 empty object, 4 amount, 5 element, 6 term of amounts, 7 bytes of a content type.
+    /// Value kind: 0 bytes, 1 scalar, 2 array, 3 empty object, 4 counter amount, 5 set element, 6 counter TTL, 7 bytes with a
+    /// content type.
     pub kind: u8,
-    /// The size of its value, without its content type.
+    /// Value size in bytes, excluding the content type.
     pub bytes: u32,
-    /// When it was written, in milliseconds since 1970, by the clock of who coordinated the write.
+    /// Write time in Unix milliseconds, by the coordinator's clock.
     pub wall_ms: u64,
-    /// When it is hidden, in milliseconds since 1970; 0 for never.
+    /// Expiry in Unix milliseconds; 0 for never.
     pub expiry_ms: u64,
-    /// Who holds it.
+    /// The replicas that hold it.
     pub held_by: Vec<MemberId>,
-    /// What became of it.
+    /// Its status.
     pub fate: Fate,
-    /// Of one that was replaced: the replicas that have seen it and do not hold it.
+    /// For a superseded version, the replicas that have seen it but do not hold it.
     pub gone_at: Vec<MemberId>,
-    /// Of one that was replaced: what is live in its place. Of a sibling: the others.
+    /// For a superseded version, the live versions that replace it. For a sibling, the other siblings.
     pub beside: Vec<Dot>,
 }
 
-/// What became of a version.
+/// The status of a version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 #[repr(u8)]
 pub enum Fate {
-    /// It is the value.
+    /// The current value.
     Shown = 0,
-    /// It stands beside others that did not know of it, nor it of them; last-writer-wins shows it.
+    /// The sibling (concurrent version) that last-writer-wins selects.
     SiblingNewest = 1,
-    /// It stands beside others; last-writer-wins hides it.
+    /// A sibling that last-writer-wins hides.
     SiblingOlder = 2,
-    /// It has expired, and is hidden.
+    /// Expired, and hidden from reads.
     Expired = 3,
-    /// It was replaced or removed: some replica has seen it and does not hold it.
+    /// Superseded or deleted: some replica has seen it but does not hold it.
     Replaced = 4,
 }
 
-/// What reads with this R would have said.
+/// The possible results of a read at one quorum size.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Would {
-    /// R.
+    /// Read quorum.
     pub r: u8,
-    /// Each choice of owners that answered; if they are too few, all of them and those who stand in.
+    /// One entry per combination of responding owners. If too few responded, all of them combined with the fallback nodes.
     pub choices: Vec<Choice>,
 }
 
-/// What a read would have said to which these replicas answer.
+/// The result a read would get from one set of replicas.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Choice {
     /// The replicas.
     pub members: Vec<MemberId>,
-    /// What it would have said.
+    /// The read's outcome.
     pub says: Says,
-    /// True if it would have shown the same versions as all replicas together.
+    /// Whether it would return the same versions as a read of all replicas.
     pub same: bool,
 }
 
-/// What a read says.
+/// The outcome of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 #[repr(u8)]
 pub enum Says {
-    /// Too few can be reached to say anything.
+    /// Too few replicas are reachable.
     Unreachable = 0,
-    /// Nothing is there.
+    /// No value was found.
     Missing = 1,
-    /// Something is there.
+    /// A value was found.
     Found = 2,
 }
 
