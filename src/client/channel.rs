@@ -1,7 +1,7 @@
-//! One connection shared by many requests.
+//! A connection that multiplexes concurrent requests.
 //!
-//! Two tasks stand behind it: one reads answers and hands each to its caller, one writes all that has been queued since its
-//! last turn, with one system call.
+//! A reader task dispatches responses to their callers. A writer task sends everything queued since its last write in one system
+//! call.
 
 use super::connection::{Connection, Reader};
 use super::request::encode;
@@ -19,20 +19,20 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
-/// How a call ends that brought no answer.
+/// Why a call got no response.
 #[derive(Debug)]
 pub(super) enum CallError {
-    /// The connection was gone, or its queue stayed full, before anything was queued: nothing was done.
+    /// The request was never queued, because the connection was closed or its queue stayed full.
     NotSent,
-    /// The connection ended while the answer was due.
+    /// The connection closed with the request in flight.
     Lost,
-    /// The time is over.
+    /// No response arrived within the timeout.
     TimedOut,
-    /// The request does not fit a frame: nothing was done.
+    /// The request exceeds the frame size limit and was not sent.
     TooLarge(WireError),
 }
 
-/// One connection shared by many requests; it ends when the last handle is dropped, or with the socket.
+/// A multiplexed connection. Closes when dropped or when the socket fails.
 pub(super) struct Channel {
     shared: Arc<Shared>,
     attempt: Attempt,
@@ -41,9 +41,9 @@ pub(super) struct Channel {
 struct Shared {
     address: String,
     state: Mutex<State>,
-    /// Something was queued, or the channel has ended.
+    /// Wakes the writer when a request is queued or the channel closes.
     queued: Notify,
-    /// The writer has taken what was queued.
+    /// Wakes blocked callers when the writer drains the queue.
     taken: Notify,
 }
 
@@ -71,7 +71,7 @@ impl Drop for PendingCall<'_> {
 }
 
 impl Channel {
-    /// Connects, says hello, and starts the two tasks.
+    /// Connects, performs the handshake and spawns the reader and writer.
     pub(super) async fn open(address: &str, options: &Options) -> Result<Channel, ClientError> {
         let connection = Connection::open(address, options).await?;
         let attempt = connection.attempt();
@@ -87,22 +87,22 @@ impl Channel {
         Ok(Channel { shared, attempt })
     }
 
-    /// The peer at the other end, and its start.
+    /// The remote peer and its generation.
     pub(super) fn attempt(&self) -> Attempt {
         self.attempt
     }
 
-    /// False once the socket is gone.
     pub(super) fn is_open(&self) -> bool {
         self.shared.lock().ended.is_none()
     }
 
-    /// How many answers have come so far, to anybody.
+    /// Total responses received on this channel.
     pub(super) fn received(&self) -> u64 {
         self.shared.lock().received
     }
 
-    /// Sends a request and waits for its answer. Dropping the future forgets the answer; the request is not taken back.
+    /// Sends a request and waits up to `patience` for the response. Dropping the future discards the response but does not cancel
+    /// the request.
     pub(super) async fn call(&self, request: &Request, patience: Duration) -> Result<Reply, CallError> {
         // Capped, because `Options::deadline` may be `Duration::MAX`.
         let deadline = Instant::now() + patience.min(Duration::from_secs(u32::MAX.into()));
@@ -153,7 +153,7 @@ impl Channel {
         self.shared.lock().waiting.len()
     }
 
-    /// A queue that grows faster than the socket takes it makes its callers wait.
+    /// Backpressure: waits until the send queue is below its limit.
     async fn wait_for_room(&self) {
         loop {
             let taken = self.shared.taken.notified();
@@ -176,11 +176,11 @@ impl Drop for Channel {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing in here panics while it holds the lock.
+        // No code panics while holding this lock.
         self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// Ends the channel: every caller that waits learns it, and both tasks stop.
+    /// Closes the channel, failing all pending calls and stopping both tasks.
     fn end(&self, why: ClientError) {
         let (waiting, tasks) = {
             let mut state = self.lock();
@@ -194,7 +194,7 @@ impl Shared {
     }
 }
 
-/// Hands each answer to its caller until the socket ends.
+/// Dispatches responses to their callers until the socket closes.
 async fn read_all(mut reader: Reader, shared: Arc<Shared>) {
     let why = loop {
         match reader.receive().await {
@@ -218,7 +218,7 @@ async fn read_all(mut reader: Reader, shared: Arc<Shared>) {
     shared.end(why);
 }
 
-/// Writes what is queued, all of it at once, until the channel ends. Then the socket's other half is shut down too.
+/// Writes queued requests in batches until the channel closes. Dropping `writer` then shuts down the write half.
 async fn write_all(mut writer: OwnedWriteHalf, shared: Arc<Shared>) {
     let mut batch = BytesMut::new();
     loop {

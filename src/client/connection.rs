@@ -1,4 +1,4 @@
-//! One TCP connection after its hello, without any task behind it.
+//! A single TCP connection with no background tasks.
 
 use super::dial::{Dialed, dial, refusal};
 use super::request::encode;
@@ -10,8 +10,9 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-/// One TCP connection after its hello: requests go out in batches, answers come back in any order. For load generators, and for
-/// talking to one very peer; everybody else wants a [`Client`](super::Client).
+/// A pipelined connection to one peer. Requests are sent in batches and responses arrive in any order.
+///
+/// Intended for load generators and for addressing a specific peer. Most applications should use [`Client`](super::Client).
 pub struct Connection {
     attempt: Attempt,
     reader: Reader,
@@ -20,20 +21,21 @@ pub struct Connection {
     next: u64,
 }
 
-/// The receiving half: cuts answers out of the stream.
+/// The read half, which decodes responses from the stream.
 pub(super) struct Reader {
     address: String,
     socket: OwnedReadHalf,
     inbox: BytesMut,
 }
 
-/// Room made for each read, in bytes: some hundreds of small answers.
+/// Buffer space reserved per read: enough for several hundred small responses.
 const READ_BYTES: usize = 64 << 10;
 
 impl Connection {
-    /// Connects to `address` (`HOST:PORT`) and says hello.
+    /// Connects to `address` (`HOST:PORT`) and performs the handshake.
     ///
-    /// Errors: nobody answers there in time, or the peer turns us away, or it is no peer.
+    /// # Errors
+    /// Fails if the address is unreachable within `options.connect_timeout`, refuses the handshake, or is not a henge peer.
     pub async fn open(address: &str, options: &Options) -> Result<Connection, ClientError> {
         let Dialed { stream, inbox, attempt } = dial(address, options).await?;
         let (socket, writer) = stream.into_split();
@@ -46,26 +48,28 @@ impl Connection {
         &self.reader.address
     }
 
-    /// Who answered the hello, and its start: what a retry has to name.
+    /// The remote peer and its generation, which a retry must specify.
     pub fn attempt(&self) -> Attempt {
         self.attempt
     }
 
-    /// Queues a request and returns its id: 0, 1, 2, …. Nothing is sent before `flush` or `recv`.
+    /// Queues a request and returns its ID, counting from 0. Nothing is sent until `flush` or `recv`.
     ///
-    /// Errors: the request is larger than a peer takes. Nothing was queued, and the id is not used.
+    /// # Errors
+    /// Fails if the request exceeds the frame size limit. Nothing is queued and no ID is consumed.
     pub fn send(&mut self, request: &Request) -> Result<u64, WireError> {
         encode(self.next, request, &mut self.out)?;
         self.next += 1;
         Ok(self.next - 1)
     }
 
-    /// Writes all that is queued, with one system call if the socket takes it. Otherwise replies are buffered meanwhile.
+    /// Writes all queued requests, in one system call if possible. Buffers incoming responses while the write is blocked.
     ///
-    /// Errors: the connection is lost.
+    /// # Errors
+    /// Fails if the connection is lost.
     pub async fn flush(&mut self) -> Result<(), ClientError> {
         while !self.out.is_empty() {
-            // `write` and `advance`, not `write_all`: so that cancelling loses no count of what has been written.
+            // Unlike `write_all`, `write` plus `advance` is cancel safe.
             tokio::select! {
                 biased;
                 written = self.writer.write(&self.out) => match written {
@@ -79,24 +83,27 @@ impl Connection {
         Ok(())
     }
 
-    /// The next answer and the id of its request, in the order in which they come. Flushes first. Safe to cancel.
+    /// Flushes, then returns the next response to arrive and its request ID. Cancel safe.
     ///
-    /// Errors: the connection is lost, or what comes is no answer.
+    /// # Errors
+    /// Fails if the connection is lost or the peer sends anything but a valid response.
     pub async fn recv(&mut self) -> Result<(u64, Reply), ClientError> {
         self.flush().await?;
         self.reader.receive().await
     }
 
-    /// An answer that has been received already, if there is one; does not wait, and does not look at the socket.
+    /// Returns an already buffered response, if any, without reading from the socket.
     ///
-    /// Errors: what came is no answer.
+    /// # Errors
+    /// Fails if the buffered data is not a valid response.
     pub fn try_recv(&mut self) -> Result<Option<(u64, Reply)>, ClientError> {
         self.reader.take()
     }
 
-    /// One request and its answer. Requires: nothing else is under way.
+    /// Sends one request and waits for its response. No other request may be in flight.
     ///
-    /// Errors: the connection is lost, or the request does not fit a frame.
+    /// # Errors
+    /// Fails if the request exceeds the frame size limit, or as [`Connection::recv`] does.
     pub async fn request(&mut self, request: &Request) -> Result<Reply, ClientError> {
         let sent = self.send(request);
         let id = sent.map_err(|error| ClientError::Protocol { address: self.address().to_string(), reason: error.to_string() })?;
@@ -132,7 +139,7 @@ impl Reader {
         }
     }
 
-    /// An answer that has arrived in whole.
+    /// Decodes the next response if it is fully buffered.
     pub(super) fn take(&mut self) -> Result<Option<(u64, Reply)>, ClientError> {
         let protocol =
             |address: &str, error: WireError| ClientError::Protocol { address: address.to_string(), reason: error.to_string() };

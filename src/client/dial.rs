@@ -1,4 +1,4 @@
-//! Opening a connection: hello, and proof where there is a secret.
+//! The client's handshake: hellos, then mutual authentication if there is a shared secret.
 
 use super::{ClientError, Options};
 use crate::limits;
@@ -11,16 +11,16 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// A connection after its hello.
+/// A connection that has completed its handshake.
 pub(super) struct Dialed {
     pub(super) stream: TcpStream,
-    /// What has arrived behind the hello.
+    /// Bytes received after the handshake.
     pub(super) inbox: BytesMut,
-    /// Who answered.
+    /// The remote peer and its generation.
     pub(super) attempt: Attempt,
 }
 
-/// Connects to a peer and says hello, within the options' time.
+/// Connects and performs the handshake within `options.connect_timeout`.
 pub(super) async fn dial(address: &str, options: &Options) -> Result<Dialed, ClientError> {
     let unreachable = |why: String| ClientError::Unreachable { tried: format!("{address}: {why}") };
     let opened = tokio::time::timeout(options.connect_timeout, async {
@@ -71,12 +71,12 @@ impl Dialing<'_> {
     }
 
     async fn write(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
-        // If the other side turns us away at once, what it said may still be read.
+        // If the peer refused us and closed, the write fails but the refusal may still be readable.
         let _ = self.stream.write_all(bytes).await;
         Ok(())
     }
 
-    /// The next frame, unless it is a refusal.
+    /// Reads the next frame, turning a refusal into an error.
     async fn answer(&mut self) -> Result<Frame, ClientError> {
         loop {
             let taken = take_frame(&mut self.inbox, limits::FRAME_BYTES_BEFORE_HELLO_MAX).map_err(|error| self.protocol(error))?;

@@ -1,37 +1,37 @@
-//! Why a client could not be made, or a connection ended.
+//! Connection errors.
 
-/// What went wrong between a client and a peer, outside of any request's answer.
+/// A connection-level error, as opposed to a failure reported in a response.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The caller named no address.
+    /// No address was given.
     #[error("no peer was named; name one or more as HOST:PORT")]
     NoAddress,
-    /// Nobody answered. Nothing was sent.
+    /// No peer was reachable. No request was sent.
     #[error("no peer can be reached ({tried}); check the address, and that the peer runs")]
     Unreachable {
         /// Each address that was tried, and why it failed.
         tried: String,
     },
-    /// The peer answered, and turned the connection away.
+    /// The peer was reached, but the connection was refused or failed authentication.
     #[error("{address} refuses the connection: {message}")]
     Refused {
-        /// The peer.
+        /// The peer's address.
         address: String,
-        /// Its reason.
+        /// The reason for the refusal.
         message: String,
     },
-    /// What came is not this protocol, or breaks its rules.
+    /// The remote side uses another protocol or violated this one.
     #[error("{address} does not speak henge's protocol as it should ({reason}); check the address and the versions of both sides")]
     Protocol {
-        /// The peer.
+        /// The peer's address.
         address: String,
-        /// What is wrong.
+        /// Description of the violation.
         reason: String,
     },
-    /// The connection ended while answers were due.
+    /// The connection was lost. In-flight requests may or may not have been applied.
     #[error("the connection to {address} was lost; it is not known what became of what was under way")]
     Lost {
-        /// The peer.
+        /// The peer's address.
         address: String,
     },
 }

@@ -1,4 +1,4 @@
-//! The handle to a cluster: routing, failing over, retrying.
+//! The cluster client: routing, failover and retries.
 
 use super::channel::{CallError, Channel};
 use super::request::{failed, is_write, key, name_first, retry_mut, settle_deadline};
@@ -17,61 +17,64 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A handle to a cluster: cheap to clone, and any number of requests may be under way on it.
+/// A handle to a cluster. It is cheap to clone and supports any number of concurrent requests.
 ///
-/// It has to be used inside a tokio runtime; one on a single thread serves it best.
+/// It must be used inside a tokio runtime and performs best on a single-threaded one.
 #[derive(Clone)]
 pub struct Client {
     pub(super) inner: Arc<Inner>,
 }
 
-/// What a read found.
+/// The result of a successful read.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Read {
-    /// Something.
+    /// The key or path has a value.
     Found(Found),
-    /// Nothing, as R complete owners say.
+    /// The key or path does not exist, according to R complete owners (owners with no unrepaired data loss).
     Missing(Missing),
 }
 
 pub(super) struct Inner {
     pub(super) options: Options,
-    /// The addresses that the caller named.
+    /// The addresses passed to `connect`.
     seeds: Vec<Arc<Slot>>,
-    /// Peers that were asked by address.
+    /// Peers addressed directly through `request_at`.
     named: Mutex<BTreeMap<String, Arc<Slot>>>,
-    /// The ring as it was learnt; none while the cluster has not been formed.
+    /// The cached ring; `None` until the cluster is formed.
     view: RwLock<Option<Arc<View>>>,
     /// Locked during a background refresh of the ring; holds the earliest time for the next one.
     next_refresh: Arc<tokio::sync::Mutex<Instant>>,
     session: u64,
     number: AtomicU64,
-    /// Spreads what has no owner over the members.
+    /// Round-robin counter for choosing among non-owners.
     turn: AtomicU64,
-    /// How often a read may be asked of a second peer because the first one is late.
+    /// Limits the rate of hedged reads.
     pub(super) budget: Mutex<Budget>,
 }
 
-/// The ring, and the place of every member, in the table's order.
+/// The ring and one slot per member, in table order.
 pub(super) struct View {
     table: Arc<RingTable>,
     slots: Vec<Arc<Slot>>,
 }
 
-/// A coordinator that is gone with a write under way is looked for this long: a peer that starts anew right away still knows the write.
+/// How long to redial a coordinator that was lost with a write in flight. If it restarts promptly, it can still deduplicate the
+/// retry.
 const GONE_DEADLINE: Duration = Duration::from_millis(1_500);
 
-/// Least time between two refreshes of the ring while a member is unreachable.
+/// Minimum time between ring refreshes while a member is unreachable.
 const RING_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After the peer's own deadline its answer gets this long to arrive.
+/// Extra time for a response to arrive after the peer's own deadline.
 pub(super) const ANSWER_GRACE: Duration = Duration::from_millis(1_000);
 
 impl Client {
-    /// Connects to whichever of these peers can be reached first, and learns the ring from it.
+    /// Connects to the first reachable peer in `addresses` (each `HOST:PORT`) and fetches the ring.
     ///
-    /// Each address is `HOST:PORT`. A cluster that has not been formed yet is no error: describing and forming work.
-    /// Errors: none of them can be reached, or the one that can turns the client away.
+    /// The cluster need not be formed yet: [`Client::describe_at`] and [`Client::form_at`] work before that.
+    ///
+    /// # Errors
+    /// Fails if `addresses` is empty or no peer accepts the connection.
     pub async fn connect(addresses: &[String], options: Options) -> Result<Client, ClientError> {
         if addresses.is_empty() {
             return Err(ClientError::NoAddress);
@@ -94,13 +97,17 @@ impl Client {
         Ok(client)
     }
 
-    /// Sends any request, and waits for its answer.
+    /// Sends a request and waits for the response.
     ///
-    /// What has a key goes to the first owner that can be reached and is not stuck, then to any other peer; the rest goes to any peer. It never
-    /// fails otherwise than by `Reply::Failed`: of a read that found nobody, `Unavailable`; of a write, `Unavailable` when it
-    /// was not sent, and `Unknown` when it may have been done and its coordinator cannot be asked: the caller may then issue it
-    /// again as a new write. `Overloaded` is waited for while there is time. A write without `retry` gets this client's session and
-    /// the next number.
+    /// A request with a key goes to the first reachable owner that is not stalled, then to any other peer. Other requests go to any
+    /// peer. A write without a `retry` token gets one from this client's session.
+    ///
+    /// All errors are returned as `Reply::Failed`. Besides the peer's own failures, expect:
+    ///
+    /// * `Unavailable` if no peer answered a read, or a write could not be sent.
+    /// * `Unknown` if a write may have been applied and its coordinator cannot confirm it. The caller may reissue it as a new
+    ///   write.
+    /// * `Overloaded` only once there is no time left to back off and retry.
     pub async fn request(&self, mut request: Request) -> Reply {
         let give_up = Instant::now() + settle_deadline(&mut request, self.inner.options.deadline);
         self.number(&mut request);
@@ -118,7 +125,7 @@ impl Client {
             candidate += 1;
             let second =
                 if self.inner.options.hedges && owner { self.better(view.as_deref(), &request, candidate, turn) } else { None };
-            // Who is stuck is left alone, if another owner is there to ask.
+            // Skip a stalled owner if another is available.
             if second.is_some() && slot.is_avoided() {
                 self.try_apart(&slot);
                 self.refresh_ring();
@@ -152,8 +159,8 @@ impl Client {
                     }
                     (view, renewed, candidate) = (self.view(), true, 0);
                 }
-                // Nothing was done. It may be this peer alone that reaches too few others, that is about to stop, whose disk fails, or whose memory
-                // is smaller than that of others.
+                // The request had no effect, and the cause may be local to this peer (partitioned, shutting down, failing disk,
+                // less memory than the others), so try one more.
                 Tried::Answered(Reply::Failed(failure))
                     if matches!(failure.kind, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
                         && turned_down.is_none()
@@ -172,22 +179,22 @@ impl Client {
         }
     }
 
-    /// Writes a whole value.
+    /// Writes a whole value. Fails as described for [`Client::request`].
     pub async fn put(&self, put: Put) -> Result<Receipt, Failure> {
         written(self.request(Request::Put(put)).await)
     }
 
-    /// Removes a key, or what lies at and below a path of it.
+    /// Deletes a key, or a subtree of its document. Fails as described for [`Client::request`].
     pub async fn remove(&self, remove: Remove) -> Result<Receipt, Failure> {
         written(self.request(Request::Remove(remove)).await)
     }
 
-    /// Changes some paths of a document.
+    /// Changes some paths of a document. Fails as described for [`Client::request`].
     pub async fn update(&self, update: Update) -> Result<Receipt, Failure> {
         written(self.request(Request::Update(update)).await)
     }
 
-    /// Reads a key, or what lies at and below a path of it.
+    /// Reads a key, or a subtree of its document. Fails as described for [`Client::request`].
     pub async fn get(&self, get: Get) -> Result<Read, Failure> {
         match self.request(Request::Get(get)).await {
             Reply::Found(found) => Ok(Read::Found(found)),
@@ -196,7 +203,7 @@ impl Client {
         }
     }
 
-    /// Lists a page of keys.
+    /// Lists a page of keys. Fails as described for [`Client::request`].
     pub async fn list(&self, list: List) -> Result<Listed, Failure> {
         match self.request(Request::List(list)).await {
             Reply::Listed(listed) => Ok(listed),
@@ -204,12 +211,12 @@ impl Client {
         }
     }
 
-    /// How the peer is that answers first.
+    /// Returns the status of any one reachable peer.
     pub async fn status(&self) -> Result<Status, Failure> {
         status(self.request(Request::Status).await)
     }
 
-    /// The ring, asked for anew.
+    /// Fetches the current ring and updates the cached copy.
     pub async fn ring_table(&self) -> Result<Arc<RingTable>, Failure> {
         match self.request(Request::Ring).await {
             Reply::Ring(table) => Ok(self.take_ring(table)),
@@ -217,12 +224,13 @@ impl Client {
         }
     }
 
-    /// The ring as it was last learnt, without asking; none while the cluster has not been formed.
+    /// Returns the cached ring; `None` until the cluster is formed.
     pub fn known_ring(&self) -> Option<Arc<RingTable>> {
         self.view().map(|view| view.table.clone())
     }
 
-    /// Sends a request to this very peer and no other. A lost connection is not retried: of a write that is `Unknown`.
+    /// Sends a request to the peer at `address`, without failover or retries. A write whose connection is lost in flight fails with
+    /// `Unknown`.
     pub async fn request_at(&self, address: &str, mut request: Request) -> Reply {
         let patience = settle_deadline(&mut request, self.inner.options.deadline) + ANSWER_GRACE;
         self.number(&mut request);
@@ -240,12 +248,12 @@ impl Client {
         }
     }
 
-    /// How this very peer is.
+    /// Returns the status of the peer at `address`.
     pub async fn status_at(&self, address: &str) -> Result<Status, Failure> {
         status(self.request_at(address, Request::Status).await)
     }
 
-    /// Who this very peer is.
+    /// Returns the identity of the peer at `address`.
     pub async fn describe_at(&self, address: &str) -> Result<Description, Failure> {
         match self.request_at(address, Request::Describe).await {
             Reply::Description(description) => Ok(description),
@@ -253,7 +261,7 @@ impl Client {
         }
     }
 
-    /// Hands change 0 of the membership list to this very peer. It may be repeated.
+    /// Installs the initial membership (change 0) on the peer at `address`. Idempotent.
     pub async fn form_at(&self, address: &str, change: Change) -> Result<(), Failure> {
         match self.request_at(address, Request::Form(Form { change })).await {
             Reply::Formed => Ok(()),
@@ -261,7 +269,7 @@ impl Client {
         }
     }
 
-    /// Succeeds as soon as one of the named peers answers a hello; they are tried in order.
+    /// Tries the seeds in order until one completes a handshake.
     async fn reach_one_seed(&self) -> Result<(), ClientError> {
         let mut tried = String::new();
         let mut refused = None;
@@ -275,7 +283,7 @@ impl Client {
         Err(refused.unwrap_or(ClientError::Unreachable { tried }))
     }
 
-    /// Asks for the ring wherever somebody answers. True if one was learnt.
+    /// Fetches the ring from the first peer that has one. Returns whether it succeeded.
     async fn learn_ring(&self) -> bool {
         let members = self.view().map(|view| view.slots.clone()).unwrap_or_default();
         for slot in self.inner.seeds.iter().chain(&members) {
@@ -314,7 +322,7 @@ impl Client {
         });
     }
 
-    /// Takes a ring in. Members keep their place, and with it their connection, while their id and address stay.
+    /// Installs a ring. A member whose ID and address are unchanged keeps its slot and connection.
     fn take_ring(&self, table: RingTable) -> Arc<RingTable> {
         let old = self.view();
         let slot = |founder: &crate::ring::Founder| {
@@ -355,13 +363,13 @@ impl Client {
         }
     }
 
-    /// The peers to try, in order: the owners of the key, the other members, the addresses that the caller named. True of owners.
+    /// The `at`-th peer to try, and whether it owns the key. The order is owners, other members, seeds.
     pub(super) fn candidate(&self, view: Option<&View>, request: &Request, at: usize, turn: usize) -> Option<(Arc<Slot>, bool)> {
         let seed = |at: usize| Some((self.inner.seeds.get(at)?.clone(), false));
         let Some(view) = view else { return seed(at) };
         let count = view.slots.len();
         if at >= count {
-            // The members may have moved since the ring was learnt; whoever was named is worth a last try.
+            // The members may have moved since the ring was fetched, so the seeds are a last resort.
             return seed(at - count);
         }
         let owners = owners(&view.table, request);
@@ -369,8 +377,8 @@ impl Client {
         Some((view.slots.get(member)?.clone(), at < owners.len()))
     }
 
-    /// One try at one peer. A write whose connection is lost stays with that peer until it answers or the time is over:
-    /// only the coordinator of the first try can tell a retry from a new write.
+    /// Makes one attempt at one peer. If a write's connection is lost, it is retried only at that peer, because only the first
+    /// attempt's coordinator can deduplicate it.
     pub(super) async fn try_at(
         &self,
         slot: &Slot,
@@ -396,14 +404,14 @@ impl Client {
         }
     }
 
-    /// A read does not spend all its time on the first peer: it has others to ask.
+    /// The timeout for one attempt. A read reserves part of its time for other peers.
     fn patience(&self, request: &Request, give_up: Instant) -> Duration {
         let left = give_up.saturating_duration_since(Instant::now());
         if is_write(request) { left + ANSWER_GRACE } else { left / 2 + ANSWER_GRACE }
     }
 
-    /// Asks the coordinator of a lost try again and again what became of it. While nobody is there at all it is not waited for to the
-    /// end: a caller that may simply write again is better off knowing soon.
+    /// Retries a write at its original coordinator to learn the outcome. Gives up early if that peer stays unreachable, so that a
+    /// caller that can reissue the write finds out soon.
     async fn retry_at(&self, slot: &Slot, request: &mut Request, first: Attempt, give_up: Instant) -> Reply {
         name_first(request, first);
         let mut gone_at = give_up.min(Instant::now() + GONE_DEADLINE);
@@ -415,7 +423,7 @@ impl Client {
                 }
                 gone_at = give_up;
                 match channel.call(request, self.patience(request, give_up)).await {
-                    // That nothing was done is said of this try: what became of the first one is still to be learnt.
+                    // This retry had no effect, but the first attempt's outcome is still unknown.
                     Ok(Reply::Failed(failure)) if says_nothing_of_first(failure.kind) => {}
                     Ok(reply) => return reply,
                     Err(CallError::TimedOut | CallError::TooLarge(_)) => break,
@@ -432,23 +440,23 @@ impl Client {
     }
 }
 
-/// True of what a coordinator may answer to a retry though the first try was done: it has started anew and reaches too few others yet, or its
-/// disk or its memory is full by now. What is wrong with the request itself was wrong at the first try, too.
+/// Whether a retry can fail this way even though the first attempt was applied: the coordinator may have restarted and lack a
+/// quorum, or its disk or memory may have filled up since. An invalid request would have failed the first time too.
 fn says_nothing_of_first(kind: FailureKind) -> bool {
     use FailureKind::*;
     matches!(kind, Overloaded | Unavailable | Storage | OutOfMemory | NotFormed | TooManySiblings)
 }
 
-/// How one try ended.
+/// The outcome of one attempt.
 pub(super) enum Tried {
-    /// With an answer for the caller.
+    /// A response for the caller.
     Answered(Reply),
-    /// With nothing done: another peer may be tried. Why, for people.
+    /// The attempt had no effect, so another peer may be tried. Holds a human-readable reason.
     Elsewhere(String),
 }
 
 impl Tried {
-    /// True if another peer could not do better.
+    /// Whether the attempt succeeded.
     pub(super) fn is_good(&self) -> bool {
         !matches!(self, Tried::Elsewhere(_) | Tried::Answered(Reply::Failed(_)))
     }
@@ -464,7 +472,7 @@ fn owners<'t>(table: &'t RingTable, request: &Request) -> &'t [u16] {
     table.owners.get(usize::from(partition_of(key, partitions).0)).map_or(&[], Vec::as_slice)
 }
 
-/// The member to try at this place: owners first, in order; then the others, beginning at another one each time.
+/// The `at`-th member to try: the owners in order, then the others, rotated by `turn`.
 fn member_to_try(owners: &[u16], members: usize, at: usize, turn: usize) -> Option<usize> {
     if let Some(owner) = owners.get(at) {
         return Some(usize::from(*owner));
@@ -473,8 +481,8 @@ fn member_to_try(owners: &[u16], members: usize, at: usize, turn: usize) -> Opti
     others.filter(|member| !owners.iter().any(|owner| usize::from(*owner) == *member)).nth(at - owners.len())
 }
 
-/// Waits as an overloaded peer asks, and somewhat longer at random, so that those who wait do not come back together.
-/// False if the time is over before.
+/// Backs off as an overloaded peer requests, with jitter so that clients do not retry together. Returns false, without waiting, if
+/// that would pass the deadline.
 async fn pause(retry_after_ms: u32, give_up: Instant) -> bool {
     let hint = u64::from(if retry_after_ms == 0 { limits::RETRY_HINT_MS } else { retry_after_ms });
     let wait = Duration::from_millis(hint + rand::random::<u64>() % (hint / 2 + 1));
@@ -486,7 +494,7 @@ async fn pause(retry_after_ms: u32, give_up: Instant) -> bool {
 }
 
 fn note(tried: &mut String, why: &str) {
-    // A person reads this: the first few reasons are enough.
+    // The first few reasons are enough for an error message.
     if tried.len() < 500 && !tried.contains(why) {
         if !tried.is_empty() {
             tried.push_str("; ");
@@ -526,7 +534,7 @@ fn status(reply: Reply) -> Result<Status, Failure> {
     }
 }
 
-/// The failure in an answer; an answer of another kind than the request asks for is one, too.
+/// Extracts the failure from a response. A response of the wrong kind becomes `Unknown`.
 pub(super) fn unexpected(reply: Reply) -> Failure {
     match reply {
         Reply::Failed(failure) => failure,

@@ -1,4 +1,4 @@
-//! Peers that are late: left alone while they are stuck, and a read is asked of a second one.
+//! Hedged reads and avoidance of stalled peers.
 
 use super::channel::{CallError, Channel};
 use super::handle::{ANSWER_GRACE, Client, Tried, View, no_answer};
@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A read that may not ask a second peer for want of budget looks again after this long.
+/// How often a slow read rechecks an exhausted hedge budget.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-/// A dial gets this part of the time that it may take, before another owner is asked.
+/// The client moves on to another owner after `connect_timeout / DIAL_SHARE`.
 const DIAL_SHARE: u32 = 8;
 
 impl Client {
@@ -22,8 +22,8 @@ impl Client {
         candidates.take_while(|(_, owner)| *owner).map(|(slot, _)| slot).find(|slot| !slot.is_avoided())
     }
 
-    /// The connection to a peer; the error is for people. With another one to ask, a peer that stands still is not waited for: it takes
-    /// connections, and says no hello. Dialling goes on meanwhile.
+    /// Returns the connection to a peer, or a human-readable error. A stalled peer accepts connections but never sends its hello,
+    /// so if another owner is available this waits only briefly and lets the dial continue in the background.
     pub(super) async fn dial(&self, slot: &Arc<Slot>, has_another: bool) -> Result<Arc<Channel>, String> {
         if !has_another || slot.is_open() {
             return slot.channel(&self.inner.options).await.map_err(|error| error.to_string());
@@ -36,24 +36,24 @@ impl Client {
         }
     }
 
-    /// Whoever is avoided is asked for nothing, so nobody would learn that it is quick again: once in a while it is asked what nobody
-    /// waits for.
+    /// Occasionally probes an avoided peer in the background. It gets no other requests, so its recovery would otherwise go
+    /// unnoticed.
     pub(super) fn try_apart(&self, slot: &Arc<Slot>) {
         if !slot.is_to_be_tried() {
             return;
         }
         let (slot, options) = (slot.clone(), self.inner.options.clone());
-        // As long as a write: a question that is given up unanswered ends the connection, and with it whatever else waits there.
+        // Wait as long as a write would: a timeout closes the connection and fails its other pending calls.
         let patience = options.deadline + ANSWER_GRACE;
         tokio::spawn(async move {
             if let Ok(channel) = slot.channel(&options).await {
-                // That an answer comes is all there is to know, and the channel tells.
+                // Only the arrival of a response matters, and the channel counts that.
                 let _ = channel.call(&Request::Describe, patience).await;
             }
         });
     }
 
-    /// A read, asked of a second owner as well if the first one is late and the budget allows it. The first good answer counts.
+    /// A hedged read: also queries `second` if the first owner is slow and the budget allows. The first success wins.
     pub(super) async fn try_at_two(
         &self,
         first: (&Slot, Arc<Channel>),
@@ -69,7 +69,7 @@ impl Client {
         if let Ok(tried) = tokio::time::timeout(slot.hedge_after(), &mut asked).await {
             return tried;
         }
-        // Of a peer that is stuck as a whole there are too many reads for a budget, and others give it up, too.
+        // A fully stalled peer bypasses the budget: it has too many reads pending, and new requests avoid it anyway.
         while !slot.is_avoided() && !self.budget().take() {
             if let Ok(tried) = tokio::time::timeout(LOOK_AGAIN, &mut asked).await {
                 return tried;

@@ -1,8 +1,8 @@
-//! The client: a handle to a cluster, and single connections below it.
+//! The Rust client.
 //!
-//! [`Client`] learns the ring, keeps one connection to each member that it needs, and sends every request straight to the
-//! first owner of its key. Many requests may be under way on one handle; what is queued during one turn of the runtime leaves
-//! with one write. [`Connection`] is one TCP connection without any task behind it, for load generators.
+//! [`Client`] fetches the ring, keeps one connection to each member it uses, and sends each request directly to the first owner of
+//! its key. Concurrent requests are multiplexed, and those queued together are sent in one write. [`Connection`] is a single TCP
+//! connection with no background tasks, intended for load generators.
 
 mod changes;
 mod channel;

@@ -1,19 +1,19 @@
-//! How a client behaves.
+//! Client configuration.
 
 use crate::limits;
 use crate::wire::Secret;
 use std::time::Duration;
 
-/// How a client behaves.
+/// Client configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The shared secret of the cluster, if its peers ask for one. It is proved in the hello and never sent.
+    /// The cluster's shared secret, if it has one. The handshake proves knowledge of it without sending it.
     pub secret: Option<Secret>,
-    /// How long a request may take whose own deadline is 0.
+    /// Timeout for requests whose `deadline_ms` is 0.
     pub deadline: Duration,
-    /// How long a connection may take, hello included.
+    /// Timeout for connecting, including the handshake.
     pub connect_timeout: Duration,
-    /// True: a read whose coordinator is late is asked of a second owner as well, and owners that are stuck are left alone for a moment.
+    /// Whether to hedge slow reads to a second owner and temporarily avoid stalled owners. On by default.
     pub hedges: bool,
 }
 

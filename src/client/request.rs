@@ -1,4 +1,4 @@
-//! What the client has to know of a request: its key, whether it writes, how long it may take.
+//! Request accessors for routing, retries and timeouts.
 
 use crate::limits;
 use crate::message::{Attempt, Failure, FailureKind, Reply, Request, Retry};
@@ -6,7 +6,7 @@ use crate::wire::{WireError, encode_request};
 use bytes::BytesMut;
 use std::time::Duration;
 
-/// The key that decides who owns the request, if it has one.
+/// The routing key, if the request has one.
 pub(super) fn key(request: &Request) -> Option<&[u8]> {
     match request {
         Request::Put(put) => Some(&put.key),
@@ -19,12 +19,12 @@ pub(super) fn key(request: &Request) -> Option<&[u8]> {
     }
 }
 
-/// True if doing the request twice may differ from doing it once. Forming is safe to repeat by its own rules.
+/// Whether repeating the request could change its effect. `Form` is idempotent, so it does not count.
 pub(super) fn is_write(request: &Request) -> bool {
     matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_))
 }
 
-/// Where a write keeps what makes its retries recognisable.
+/// The idempotency token field of a write.
 pub(super) fn retry_mut(request: &mut Request) -> Option<&mut Option<Retry>> {
     match request {
         Request::Put(put) => Some(&mut put.retry),
@@ -35,14 +35,15 @@ pub(super) fn retry_mut(request: &mut Request) -> Option<&mut Option<Retry>> {
     }
 }
 
-/// Names the coordinator of the first try, so that the next one is recognised as a retry.
+/// Marks a write as a retry by recording the first attempt's coordinator.
 pub(super) fn name_first(request: &mut Request, first: Attempt) {
     if let Some(Some(retry)) = retry_mut(request) {
         retry.first.get_or_insert(first);
     }
 }
 
-/// How long the request may take; writes `default` into it if it names no deadline, so that the peer gives up no later.
+/// Returns the request's timeout. If it is unset, stores `default` in the request so that the peer gives up no later than the
+/// client.
 pub(super) fn settle_deadline(request: &mut Request, default: Duration) -> Duration {
     let field = match request {
         Request::Put(put) => &mut put.deadline_ms,
@@ -60,13 +61,13 @@ pub(super) fn settle_deadline(request: &mut Request, default: Duration) -> Durat
     Duration::from_millis(u64::from(*field))
 }
 
-/// A failure that the client itself found.
+/// A client-side failure.
 pub(super) fn failed(kind: FailureKind, message: String) -> Reply {
     Reply::Failed(Failure { kind, message, retry_after_ms: 0 })
 }
 
-/// Appends a request to a send buffer, unless it is larger than a peer takes from a client: the peer would close the connection over
-/// it, on which other requests wait.
+/// Appends a request to a send buffer. Rejects an oversized one, which would make the peer close a connection that other requests
+/// share.
 pub(super) fn encode(id: u64, request: &Request, out: &mut BytesMut) -> Result<(), WireError> {
     let before = out.len();
     encode_request(id, request, out)?;

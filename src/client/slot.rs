@@ -1,4 +1,4 @@
-//! The place of one peer in a client: its address, and the connection to it while there is one.
+//! The client's per-peer state: connection, redial backoff and latency.
 
 use super::channel::Channel;
 use super::{ClientError, Options};
@@ -8,13 +8,13 @@ use crate::ring::MemberId;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// One address, and the connection to it while there is one.
+/// A peer's address and its connection, if open.
 pub(super) struct Slot {
     address: String,
-    /// Who is expected there, if the ring says it.
+    /// The member expected at this address, if known from the ring.
     member: Option<MemberId>,
     state: Mutex<State>,
-    /// Held while dialling: many requests wait for one dial.
+    /// Held while dialling, so that concurrent requests share one dial.
     dialing: tokio::sync::Mutex<()>,
 }
 
@@ -23,9 +23,9 @@ struct State {
     channel: Option<Arc<Channel>>,
     failed: Option<Failed>,
     latency: Latency,
-    /// When the first request since the last answer went out, or dialling began, and how many answers had come by then.
+    /// When the current wait began (a dial, or the first request since the last response), and the response count at that time.
     owes: Option<(Instant, u64)>,
-    /// When it was last tried although it was avoided.
+    /// When the peer was last probed while avoided.
     tried: Option<Instant>,
 }
 
@@ -34,7 +34,7 @@ impl State {
         self.channel.as_ref().map_or(0, |channel| channel.received())
     }
 
-    /// Since when nothing has come. A connection that was given up because nothing came does not end that.
+    /// When the peer stopped responding. Closing the connection on a timeout does not reset this.
     fn silent_since(&self) -> Option<Instant> {
         let is_silent = |before: u64| self.channel.as_ref().is_none_or(|channel| channel.received() == before);
         self.owes.filter(|(_, before)| is_silent(*before)).map(|(since, _)| since)
@@ -46,12 +46,12 @@ impl State {
     }
 }
 
-/// The last dials in a row that have failed.
+/// The latest of a run of failed dials.
 #[derive(Clone)]
 struct Failed {
     when: Instant,
     error: ClientError,
-    /// How long it is left alone after that: doubles with each one.
+    /// Backoff before the next dial; doubles with each failure.
     pause: Duration,
 }
 
@@ -64,8 +64,8 @@ impl Slot {
         &self.address
     }
 
-    /// The connection, dialled if need be. One that failed a moment ago is not dialled again at once, and while somebody tries
-    /// one that has failed, nobody else waits for it: they have others to ask.
+    /// Returns the connection, dialling if needed. After a failed dial, fails fast during the backoff and while another caller
+    /// redials, so that callers can try other peers.
     pub(super) async fn channel(&self, options: &Options) -> Result<Arc<Channel>, ClientError> {
         if let Some(known) = self.known() {
             return known;
@@ -79,7 +79,7 @@ impl Slot {
             return known;
         }
         self.lock().owes.get_or_insert((Instant::now(), 0));
-        // Rare, and large: in a place of its own, every request would else carry room for it.
+        // Boxed: this future is large and rarely needed, and would otherwise enlarge every request's future.
         let opened = Box::pin(Channel::open(&self.address, options)).await.and_then(|channel| self.check(channel));
         let mut state = self.lock();
         match opened {
@@ -110,7 +110,7 @@ impl Slot {
         Some(Err(failed.error.clone()))
     }
 
-    /// A request goes there now.
+    /// Records that a request is being sent.
     pub(super) fn on_asked(&self) {
         let mut state = self.lock();
         if state.silent_since().is_none() {
@@ -118,24 +118,24 @@ impl Slot {
         }
     }
 
-    /// An answer has come from there, to a request that was sent so long ago.
+    /// Records a response and its latency.
     pub(super) fn on_answered(&self, took: Duration) {
         let mut state = self.lock();
         state.owes = None;
         state.latency.note(took.as_millis() as u64);
     }
 
-    /// After this long without an answer somebody else may be asked as well.
+    /// How long to wait for a response before hedging.
     pub(super) fn hedge_after(&self) -> Duration {
         Duration::from_millis(self.lock().latency.hedge_ms())
     }
 
-    /// True while it owes answers for longer than it should, or could not be dialled: better ask somebody else.
+    /// Whether the peer's responses are overdue or the last dial failed.
     pub(super) fn is_avoided(&self) -> bool {
         self.lock().is_avoided()
     }
 
-    /// True once in a while of one that is avoided: it is to be tried by a question that nobody waits for.
+    /// Whether an avoided peer is due for a background probe. If so, records the probe.
     pub(super) fn is_to_be_tried(&self) -> bool {
         let mut state = self.lock();
         let slow = Duration::from_millis(limits::SLOW_TRY_MS);
@@ -147,7 +147,6 @@ impl Slot {
         is_due
     }
 
-    /// True if there is a connection.
     pub(super) fn is_open(&self) -> bool {
         self.lock().channel.as_ref().is_some_and(|channel| channel.is_open())
     }

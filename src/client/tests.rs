@@ -1,4 +1,4 @@
-//! The client against peers that are played: what goes where, what is tried again, and what is not.
+//! Tests of routing, failover and retries against mock peers.
 
 use super::*;
 use crate::limits;
@@ -16,18 +16,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::codec::Decoder;
 
-/// What a played peer does with a request.
+/// A mock peer's scripted reaction to a request.
 enum Act {
     Reply(Reply),
-    /// Closes the connection without an answer.
+    /// Closes the connection without responding.
     Hang,
-    /// Does not answer this one.
+    /// Drops the request.
     Ignore,
-    /// Closes the connection without an answer, and never answers anybody again.
+    /// Closes the connection without responding and stops listening.
     Die,
 }
 
-/// A played peer: plays its acts in order, one for each request but those for the ring, and answers as it should when they are over.
+/// A mock peer. Consumes one scripted action per request other than `Ring`, and responds normally once the script is empty.
 #[derive(Clone)]
 struct Played {
     founder: Founder,
@@ -59,7 +59,7 @@ impl Played {
         }
     }
 
-    /// One connection after the other is enough here. None: the peer dies.
+    /// Serves one connection; these tests need only one at a time. Returns `None` if the peer dies.
     async fn talk(&self, mut stream: TcpStream) -> Option<()> {
         let (mut codec, mut inbox, mut greeted) = (FrameCodec::new(), BytesMut::new(), false);
         codec.accept_hello();
@@ -138,7 +138,7 @@ fn failed(kind: FailureKind, retry_after_ms: u32) -> Reply {
     Reply::Failed(Failure { kind, message: "as it was planned".into(), retry_after_ms })
 }
 
-/// Three played peers of a cluster with N = 2: peers p and p + 1 (modulo 3) own partition p of four.
+/// Three mock peers with N = 2 and four partitions. Peers p and p + 1 (modulo 3) own partition p.
 async fn three_peers() -> Vec<Played> {
     let mut peers = Vec::new();
     for number in 1..=3_u64 {
@@ -194,13 +194,13 @@ fn retry_of(request: &Request) -> Retry {
     put.retry.expect("the client numbers its writes")
 }
 
-/// The third peer owns nothing here: whoever begins there has to find the owners.
+/// A client seeded with the third peer, which does not own the test key, so it must discover the owners.
 async fn client_of(peers: &[Played]) -> Client {
-    // How soon somebody is late depends on the machine: only tests of that ask twice.
+    // Hedging depends on machine speed, so only the tests for it enable it.
     Client::connect(&[peers[2].founder.address.clone()], Options { hedges: false, ..Options::default() }).await.unwrap()
 }
 
-/// However long dialling takes on this machine.
+/// The long connect timeout keeps a slow machine from causing a failover.
 async fn hedging_client_of(peers: &[Played]) -> Client {
     let options = Options { connect_timeout: Duration::from_secs(300), ..Options::default() };
     Client::connect(&[peers[2].founder.address.clone()], options).await.unwrap()
@@ -222,7 +222,7 @@ async fn a_request_goes_straight_to_the_first_owner_and_writes_are_numbered() {
 }
 
 #[tokio::test]
-async fn a_read_whose_connection_breaks_is_asked_of_the_next_owner() {
+async fn a_read_fails_over_when_its_connection_breaks() {
     let peers = three_peers().await;
     let client = client_of(&peers).await;
     peers[0].plays([Act::Hang]);
@@ -231,7 +231,7 @@ async fn a_read_whose_connection_breaks_is_asked_of_the_next_owner() {
 }
 
 #[tokio::test]
-async fn a_read_whose_coordinator_is_late_is_asked_of_the_next_owner_too_and_a_write_is_not() {
+async fn slow_reads_are_hedged_but_writes_are_not() {
     let peers = three_peers().await;
     let client = hedging_client_of(&peers).await;
     peers[0].plays([Act::Ignore]);
@@ -246,7 +246,7 @@ async fn a_read_whose_coordinator_is_late_is_asked_of_the_next_owner_too_and_a_w
 }
 
 #[tokio::test]
-async fn who_is_stuck_is_left_alone_and_tried_by_what_nobody_waits_for_until_it_answers() {
+async fn a_stalled_peer_is_avoided_until_a_background_probe_succeeds() {
     let peers = three_peers().await;
     let client = hedging_client_of(&peers).await;
     peers[0].plays([Act::Ignore, Act::Ignore]);
@@ -255,7 +255,7 @@ async fn who_is_stuck_is_left_alone_and_tried_by_what_nobody_waits_for_until_it_
     for _ in 0..5 {
         assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[1].attempt(), "no write waits for it");
     }
-    // Once in a while it is tried, and now it answers.
+    // A later background probe gets a response.
     while client.put(put(0)).await.unwrap().coordinator != peers[0].attempt() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -265,7 +265,7 @@ async fn who_is_stuck_is_left_alone_and_tried_by_what_nobody_waits_for_until_it_
 }
 
 #[tokio::test]
-async fn a_read_that_both_owners_refuse_is_refused_and_one_good_answer_is_enough() {
+async fn a_read_fails_only_if_both_owners_fail() {
     let peers = three_peers().await;
     let client = hedging_client_of(&peers).await;
     let refused = || [Act::Reply(failed(FailureKind::Storage, 0))];
@@ -277,7 +277,7 @@ async fn a_read_that_both_owners_refuse_is_refused_and_one_good_answer_is_enough
 }
 
 #[tokio::test]
-async fn a_write_whose_connection_breaks_stays_with_its_coordinator_and_names_the_first_try() {
+async fn an_interrupted_write_is_retried_at_its_original_coordinator() {
     let peers = three_peers().await;
     let client = client_of(&peers).await;
     peers[0].plays([Act::Hang, Act::Hang]);
@@ -298,12 +298,12 @@ async fn a_write_whose_coordinator_is_gone_is_unknown_and_not_issued_elsewhere()
     peers[0].plays([Act::Die]);
     assert_eq!(client.put(put(300)).await.unwrap_err().kind, FailureKind::Unknown);
     assert!(peers[1].hears().is_empty() && peers[2].hears().is_empty());
-    // Issued again it is a new write, and goes where somebody is.
+    // The reissued write is a new one and goes to a live owner.
     assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[1].attempt());
 }
 
 #[tokio::test]
-async fn a_retry_that_is_refused_does_not_say_that_the_first_try_did_nothing() {
+async fn a_rejected_retry_leaves_the_first_attempt_unknown() {
     let peers = three_peers().await;
     let client = client_of(&peers).await;
     for kind in [FailureKind::Unavailable, FailureKind::Storage, FailureKind::TooManySiblings] {
@@ -332,7 +332,7 @@ async fn an_overloaded_peer_is_asked_again_within_the_deadline() {
 }
 
 #[tokio::test]
-async fn what_one_peer_cannot_do_is_asked_of_one_other_and_then_told() {
+async fn unavailable_fails_over_once_before_it_is_returned() {
     let peers = three_peers().await;
     let client = client_of(&peers).await;
     peers[0].plays([Act::Reply(failed(FailureKind::Unavailable, 0))]);
@@ -359,7 +359,7 @@ async fn another_member_at_an_owners_address_is_not_asked() {
 async fn many_requests_share_one_connection_and_each_gets_its_own_answer() {
     let peers = three_peers().await;
     let client = client_of(&peers).await;
-    // Every second is turned down: an answer for the wrong request would show.
+    // Every other request fails, so a misrouted response would be detected.
     peers[0].plays((0..200).map(|number| match number % 2 {
         0 => Act::Reply(failed(FailureKind::TooLarge, number)),
         _ => Act::Reply(Reply::Missing(Missing { context: Bytes::new(), answered: number as u8 })),
@@ -382,7 +382,7 @@ async fn many_requests_share_one_connection_and_each_gets_its_own_answer() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_told_with_its_reason_and_an_address_without_anybody_with_its_own() {
+async fn connect_errors_report_their_cause() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let mut peer = three_peers().await.remove(0);
@@ -398,7 +398,7 @@ async fn a_refusal_is_told_with_its_reason_and_an_address_without_anybody_with_i
 }
 
 #[tokio::test]
-async fn a_peer_that_says_nothing_is_given_up_in_time() {
+async fn connecting_to_a_silent_peer_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let options = Options { connect_timeout: Duration::from_millis(20), ..Options::default() };
@@ -407,7 +407,7 @@ async fn a_peer_that_says_nothing_is_given_up_in_time() {
 }
 
 #[tokio::test]
-async fn a_single_connection_numbers_its_requests_and_gives_the_answers_as_they_come() {
+async fn a_connection_numbers_requests_and_returns_responses_in_arrival_order() {
     let peers = three_peers().await;
     let mut connection = Connection::open(&peers[1].founder.address, &Options::default()).await.unwrap();
     assert_eq!(connection.attempt(), peers[1].attempt());
