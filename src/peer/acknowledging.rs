@@ -1,4 +1,4 @@
-//! Acknowledgements of writes: those of a turn go to each coordinator in one message, as far as there is the same to say of them.
+//! Write acks. Within a batch, compatible acks for the same coordinator are coalesced into one message.
 
 use super::{Output, Peer};
 use crate::message::{Applied, Message, OperationId, Position};
@@ -6,19 +6,19 @@ use crate::ring::MemberId;
 use crate::vclock::Dots;
 use smallvec::smallvec;
 
-/// What is said of a write, or of several.
+/// A pending response to one or more writes.
 #[derive(Debug)]
 pub(super) struct Acknowledgement {
     to: MemberId,
     applied: Applied,
-    /// The position on which it stands.
+    /// The LSN that must be durable before it is sent.
     after: Position,
-    /// Others may be said with it: it says nothing of its own, and waits for no disk for which they do not.
+    /// Whether it can be coalesced: it has no per-write payload and waits for no forced sync.
     joins: bool,
 }
 
 impl Peer {
-    /// A write has been taken in. `relief`: its sender lets something go on the strength of that.
+    /// Queues the ack of an applied write. `relief` means that the sender will drop its copy on receiving the ack.
     pub(super) fn acknowledge(
         &mut self,
         to: MemberId,
@@ -31,7 +31,7 @@ impl Peer {
         if to == self.me {
             return self.tell_itself(Message::Applied(applied), after);
         }
-        // Only behind what was said last: who is told twice of one operation is told in order.
+        // Coalesce only with the latest ack, so that two responses to one operation stay in order.
         match self.acknowledgements.iter_mut().rfind(|last| last.to == to) {
             Some(last) if joins && last.joins && last.applied.complete == complete => {
                 last.applied.operations.push(operation);
@@ -41,7 +41,7 @@ impl Peer {
         }
     }
 
-    /// A write has not been taken in; why is for people.
+    /// Queues the rejection of a write, with a human-readable reason.
     pub(super) fn refuse_write(&mut self, to: MemberId, operation: OperationId, reason: String) {
         let (operations, sync) = (smallvec![operation], self.sync_mode());
         let applied = Applied { operations, sync, uncovered: Dots::new(), refused: Some(reason), complete: false };
@@ -51,7 +51,7 @@ impl Peer {
         }
     }
 
-    /// Sends what this turn has to say of writes.
+    /// Sends the acks and rejections queued in this batch.
     pub(super) fn send_acknowledgements(&mut self, outbox: &mut Vec<Output>) {
         let message = |Acknowledgement { to, applied, after, .. }| Output::Send {
             to: smallvec![to],

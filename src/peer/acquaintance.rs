@@ -1,36 +1,37 @@
-//! Whether a peer that introduces itself may come in: the newest start of a member that is known, by a link or by its record, speaks against
-//! older ones, and against a second one of the same number.
+//! Handshake validation. The newest known generation of a member, from a link or from gossip, rules out older generations and a
+//! second process with the same generation.
 
 use super::membership::QUARANTINE;
 use super::{Introduction, Peer};
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Start};
 
-/// What to say to a peer that introduces itself.
+/// The result of validating a peer's handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// It may come in.
+    /// The peer is accepted.
     Welcome,
-    /// It may not: another cluster, not a member, its address is held by somebody else. For people; names both sides.
+    /// The peer is rejected: it is in another cluster, is not a member, or uses another member's address. The message names both
+    /// sides.
     Refused(String),
-    /// It is this very process, which has dialled itself under another address. For people.
+    /// This process has dialled itself under another address. Carries a human-readable message.
     Myself(String),
-    /// It runs from an old or a second copy of its member's folder, and has to stop. For people; names both sides.
+    /// The peer runs from a stale or duplicate copy of its data directory and must stop. The message names both sides.
     Copy(String),
 }
 
-/// A start of a member that this peer knows of.
+/// A known generation of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct KnownStart {
     pub(super) actor: Actor,
     pub(super) start: Start,
-    /// None if its link was not introduced.
+    /// `None` if the link came up without a call to `Peer::welcome`.
     pub(super) nonce: Option<u64>,
 }
 
 impl KnownStart {
-    /// Why a peer that comes with this introduction is a copy, as far as this start tells. Under another actor it is another store, of which this
-    /// start says nothing.
+    /// Returns a reason if this generation proves that `other` runs from a copied data directory. A different actor means a
+    /// different store, about which it proves nothing.
     fn objection(&self, other: &Introduction) -> Option<String> {
         let Introduction { member, actor, start, previous, nonce, .. } = *other;
         if actor != self.actor {
@@ -62,8 +63,8 @@ impl KnownStart {
 }
 
 impl Peer {
-    /// What to say to a peer that introduces itself. Everything that is known speaks: the list of members, the starts that came in by
-    /// links, the members' records, and the writes that are held here.
+    /// Validates a handshake against the member list, the generations seen on links, the gossip records and the locally stored
+    /// writes.
     pub fn judge(&self, other: &Introduction) -> Verdict {
         let me = self.introduction();
         if (other.member, other.actor, other.start, other.nonce) == (me.member, me.actor, me.start, me.nonce) {
@@ -92,7 +93,7 @@ impl Peer {
         }
     }
 
-    /// Checks what another peer says of itself. The error is for people, and names both sides.
+    /// Like [`Peer::judge`], but returns any rejection as a human-readable error that names both sides.
     pub fn check_introduction(&self, other: &Introduction) -> Result<(), String> {
         match self.judge(other) {
             Verdict::Welcome => Ok(()),
@@ -100,13 +101,13 @@ impl Peer {
         }
     }
 
-    /// The newest start of a member that is known here.
+    /// The newest known generation of a member.
     pub fn newest_start(&self, member: MemberId) -> Option<Start> {
         let met = self.met.get(&member).map(|met| met.start);
         met.max(self.gossip.record(member).map(|record| record.start))
     }
 
-    /// Remembers a peer that has been judged welcome, just before its link comes up.
+    /// Records an accepted handshake. Call this just before the link comes up.
     pub fn welcome(&mut self, other: &Introduction) {
         self.met.insert(other.member, KnownStart { actor: other.actor, start: other.start, nonce: Some(other.nonce) });
     }

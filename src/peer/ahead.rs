@@ -1,4 +1,4 @@
-//! Looking ahead: what several inputs will need is fetched from memory together, and waited for once.
+//! Prefetching: loads the data for a batch of inputs together, so that their CPU cache misses overlap.
 
 use super::operation::Machine;
 use super::{Input, Peer};
@@ -8,16 +8,16 @@ use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, RecordRead, Whereabouts};
 use std::slice;
 
-/// Where the keys of several inputs are.
+/// Index lookup results for the keys of a batch.
 #[derive(Default, Debug)]
 pub struct Found {
-    /// Of each input as many as it has parts ([`Input::parts`]).
+    /// [`Input::parts`] entries per input.
     all: Vec<Whereabouts>,
     handed_out: usize,
 }
 
 impl Found {
-    /// Those of the next input, which is this one.
+    /// Returns the lookup results for `input`, which must be the next input of the batch.
     #[inline]
     pub fn next_of(&mut self, input: &Input) -> &[Whereabouts] {
         let rest = &self.all[self.handed_out..];
@@ -28,7 +28,7 @@ impl Found {
 }
 
 impl Peer {
-    /// Brings near what these inputs will need, all of it at once. To be called before they are taken, if they are several.
+    /// Prefetches a batch's data into the CPU cache. Call this before [`Peer::take`] when there are several inputs.
     pub fn look_ahead<'a>(&'a self, inputs: impl Iterator<Item = &'a Input> + Clone) -> Found {
         let Some(placement) = &self.placement else { return Found::default() };
         let answered = inputs.clone().flat_map(|input| match input {
@@ -42,7 +42,7 @@ impl Peer {
         let answered = answered.filter_map(|operation| self.operations.get(operation));
         answered.clone().for_each(|operation| fetch(&operation.deadline_ms));
         answered.for_each(|operation| match &operation.machine {
-            // An answer that only agrees ends its read: what is at hand goes to the client.
+            // A digest match completes the read, which then returns the local value.
             Machine::Read { read, .. } => read.at_hand().into_iter().for_each(fetch_bytes),
             Machine::Write { write, .. } => write.fetch(),
             _ => {}
@@ -56,7 +56,7 @@ impl Peer {
         Found { all: self.replica.store().look_ahead(keys), handed_out: 0 }
     }
 
-    /// The key of an input that brings nothing to be taken in, if it has one, and whether its value is read.
+    /// The key of an input other than a replicated write, if it has one, and whether its value is read.
     #[inline]
     fn key_of<'a>(&'a self, input: &'a Input, placement: &Placement) -> Option<(PartitionId, &'a [u8], bool)> {
         let (key, is_read) = match input {
@@ -64,7 +64,7 @@ impl Peer {
             Input::Request { request: Request::Put(Put { key, .. }), .. } => (key, false),
             Input::Request { request: Request::Get(Get { key, r, .. }), .. } => {
                 let partition = placement.partition(key);
-                // Reads that wait for a while are looked up when their answers are made.
+                // Reads that wait for a partition digest are looked up later, when their responses are built.
                 return Some((partition, if self.is_to_wait(partition, *r) { &[] } else { key }, true));
             }
             Input::Disk(DiskDone::Read(RecordRead { ticket, .. })) => (self.replica.key_of(*ticket)?, false),

@@ -1,12 +1,12 @@
-//! Closing gaps, as a peer does it: which are open, who is asked, and what every member promises.
+//! Clock-gap sealing: finds open gaps, requests fences from all members, and grants fences to others.
 //!
-//! Who can be asked is the one question `Peer::is_live`. What the links are asked here is another one: under which actor a member writes
-//! in which start. That holds for a member that is thought dead too, and has to: its actor has not ended, and nobody may promise so
-//! (rule `no_fence`).
+//! Reachability comes from `Peer::is_live`. Links are consulted only for a member's current actor and generation. That includes
+//! members marked dead: their actors have not ended and must not be fenced as if they had (mutant `no_fence`).
 //!
-//! An actor has ended if a record or a promise says so. Where all have forgotten it, since the disks are lost that knew, every member is asked by
-//! itself: whoever writes under another actor now does not go back to one that is older than its answer. So one of whom all have said that it is not
-//! theirs is nobody's. That a member is not linked under an actor says nothing: its old link may not have been noticed to be gone.
+//! A gossip record or a fence shows that an actor has ended. If every disk with that information is lost, the actor is orphaned and
+//! each member is queried directly. A member that now writes as another actor never returns to one that predates its response, so
+//! an actor that all members deny has ended. The absence of a link with that actor proves nothing: the loss of the member's old
+//! link may not have been detected yet.
 
 use super::{Now, Output, Peer};
 use crate::anti_entropy::Gap;
@@ -17,15 +17,15 @@ use crate::vclock::{Actor, Seen, Start};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An actor that nobody has any more: all its starts are over.
+/// The fence bound of an ended actor, which includes all of its generations.
 const ENDED: Start = Start(u32::MAX);
-/// Stands for the member of an actor of which it is not known whose it was.
+/// Placeholder member id for an orphaned actor.
 const NOBODY: MemberId = MemberId(0);
-/// Explicit contexts of a partition that are looked at for gaps. As long as there are more, closing what these speak of goes first.
+/// Explicit contexts per partition that are scanned for gaps. Any others wait until the gaps in these are sealed.
 const CONTEXTS_LOOKED_AT: usize = 256;
 
 impl Peer {
-    /// Whether a message comes from a start that this peer has promised to hear no more.
+    /// Whether a message comes from a fenced generation.
     pub(super) fn is_fenced(&self, from: MemberId, start: Start) -> bool {
         if is_broken(Rule::NoFence) {
             return false;
@@ -33,13 +33,13 @@ impl Peer {
         let store = self.replica.store();
         match self.links.get(&from) {
             Some(linked) if linked.start == start => store.fence(linked.actor).is_some_and(|below| start < below),
-            // Under which actor it said this is not known: any promise about that member counts, and any about an actor that may have been its
-            // own. It will say it again over a link.
+            // The sender's actor is unknown, so apply every fence on that member or on an orphaned actor. A valid message will be
+            // resent over a link.
             _ => store.fences().any(|(_, fence)| (fence.member == from || fence.member == NOBODY) && start < fence.below),
         }
     }
 
-    /// Looks for open gaps now and then, and asks again whoever has not promised.
+    /// Periodically looks for open gaps, and resends unanswered fence requests.
     pub(super) fn wake_closing(&mut self, now: Now, outbox: &mut Vec<Output>) {
         if self.closing.is_due(now.monotonic_ms) {
             self.look_for_gaps(now);
@@ -49,7 +49,7 @@ impl Peer {
         self.close_what_is_pulled(now);
     }
 
-    /// Begins to close whatever is open and this peer's to close. As long as a member is away nothing can be closed.
+    /// Starts sealing the open gaps that this peer is responsible for. Nothing can be sealed while a member is down.
     fn look_for_gaps(&mut self, now: Now) {
         let members: BTreeSet<MemberId> = self.founders().iter().map(|founder| founder.member).collect();
         if members.is_empty() || !members.iter().all(|member| self.is_live(*member)) {
@@ -96,7 +96,7 @@ impl Peer {
         }
     }
 
-    /// The actors that have ended, and whose they were.
+    /// All ended actors, including orphans that every member has denied, with their members.
     fn ended_actors(&self) -> BTreeMap<Actor, MemberId> {
         let mut ended: BTreeMap<Actor, MemberId> =
             self.strangers.denied_by_all().filter(|actor| !self.is_present(*actor)).map(|actor| (actor, NOBODY)).collect();
@@ -104,7 +104,7 @@ impl Peer {
         ended
     }
 
-    /// The actors that have ended, as members' records and promises tell, and whose they were.
+    /// The actors that have ended according to gossip records and fences, with their members.
     fn told_ended(&self) -> BTreeMap<Actor, MemberId> {
         let records = self.founders().iter().filter_map(|founder| self.gossip.record(founder.member));
         let told = records.chain([self.gossip.own_record()]).flat_map(|record| {
@@ -120,7 +120,7 @@ impl Peer {
         self.open_of(partition, |actor| self.gap_of(actor, ended))
     }
 
-    /// The actors that a partition speaks of, with a gap if they have ended, and of which it is not known here whether they have. Requires: all
+    /// Possibly orphaned actors of a partition: those of unknown status that leave an open gap if they have ended. Requires: all
     /// members are live.
     fn strangers_of(&self, partition: PartitionId, told: &BTreeMap<Actor, MemberId>) -> Vec<Actor> {
         let gap = |actor| {
@@ -130,7 +130,7 @@ impl Peer {
         self.open_of(partition, gap).into_iter().map(|gap| gap.actor).collect()
     }
 
-    /// Those of the gaps of a partition's actors that are open.
+    /// Applies `gap_of` to each actor of a partition and returns the gaps that are open.
     fn open_of(&self, partition: PartitionId, gap_of: impl Fn(Actor) -> Option<Gap>) -> Vec<Gap> {
         let store = self.replica.store();
         let clock = store.clock(partition);
@@ -140,8 +140,8 @@ impl Peer {
         actors.into_iter().filter_map(gap_of).filter(|gap| gap.is_open(clock, contexts.iter().copied())).collect()
     }
 
-    /// What of an actor's starts is over, as far as is known here. Of an actor that nobody is linked under nothing is, as long as nobody says
-    /// that it has ended: it may be the new one of a member whose old link has not been noticed to be gone.
+    /// The range of an actor's generations known to be over. `None` for an actor that has no link and is not known to have ended:
+    /// it may be the new actor of a member whose old link still appears to be up.
     fn gap_of(&self, actor: Actor, ended: &BTreeMap<Actor, MemberId>) -> Option<Gap> {
         let store = self.replica.store();
         if actor == store.actor() {
@@ -153,14 +153,14 @@ impl Peer {
         }
     }
 
-    /// A member closes a gap: what that start said is refused from now on, and the answer says so durably. One whose start is not over
-    /// for all that is known here gets no promise.
+    /// Handles a fence request: rejects further messages from those generations, and responds once the fence is durable. Ignores
+    /// the request if it includes a generation that appears to be running.
     pub(super) fn on_fence_ask(&mut self, from: MemberId, ask: &FenceAsk, outbox: &mut Vec<Output>) {
         let FenceAsk { operation, actor, member, below } = *ask;
         let store = self.replica.store();
         let is_mine = actor == store.actor() && below > store.start();
         let is_somebodys = below == ENDED && self.is_present(actor);
-        // What that start said and is still waiting for the disk would be taken in behind the promise. Whoever asks asks again.
+        // A write from that generation still queued on disk I/O would be applied after the fence. The requester will retry.
         let is_waiting = self.replica.waits_with_words_of(member);
         // A fence that cannot be written would hold up every scan behind it.
         let is_log_full = !store.takes_removals();
@@ -173,7 +173,8 @@ impl Peer {
         self.respond(from, promise, position, outbox);
     }
 
-    /// A member is asked whether an actor is its own. It answers at once: what it says is of the store that it runs on.
+    /// Denies an actor if neither this peer nor a known member uses it. The response reflects the running store, so it needs no
+    /// sync.
     pub(super) fn on_actor_ask(&mut self, from: MemberId, ask: ActorAsk, outbox: &mut Vec<Output>) {
         let ActorAsk { actor } = ask;
         if self.placement.is_some() && actor != self.replica.store().actor() && !self.is_present(actor) {
@@ -185,25 +186,25 @@ impl Peer {
         }
     }
 
-    /// A member has said that an actor is not its own. When all have, it has ended.
+    /// Records that a member does not use an actor. Once all members have denied it, the actor has ended.
     pub(super) fn on_actor_denial(&mut self, now: Now, from: MemberId, denial: ActorDenial) {
         if self.strangers.on_denial(from, denial.actor) {
             self.closing.look_again(now.monotonic_ms);
         }
     }
 
-    /// True if a member writes as this actor now, as far as its link or its record tells.
+    /// True if a link or a gossip record shows that a member currently writes as this actor.
     fn is_present(&self, actor: Actor) -> bool {
         let of_record = |member: MemberId| self.gossip.record(member).is_some_and(|record| record.actor == actor);
         self.links.values().any(|linked| linked.actor == actor) || self.founders().iter().any(|founder| of_record(founder.member))
     }
 
-    /// The partitions for which a hint here holds a dot of that actor from a start below.
+    /// The partitions in which a local hint holds a dot of `actor` from a generation before `below`.
     fn hinted(&self, actor: Actor, below: Start) -> Vec<u16> {
         self.replica.store().hints_hold(actor, below).into_iter().map(|partition| partition.0).collect()
     }
 
-    /// A member has promised. When all have, every other owner is pulled from.
+    /// Records a member's fence. Once all members have fenced, schedules a pull from every other owner.
     pub(super) fn on_fence_promise(&mut self, now: Now, from: MemberId, promise: &FencePromise) {
         let partitions = self.closing.on_promise(now.monotonic_ms, from, promise);
         for partition in partitions {
@@ -214,7 +215,7 @@ impl Peer {
         self.close_what_is_pulled(now);
     }
 
-    /// Marks as seen what nobody can hold any more.
+    /// Seals the gaps whose pulls have finished. No replica can hold their missing dots, so they are added to the partition clock.
     pub(super) fn close_what_is_pulled(&mut self, now: Now) {
         let rounds = &self.rounds;
         let closed = self.closing.take_closed(now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
@@ -225,7 +226,7 @@ impl Peer {
         }
     }
 
-    /// Open gaps of the partitions that this peer owns, as far as it can tell.
+    /// The number of open gaps in owned partitions. Returns 0 while a member is down, because they cannot be determined then.
     pub(super) fn open_gap_count(&self) -> u32 {
         if !self.founders().iter().all(|founder| self.is_live(founder.member)) {
             return 0;

@@ -1,4 +1,4 @@
-//! Pulls of this peer from other owners, and theirs from it: messages, the store, and time brought together.
+//! Anti-entropy: connects outgoing and incoming pulls to messages, the store and timers.
 
 use super::replica::Task;
 use super::{Now, Output, Peer};
@@ -12,13 +12,13 @@ use crate::vclock::{Entry, Start, pack};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The pulls of a peer.
+/// The state of outgoing and incoming pulls.
 #[derive(Default, Debug)]
 pub(super) struct Pulls {
     under_way: BTreeMap<OperationId, Pull>,
-    /// Pulls that may have something to ask, each in its turn.
+    /// Round-robin queue of pulls that may have a request to send.
     ready: VecDeque<OperationId>,
-    /// Pulls that were taken over and wait for the disk.
+    /// Finished pulls whose results are not yet durable.
     taken_over: VecDeque<TakenOver>,
     throttle: Throttle,
     serving: Serving,
@@ -40,17 +40,17 @@ impl Pulls {
         }
     }
 
-    /// How many are under way.
+    /// The number of running pulls.
     pub(super) fn under_way(&self) -> usize {
         self.under_way.len()
     }
 
-    /// How many were taken over and wait for the disk.
+    /// The number of finished pulls whose results are not yet durable.
     pub(super) fn settling(&self) -> usize {
         self.taken_over.len()
     }
 
-    /// When something is to be done (monotonic milliseconds).
+    /// The next timeout or end of throttling (monotonic milliseconds).
     pub(super) fn next_wake(&self) -> Option<u64> {
         let resume = (!self.ready.is_empty() && self.requests_in_flight() < PULL_QUESTIONS_MAX).then(|| self.throttle.resume_ms());
         self.under_way.values().filter_map(Pull::due_ms).chain(resume).min()
@@ -62,22 +62,21 @@ impl Pulls {
 }
 
 impl Peer {
-    /// How long a whole round of comparisons takes (milliseconds); none: there are no rounds.
+    /// Sets the duration of a full anti-entropy round (milliseconds). `None` disables periodic rounds.
     pub fn set_comparing(&mut self, round_ms: Option<u64>) {
         self.rounds.set_round(round_ms);
     }
 
-    /// True if this peer compares a partition with a member at this moment, to learn from it.
+    /// True if this peer is currently pulling `partition` from `partner`.
     pub fn is_learning(&self, partition: PartitionId, partner: MemberId) -> bool {
         self.pulls.under_way.values().any(|pull| (pull.partition(), pull.partner()) == (partition, partner))
     }
 
-    /// The partition that is compared by a pull of this peer.
     pub(super) fn partition_of_pull(&self, pull: OperationId) -> Option<PartitionId> {
         self.pulls.under_way.get(&pull).map(Pull::partition)
     }
 
-    /// The owners have become known.
+    /// Schedules anti-entropy for each (owned partition, other owner) pair, once the placement is known.
     pub(super) fn set_pairs(&mut self, now_ms: u64) {
         let pairs =
             self.owners.all.iter().zip(0u16..).filter(|(owners, _)| owners.contains(&self.me)).flat_map(|(owners, partition)| {
@@ -86,7 +85,7 @@ impl Peer {
         self.rounds.set_pairs(now_ms, pairs);
     }
 
-    /// A message of a pull has come, said in this start of its sender.
+    /// Handles an anti-entropy message sent in generation `start`.
     pub(super) fn on_comparing(&mut self, now: Now, from: MemberId, start: Start, message: Comparing, outbox: &mut Vec<Output>) {
         let Some(message) = self.with_keys(from, start, message) else { return };
         match message {
@@ -122,7 +121,7 @@ impl Peer {
                     for (key, place) in keys.into_iter().zip(0u16..) {
                         self.run_in_order(now, partition, Task::Serve(key, answer, place), outbox);
                     }
-                    // For a question without keys.
+                    // Completes a request that has no keys.
                     return self.finish_entries(answer, outbox);
                 }
                 Err(reason) => Comparing::Declined(Declined { pull, reason }),
@@ -132,14 +131,14 @@ impl Peer {
         self.respond_comparing(from, answer, outbox);
     }
 
-    /// What an answer tells of is promised: it waits for the disk.
+    /// Sends a response behind the same durability barrier as an ack, since the requester relies on its contents.
     fn respond_comparing(&mut self, to: MemberId, answer: Comparing, outbox: &mut Vec<Output>) {
         let store = self.replica.store();
         let after = store.promise(store.appended());
         self.respond(to, Message::Comparing(Box::new(answer)), after, outbox);
     }
 
-    /// Reads an entry for an answer.
+    /// Reads an entry into slot `place` of a pull response.
     pub(super) fn try_serve(
         &mut self,
         partition: PartitionId,
@@ -155,7 +154,7 @@ impl Peer {
         Ok(())
     }
 
-    /// The entry cannot be read.
+    /// Marks an entry of a pull response as unreadable.
     pub(super) fn refuse_serve(&mut self, answer: u64, place: u16, outbox: &mut Vec<Output>) {
         self.pulls.serving.add_entry(answer, place, None);
         self.finish_entries(answer, outbox);
@@ -186,7 +185,7 @@ impl Peer {
         }
     }
 
-    /// Takes in what a pull has brought.
+    /// Applies a pulled entry or context.
     pub(super) fn try_take(
         &mut self,
         now: Now,
@@ -227,7 +226,7 @@ impl Peer {
         Ok(())
     }
 
-    /// What a pull has brought cannot be taken in.
+    /// Reports to a pull that one of its entries cannot be applied.
     pub(super) fn refuse_take(&mut self, pull: OperationId, reason: String) {
         if let Some(under_way) = self.pulls.under_way.get_mut(&pull) {
             under_way.on_refused(reason);
@@ -235,7 +234,7 @@ impl Peer {
         }
     }
 
-    /// Lets pulls ask, each in its turn.
+    /// Advances the ready pulls round-robin, within the concurrency and rate limits.
     pub(super) fn drive_pulls(&mut self, now: Now, outbox: &mut Vec<Output>) {
         self.pulls.throttle.set_busy(self.under_way() >= PULL_YIELDS_FROM_OPERATIONS);
         let mut asking = self.pulls.requests_in_flight();
@@ -293,7 +292,7 @@ impl Peer {
         self.rounds.end(now.monotonic_ms, partition, partner, Ended::Unfinished, pull.figures());
     }
 
-    /// Begins what is due or wanted, as far as there is room.
+    /// Starts scheduled and requested pulls, up to the concurrency limits.
     pub(super) fn begin_pulls(&mut self, now: Now) {
         let unfinished = self.pulls.under_way.len();
         let room = PULLS_MAX.min(PULLS_SETTLING_MAX.saturating_sub(self.pulls.taken_over.len())).saturating_sub(unfinished);
@@ -307,7 +306,7 @@ impl Peer {
         }
     }
 
-    /// Time has passed.
+    /// Retries or abandons timed-out pull requests, and starts pulls that are due.
     pub(super) fn wake_pulls(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let due = |pull: &Pull| pull.due_ms().is_some_and(|due_ms| due_ms <= now.monotonic_ms);
         let late: Vec<OperationId> = self.pulls.under_way.iter().filter(|(_, pull)| due(pull)).map(|(id, _)| *id).collect();
@@ -324,7 +323,7 @@ impl Peer {
         }
     }
 
-    /// What has been taken over and is durable counts from now on.
+    /// Completes the pulls whose results have become durable.
     pub(super) fn settle_pulls(&mut self, now: Now) {
         let durable = self.released();
         while let Some(at) = self.pulls.taken_over.iter().position(|pull| pull.after <= durable) {
@@ -334,7 +333,7 @@ impl Peer {
         }
     }
 
-    /// A member can be reached: whatever it has missed, or knows and this peer has missed, is looked for at once.
+    /// Starts anti-entropy immediately with a member that has become reachable, since either side may have missed writes.
     pub(super) fn compare_with_returned(&mut self, now: Now, member: MemberId) {
         let start = self.links.get(&member).map(|link| link.start);
         let stale = |pull: &&Pull| pull.partner() == member && Some(pull.start()) != start;
@@ -343,13 +342,13 @@ impl Peer {
         self.begin_pulls(now);
     }
 
-    /// A member cannot be reached any more.
+    /// Abandons the exchanges with a member that has become unreachable.
     pub(super) fn stop_comparing_with(&mut self, now: Now, member: MemberId) {
         self.abandon_all(now, |pull| pull.partner() == member, "the other side cannot be reached any more");
         self.pulls.serving.forget(member);
     }
 
-    /// What was compared of a partition so far does not count: its copy is dropped, and what was equal is not here any more.
+    /// Discards the anti-entropy progress of a partition whose local copy is dropped: data that matched earlier is now missing.
     pub(super) fn stop_comparing(&mut self, partition: PartitionId) {
         self.abandon_all(self.now, |pull| pull.partition() == partition, "the copy has been dropped");
         self.pulls.taken_over.retain(|pull| pull.partition != partition);

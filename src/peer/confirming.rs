@@ -1,12 +1,12 @@
-//! Reads of what is at rest: one short question for all reads of a turn.
+//! Batched digest reads for partitions that have not changed recently.
 //!
-//! Mostly the owners of a partition hold the same, and each keeps a sum over all of its keys, by which they compare (`anti_entropy`). Where the sums
-//! are equal, so is what both hold of any key. So a coordinator that holds a key itself need not ask the others for it. It tells them its sums of the partitions
-//! that it was asked about, once for all reads of a turn, and when they have said that theirs are the same it answers with what it holds. That is as
-//! good as an answer of each of them: a write that they had taken in, and this peer had not, would have changed their sums.
+//! Each owner keeps a Merkle hash of each partition for anti-entropy, and the hashes usually match. Equal hashes imply equal state
+//! for every key, so a coordinator that owns a key need not fetch it from other replicas. It sends them the partition hashes for
+//! all reads of a batch in one `Confirm`, and responds from its own copy if they match. This is equivalent to a quorum read: a
+//! write that only the other replicas had applied would have changed their hashes.
 //!
-//! It is a short cut and no more. Where a partition has changed a moment ago, a sum is another one, a value has to come from the disk, or nobody
-//! answers, the read begins as if nothing had been asked (`reading`).
+//! This is only a fast path. A read falls back to a regular quorum read (`reading`) if the partition changed recently, a hash
+//! differs, the value is not in memory, or the request times out.
 
 use super::operation::Wanted;
 use super::pace::LOOK_AGAIN_MS;
@@ -20,44 +20,44 @@ use crate::storage::Whereabouts;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 
-/// Reads that wait to hear whether others hold the same.
+/// Reads that are waiting for a partition digest match.
 #[derive(Default, Debug)]
 pub(super) struct Confirming {
-    /// What was found of each partition when somebody last asked.
+    /// The state of each partition as of its last read.
     rests: Vec<Rest>,
-    /// The rounds of this turn: nobody has been asked yet.
+    /// The rounds of the current batch, not yet sent.
     gathered: Vec<Round>,
-    /// Those that wait for answers, the oldest first.
+    /// Rounds awaiting responses, oldest first.
     asked: VecDeque<Round>,
-    /// Reads in all of them.
+    /// Total number of reads in `gathered` and `asked`.
     reads: usize,
-    /// Room for the reads of another round.
+    /// Spare buffer, reused by the next round.
     room: Vec<Waiting>,
 }
 
-/// After this long (milliseconds) reads begin as usual, however many there are.
+/// After this long, reads fall back to quorum reads regardless of the retransmission budget.
 const WAIT_MS_MAX: u64 = 4 * CHECK_MS;
 
-/// Room for so many reads is kept: about what a busy turn brings.
+/// Maximum capacity of the spare buffer: about one busy batch.
 const READS_KEPT_MAX: usize = 256;
 
-/// The sum of a partition, kept here too: it is wanted for each read, and the trie would have to fetch it from far away.
+/// A partition's cached Merkle hash. Every read needs it, and getting it from the trie would cost CPU cache misses.
 #[derive(Clone, Copy, Debug)]
 struct Rest {
-    /// The partition's last record by then.
+    /// The LSN of the partition's last record when the hash was cached.
     changed_at: Position,
     sum: u64,
-    /// Since when it has this sum, as far as that was looked at, or since when no read may try the short cut (monotonic milliseconds).
+    /// When this hash was first observed, or the fast path last failed (monotonic milliseconds).
     since_ms: u64,
 }
 
-/// Reads that put their question to the same owners, together.
+/// Reads that share one digest request to the same owners.
 #[derive(Debug)]
 struct Round {
-    /// Who has not answered yet.
+    /// Owners that have not responded yet.
     waits_for: Others,
     asked_ms: u64,
-    /// When it is no use to wait for them any longer, or to look whether it is.
+    /// When to check next whether to stop waiting (monotonic milliseconds).
     due_ms: u64,
     reads: Vec<Waiting>,
 }
@@ -68,30 +68,30 @@ type Others = SmallVec<[MemberId; 2]>;
 #[derive(Debug)]
 struct Waiting {
     wanted: Wanted,
-    /// The sum of its partition when it came.
+    /// The partition's Merkle hash when the read arrived.
     sum: u64,
     is_confirmed: bool,
 }
 
 impl Round {
-    /// It is called like its first read.
+    /// A round uses the id of its first read.
     fn id(&self) -> OperationId {
         self.reads[0].wanted.id
     }
 }
 
 impl Confirming {
-    /// How many reads wait.
+    /// The number of waiting reads.
     pub(super) fn len(&self) -> usize {
         self.reads
     }
 
-    /// When one of them may have waited long enough (monotonic milliseconds).
+    /// The earliest timeout of a round (monotonic milliseconds).
     pub(super) fn next_wake(&self) -> Option<u64> {
         self.asked.iter().map(|round| round.due_ms).min()
     }
 
-    /// The short cut has led nowhere: for a while reads of this partition do not try it.
+    /// Disables the fast path for a partition for `REST_MS` after a failed attempt.
     fn disturb(&mut self, partition: PartitionId, now_ms: u64) {
         if let Some(rest) = self.rests.get_mut(usize::from(partition.0)) {
             rest.since_ms = now_ms;
@@ -100,8 +100,8 @@ impl Confirming {
 }
 
 impl Peer {
-    /// Answers a read at once if this peer alone can, or lets it wait for others to confirm what it holds. Otherwise it begins as usual. `found`: where the key
-    /// is, if that is known.
+    /// Serves a read locally (R = 1), adds it to a digest round, or else starts a quorum read. `found` is the prefetched lookup, if
+    /// any.
     #[inline]
     pub(super) fn read(&mut self, now: Now, wanted: Wanted, found: Whereabouts, outbox: &mut Vec<Output>) {
         if wanted.must_see.is_none() && self.is_owner(wanted.partition) {
@@ -119,7 +119,8 @@ impl Peer {
         self.begin_read(now, wanted, outbox);
     }
 
-    /// The round of this turn that a read can join, and the sum of its partition. None if that has changed a moment ago, or too few can be asked.
+    /// The index of a round that the read can join, and the partition's hash. `None` if the partition changed recently or too few
+    /// owners are responsive.
     #[inline]
     fn round_for(&mut self, now: Now, wanted: &Wanted) -> Option<(usize, u64)> {
         let partition = wanted.partition;
@@ -139,7 +140,7 @@ impl Peer {
         Some((self.confirming.gathered.len() - 1, sum))
     }
 
-    /// How long a partition has been as it is. Requires: there is one of this number.
+    /// Refreshes and returns a partition's cached hash. Requires: the partition exists.
     fn rest_of(&mut self, partition: PartitionId) -> Rest {
         let (store, now_ms) = (self.replica.store(), self.now.monotonic_ms);
         let changed_at = store.changed_at(partition);
@@ -150,14 +151,14 @@ impl Peer {
         let rest = &mut rests[usize::from(partition.0)];
         if rest.changed_at != changed_at {
             let sum = store.summary(partition).1;
-            // Not every record changes what it holds.
+            // Not every record changes the partition's contents.
             let since_ms = if rest.sum == sum { rest.since_ms } else { now_ms };
             *rest = Rest { changed_at, sum, since_ms };
         }
         *rest
     }
 
-    /// True if a read of this partition will probably wait for others to confirm what this peer holds.
+    /// True if a read of this partition is likely to join a digest round.
     pub(super) fn is_to_wait(&self, partition: PartitionId, r: Quorum) -> bool {
         let is_at_rest = |rest: &Rest| {
             rest.changed_at == self.replica.store().changed_at(partition) && self.now.monotonic_ms >= rest.since_ms + REST_MS
@@ -165,7 +166,7 @@ impl Peer {
         r != Quorum::Exactly(1) && self.confirming.rests.get(usize::from(partition.0)).is_some_and(is_at_rest)
     }
 
-    /// As many quick owners as R takes besides this peer. All reads of a turn ask the same if they can.
+    /// Selects R - 1 other owners that are neither slow nor down. All reads of a batch select the same ones where possible.
     fn others_to_ask(&mut self, now: Now, wanted: &Wanted) -> Option<Others> {
         let mut owners = self.owner_paces(wanted.partition);
         self.try_the_slow(now, &wanted.key, &owners);
@@ -175,7 +176,7 @@ impl Peer {
         (others.len() == wanted.r - 1).then_some(others)
     }
 
-    /// Asks what the reads of this turn have to ask.
+    /// Sends the digest requests of this batch.
     pub(super) fn ask_to_confirm(&mut self, now: Now, outbox: &mut Vec<Output>) {
         for mut round in std::mem::take(&mut self.confirming.gathered) {
             let sums = round.reads.iter().map(|read| (read.wanted.partition, read.sum)).collect();
@@ -188,7 +189,7 @@ impl Peer {
         self.flush_effects(outbox);
     }
 
-    /// Somebody asks whether this peer holds the same of some partitions.
+    /// Responds to a digest request with the indexes of the hashes that this peer cannot confirm.
     pub(super) fn on_confirm(&mut self, from: MemberId, confirm: &Confirm, outbox: &mut Vec<Output>) {
         let mut others = Vec::new();
         for (place, (partition, sum)) in (0..).zip(&confirm.sums) {
@@ -200,7 +201,7 @@ impl Peer {
         self.respond(from, Message::Confirmed(confirmed), Position(0), outbox);
     }
 
-    /// True if this peer can vouch for it that what it holds of a partition has this sum: as an owner that has lost nothing, and of what is durable.
+    /// True if this peer owns a complete copy of the partition whose hash is `sum` and whose last change is durable.
     fn holds_the_same(&mut self, partition: PartitionId, sum: u64) -> bool {
         let is_known = usize::from(partition.0) < self.owners.all.len();
         if !is_known || !self.is_owner(partition) || !self.counts_for(partition) {
@@ -210,7 +211,7 @@ impl Peer {
         (rest.sum == sum || is_broken(Rule::SumsUnread)) && self.told_after(rest.changed_at) <= self.released()
     }
 
-    /// An owner has said of which partitions it holds something else.
+    /// Handles a digest response, which lists the mismatches.
     pub(super) fn on_confirmed(&mut self, now: Now, from: MemberId, confirmed: &Confirmed, outbox: &mut Vec<Output>) {
         let at = self.confirming.asked.iter().position(|round| round.id() == confirmed.operation);
         let took_ms = at.map(|at| now.monotonic_ms.saturating_sub(self.confirming.asked[at].asked_ms));
@@ -228,7 +229,7 @@ impl Peer {
         }
     }
 
-    /// Answers the reads of a round that have been confirmed by all who were asked; the others begin as usual.
+    /// Serves the reads that every queried owner confirmed, and starts quorum reads for the rest.
     fn end_round(&mut self, now: Now, at: usize, outbox: &mut Vec<Output>) {
         let Some(mut round) = self.confirming.asked.remove(at) else { return };
         for other in &round.waits_for {
@@ -239,7 +240,7 @@ impl Peer {
         let store = self.replica.store();
         let found = store.look_ahead(round.reads.iter().map(|read| Some((read.wanted.partition, &read.wanted.key[..], true))));
         for (Waiting { wanted, sum, is_confirmed }, found) in round.reads.drain(..).zip(found) {
-            // What has come meanwhile nobody has confirmed.
+            // Local changes made since the request are unconfirmed.
             let is_confirmed = is_confirmed && has_all && self.rest_of(wanted.partition).sum == sum;
             if !(is_confirmed && self.answer_alone(now, &wanted, found, outbox)) {
                 self.confirming.disturb(wanted.partition, now.monotonic_ms);
@@ -251,8 +252,8 @@ impl Peer {
         }
     }
 
-    /// Answers a read with what this peer holds, which as many owners hold as are asked for. False if it cannot tell that at once. `found`: where looking the
-    /// key up has led.
+    /// Serves a read from the local copy, which R owners are known to hold. Returns false if that is not possible immediately.
+    /// `found` is the prefetched lookup.
     fn answer_alone(&mut self, now: Now, wanted: &Wanted, found: Whereabouts, outbox: &mut Vec<Output>) -> bool {
         if !self.counts_for(wanted.partition) {
             return false;
@@ -274,9 +275,9 @@ impl Peer {
         true
     }
 
-    /// Looks at the rounds that have waited for as long as it usually takes. Their reads do not wait any longer if there is a hedge left for them, or if
-    /// whoever is asked is late with everything. A question may also have been lost; but if all are late most are not, and reads that begin as usual
-    /// would cost a busy cluster many times as much.
+    /// Checks rounds that have exceeded the usual latency. Their reads fall back to quorum reads if the hedging budget allows or a
+    /// queried owner is unresponsive. Treating a request as lost is budgeted too: when everything is late, few requests are
+    /// actually lost, and quorum reads would multiply the load on a busy cluster.
     pub(super) fn wake_confirming(&mut self, now: Now, outbox: &mut Vec<Output>) {
         while let Some(at) = self.confirming.asked.iter().position(|round| round.due_ms <= now.monotonic_ms) {
             let round = &self.confirming.asked[at];
@@ -291,7 +292,7 @@ impl Peer {
         }
     }
 
-    /// A member cannot be reached any more: who waits for its word begins as usual.
+    /// Falls back to quorum reads for the rounds waiting on a member that has become unreachable.
     pub(super) fn confirm_without(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
         while let Some(at) = self.confirming.asked.iter().position(|round| round.waits_for.contains(&member)) {
             self.end_round(now, at, outbox);

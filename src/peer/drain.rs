@@ -20,7 +20,7 @@ pub(super) const DRAIN_NOTICE: OperationId = OperationId(0);
 pub(super) struct Drain {
     /// The current round of notices, once this peer is draining.
     round: Option<Round>,
-    /// Other members that are draining, with the start that sent the notice.
+    /// Other members that are draining, with the generation that sent the notice.
     others: BTreeMap<MemberId, Start>,
 }
 

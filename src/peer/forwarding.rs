@@ -1,9 +1,9 @@
-//! Requests handed on to an owner, by a peer that is none, or whose disk is full.
+//! Request forwarding, used when this peer does not own the key or its disk is full.
 //!
-//! They go to the first owner that can be reached and is not slow. A read that waits there longer than usual is handed to another owner
-//! too, as reads of an owner ask another replica (`pace`): the first good answer counts. A write is handed to one owner alone: two would
-//! make two writes of it, since no coordinator knows what another one has begun.
-//! Only when that owner answers that it is unavailable, and so has done nothing, is the next one tried.
+//! A request goes to the first owner that is reachable and not slow. A read that takes longer than usual is hedged to another owner
+//! (see `pace`), and the first successful response wins. A write goes to one owner only: coordinators do not share their dedup
+//! tables, so two would apply it twice. The next owner is tried only after an `Unavailable` response, which means that nothing was
+//! written.
 
 use super::drain::DRAIN_NOTICE;
 use super::operation::{Machine, Operation, ReplyTo};
@@ -15,19 +15,18 @@ use crate::limits::RETRY_HINT_MS;
 use crate::message::{Attempt, FailureKind, Forward, Forwarded, Message, OperationId, Position, Reply, Request, Retry};
 use crate::ring::{MemberId, PartitionId};
 
-/// A request handed on.
+/// A forwarded request.
 #[derive(Debug)]
 pub(super) struct Forwarding {
-    /// To whom, and since when (monotonic milliseconds); those that have answered, or cannot any more, have no time.
+    /// Each target and its send time (monotonic milliseconds). The time is `None` once the target has responded or gone down.
     asked: Vec<(MemberId, Option<u64>)>,
     /// The request, kept so that another owner can be tried. `None` for a write that is tied to one coordinator.
     request: Option<Box<Request>>,
-    /// The first try of a write that this peer, an owner of its key, has handed on: session and number.
+    /// The session and sequence number, if this is the first attempt of a write and this peer owns the key.
     first_try: Option<(u64, u64)>,
 }
 
 impl Forwarding {
-    /// True if it is a write.
     pub(super) fn is_write(&self) -> bool {
         !matches!(self.request.as_deref(), Some(Request::Get(_)))
     }
@@ -37,12 +36,12 @@ impl Forwarding {
         self.asked[self.asked.len() - 1].0
     }
 
-    /// Those who may still answer, and since when they have it (monotonic milliseconds).
+    /// The targets that may still respond, with their send times (monotonic milliseconds).
     pub(super) fn waits_for(&self) -> impl Iterator<Item = (MemberId, u64)> {
         self.asked.iter().filter_map(|(member, since)| Some((*member, (*since)?)))
     }
 
-    /// A member has answered, or cannot be reached any more: since when it had the request, if it was waited for.
+    /// Stops waiting for a member. Returns the send time if its response was outstanding.
     fn take(&mut self, member: MemberId) -> Option<u64> {
         self.asked.iter_mut().find(|(asked, _)| *asked == member)?.1.take()
     }
@@ -68,7 +67,7 @@ impl Peer {
         self.best_owner(self.partition_of(key), is_new)
     }
 
-    /// Where a request is to be handed on: nowhere if this peer can coordinate it. A retry goes to whoever took the first try.
+    /// The member to forward a request to, or `None` to coordinate it here. A retry goes to the coordinator of its first attempt.
     pub(super) fn forward_to(
         &self,
         to: ReplyTo,
@@ -85,7 +84,7 @@ impl Peer {
             && !is_broken(Rule::RetryElsewhere)
         {
             if matches!(to, ReplyTo::Peer(from, _) if from == first.member) {
-                // Whoever took it would know it, and not ask here.
+                // The original coordinator would not have forwarded the retry if it still had the dedup entry.
                 let message = format!("{} does not know the first try any more: read the key to see", self.name_of(first.member));
                 return Err(Refusal(FailureKind::Unknown, message, 0));
             }
@@ -99,8 +98,8 @@ impl Peer {
             return Err(Refusal(FailureKind::Unknown, message, 0));
         }
         if retry.is_some_and(|retry| self.retries.get(retry.session, retry.number).is_some()) {
-            // It has begun it, as an owner, or in the place of all of them: another one would not know that, even if this is its first try,
-            // which came later than the second one.
+            // This peer has already started the write, as an owner or a fallback node, and no other coordinator could deduplicate
+            // it. This also applies to a first attempt that arrives after its retry.
             return Ok(None);
         }
         if owners.contains(&self.me) {
@@ -121,13 +120,14 @@ impl Peer {
         }
         match live {
             Some(owner) => Ok(Some(owner)),
-            // Anybody can ask those who stand in.
+            // Any peer can coordinate a read from fallback nodes.
             None if !is_write => Ok(None),
             None => Err(self.too_few(0, 1, "owner", partition)),
         }
     }
 
-    /// Who coordinated the first try of a write, if its client knows whom it asked: that peer may have handed it on, to this one too.
+    /// The coordinator of a write's first attempt, if the retry names the peer it was sent to. That peer may have forwarded it,
+    /// possibly to this one.
     fn first_coordinator(&self, retry: &Retry) -> Option<Attempt> {
         let first = retry.first?;
         if self.retries.get(retry.session, retry.number).is_some() {
@@ -139,8 +139,8 @@ impl Peer {
         }
     }
 
-    /// An owner hands a write on: from now on it knows to whom, and whoever gets it is told which try it was of which of its starts. Answers
-    /// with session and number of a first try.
+    /// Tracks a write that an owner forwards. For a first attempt, records the target and returns the session and sequence number.
+    /// For a retry, rewrites the request to name the original coordinator and its generation.
     fn remember_handing_on(&mut self, now: Now, target: MemberId, request: &mut Request) -> Option<(u64, u64)> {
         let (key, retry) = match request {
             Request::Put(put) => (&put.key, &mut put.retry),
@@ -167,8 +167,8 @@ impl Peer {
         }
     }
 
-    /// Who coordinates a write while no owner can be reached: the first that stands in for them, where reads will look for it too. This peer
-    /// itself if it was asked to by another one.
+    /// Selects a write's coordinator when no owner is reachable: the first fallback node, which reads also query. Returns `None`
+    /// for this peer, which never forwards a request that was forwarded to it.
     fn stand_in_coordinator(
         &self,
         partition: PartitionId,
@@ -188,7 +188,7 @@ impl Peer {
         }
     }
 
-    /// Who coordinates a write in the place of a peer whose disk is full.
+    /// Selects another owner to coordinate a write because the local disk is full.
     fn other_coordinator(&self, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Refusal> {
         match self.best_owner(partition, |owner| owner != self.me).filter(|_| !was_forwarded) {
             Some(other) => Ok(Some(other)),
@@ -196,7 +196,7 @@ impl Peer {
         }
     }
 
-    /// Whether what is asked for can be written down here. What takes something away can, for a while, on a full disk too: that is how room is made.
+    /// Whether there is disk space for the request. A full disk still accepts deletes for a while, since they free space.
     fn has_room_for(&self, write: Option<&Write<'_>>) -> bool {
         let store = self.replica.store();
         write.is_none_or(|write| if write.is_removal { store.takes_removals() } else { !store.is_full() })
@@ -268,7 +268,7 @@ impl Peer {
         self.on_request(now, ReplyTo::Peer(from, forward.operation), forward.request, outbox);
     }
 
-    /// An owner to which a request was handed on has answered. A failure is none yet while another one may do better.
+    /// Handles the response to a forwarded request. A failure is held back while another owner may still succeed.
     pub(super) fn on_forwarded(&mut self, now: Now, from: MemberId, forwarded: Forwarded, outbox: &mut Vec<Output>) {
         let id = forwarded.operation;
         self.paces.on_forwarded(from);
@@ -298,7 +298,7 @@ impl Peer {
                 if let (Some((session, number)), Reply::Failed(failure)) = (forwarding.first_try, &forwarded.reply)
                     && failure.kind != FailureKind::Unknown
                 {
-                    // Nothing was done: the next try is a first one, wherever it is.
+                    // Nothing was written, so the next attempt counts as a first attempt at any coordinator.
                     self.retries.take_back(session, number);
                 }
             }
@@ -306,7 +306,7 @@ impl Peer {
         }
     }
 
-    /// A member cannot be reached any more. A read that it had goes to another owner.
+    /// Handles a target becoming unreachable. A read moves to another owner; a write ends with an unknown outcome.
     pub(super) fn forward_without(&mut self, id: OperationId, member: MemberId, outbox: &mut Vec<Output>) {
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;

@@ -1,4 +1,5 @@
-//! Most gets, in one go: a whole key, of an owner that can reach everybody. All others go through `requests` step by step, and come to the same.
+//! Fast path for gets: a whole-key read at an owner while all members are live. The general path in `requests` gives the same
+//! result.
 
 use super::operation::{ReplyTo, Wanted};
 use super::requests::deadline;
@@ -10,8 +11,8 @@ use crate::storage::Whereabouts;
 use crate::vclock::Path;
 
 impl Peer {
-    /// Begins a read. False, and nothing is done, if there is anything to think of: a path, a session, a member that is down. `found`: where the key is, if
-    /// that is known.
+    /// Starts a read. Returns false, with no effect, if it needs the general path, for example because it has a document path or a
+    /// session, or a member is down. `found` is the prefetched lookup, if any.
     #[inline]
     pub(super) fn get_at_once(
         &mut self,

@@ -1,4 +1,4 @@
-//! The gossip inside a peer: links are its transport, and what it says of members decides who counts as reachable.
+//! Runs SWIM gossip over the peer's links, and derives from both which members are reachable.
 
 use super::{Linked, Now, Output, Peer, PeerConfig};
 use crate::gossip::{Event, MemberState, Moment, Outcome, Pace, Swim, View};
@@ -12,21 +12,21 @@ use rand::{Rng, SeedableRng};
 use smallvec::smallvec;
 use std::collections::BTreeSet;
 
-/// The gossip of a peer, and what follows from it.
+/// Gossip state and the reachability derived from it.
 #[derive(Debug)]
 pub(super) struct Gossiping {
     swim: Swim,
-    /// Members whose link is up and who are not known to be dead: what the rest of the peer goes by.
+    /// Members whose link is up and that are not marked dead. The rest of the peer uses this set for liveness.
     reachable: BTreeSet<MemberId>,
-    /// Where this peer was in an earlier start, if that was elsewhere.
+    /// This peer's address in an earlier generation, if it was different.
     former: Option<String>,
 }
 
 impl Gossiping {
-    /// `seed` feeds its randomness, the nonce of this start included.
+    /// All gossip randomness, including this generation's nonce, derives from `seed`.
     pub(super) fn new(store: &Store, config: &PeerConfig, seed: u64) -> Gossiping {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        // The peer's own draws are those of stream 0.
+        // `Peer` uses stream 0 of the same seed.
         rng.set_stream(1);
         let record = MemberRecord {
             member: store.member(),
@@ -45,12 +45,11 @@ impl Gossiping {
         Gossiping { swim, reachable: BTreeSet::new(), former }
     }
 
-    /// What this peer says of itself.
     pub(super) fn own_record(&self) -> &MemberRecord {
         self.swim.own_record()
     }
 
-    /// The nonce of this start.
+    /// The nonce of this generation.
     pub(super) fn nonce(&self) -> u64 {
         self.own_record().nonce
     }
@@ -77,7 +76,7 @@ impl Gossiping {
     }
 }
 
-/// The actors under which this member wrote before, as far as its store knows: what it has learnt from others, and those that it has given up itself.
+/// This member's former actors, as recorded in the store: those learned through gossip and those it retired itself.
 fn own_ended(store: &Store) -> Vec<EndedActor> {
     let mut ended =
         store.members().find(|record| record.member == store.member()).map_or(Vec::new(), |record| record.ended.clone());
@@ -97,7 +96,7 @@ fn moment(now: Now) -> Moment {
 }
 
 impl Peer {
-    /// Where a member is reached: where it says itself; until that is known, where it was when the cluster was formed.
+    /// A member's gossiped address or, until that is known, its address at cluster bootstrap.
     pub fn address_of(&self, member: MemberId) -> Option<&str> {
         if member == self.me {
             return Some(&self.config.address);
@@ -106,38 +105,39 @@ impl Peer {
         record.or_else(|| self.founders().iter().find(|founder| founder.member == member).map(|founder| founder.address.as_str()))
     }
 
-    /// Where a member may be, the likeliest first: where it says itself, and where it was when the cluster was formed. The second counts too: what
-    /// it has said may be older than its going back there.
+    /// Addresses to dial for a member, likeliest first: its gossiped address, then its bootstrap address, to which it may have
+    /// moved back since.
     pub fn places_of(&self, member: MemberId) -> Vec<&str> {
         let founding = self.founders().iter().find(|founder| founder.member == member).map(|founder| founder.address.as_str());
         self.distinct([self.address_of(member), founding].into_iter().flatten())
     }
 
-    /// Where any member may be: all places where one was, this one included. Who is there now may be another than the one that was, and knows of
-    /// others.
+    /// All known current and former member addresses, including this peer's former one. Any member found at one of them can supply
+    /// the addresses of others.
     pub fn places(&self) -> Vec<&str> {
         let known = self.founders().iter().flat_map(|founder| [self.address_of(founder.member), Some(founder.address.as_str())]);
         self.distinct([self.gossip.former.as_deref()].into_iter().chain(known).flatten())
     }
 
-    /// Each once, in this order, and none where this peer is itself.
+    /// Removes duplicates and this peer's own address, preserving order.
     fn distinct<'a>(&self, places: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
         let mut seen = BTreeSet::from([self.config.address.as_str()]);
         places.filter(|place| !place.is_empty() && seen.insert(place)).collect()
     }
 
-    /// Says for people if this peer's wall clock is more than a minute off the middle of its peers'; None while it is fine.
+    /// A human-readable warning if the wall clock is more than a minute off the median of the other peers' clocks.
     pub fn clock_trouble(&self) -> Option<String> {
         self.gossip.swim.clock_trouble(moment(self.now))
     }
 
-    /// True if this peer may drop what is over by its wall clock: it has measured those of others, and is near them; or there are no others.
+    /// True if the wall clock is safe for dropping expired data: it is close to the measured clocks of other members, or there are
+    /// no others.
     pub(super) fn believes_its_clock(&self) -> bool {
         let is_alone = self.founders().len() <= 1;
         self.clock_trouble().is_none() && (is_alone || self.gossip.swim.is_clock_right(moment(self.now)))
     }
 
-    /// The members are known from now on.
+    /// Initializes gossip with the member list and the persisted member records.
     pub(super) fn gossip_with_members(&mut self, now: Now) {
         let members: Vec<MemberId> = self.founders().iter().map(|founder| founder.member).collect();
         self.gossip.swim.set_members(moment(now), members);
@@ -174,7 +174,7 @@ impl Peer {
         for (to, said) in out.sends {
             outbox.push(Output::Send { to: smallvec![to], message: Message::Gossip(Box::new(said)), after: Position(0) });
         }
-        // Its own address is written down with the first that it learns of others.
+        // This peer's own address is persisted along with the first record learned from others.
         if !out.learnt.is_empty() {
             self.replica.store_mut().remember_member(self.gossip.swim.own_record());
         }
@@ -198,7 +198,7 @@ impl Peer {
         }
     }
 
-    /// Tells the rest of the peer if a member has become reachable, or is so no more.
+    /// Notifies the rest of the peer if a member's reachability has changed.
     fn tell_reach(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
         let is_reachable = self.links.contains_key(&member) && !self.gossip.swim.is_dead(member);
         let was_reachable = self.gossip.reachable.contains(&member);

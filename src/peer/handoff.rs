@@ -1,4 +1,4 @@
-//! A peer among stand-ins: whom it stands in for, who stands in for the owners of its writes, and handing over what it owes.
+//! Hinted handoff: selects fallback nodes, accepts hints for owners that are down, and delivers them.
 
 use super::replica::Task;
 use super::{Now, Output, Peer};
@@ -11,17 +11,17 @@ use crate::ring::{MemberId, PartitionId};
 use crate::storage::StoreError;
 use smallvec::smallvec;
 
-/// In which capacity a peer takes an entry in.
+/// The role in which a peer stores an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Capacity {
     /// It owns the key.
     Owner,
-    /// It keeps the entry for owners that are down.
+    /// It is a fallback node and stores a hint for owners that are down.
     StandIn,
 }
 
 impl Peer {
-    /// Who can be reached of a partition's preference list. Nothing is listed while all owners can be.
+    /// The down owners and live fallback nodes in a partition's preference list. Both are empty while all owners are live.
     pub(super) fn walk_of(&self, partition: PartitionId) -> Walk {
         if self.are_all_live() {
             return Walk::default();
@@ -31,7 +31,7 @@ impl Peer {
         Walk { down, stand_ins }
     }
 
-    /// The live members that do not own a partition, in the order in which they stand in.
+    /// The live fallback nodes of a partition, in preference order.
     pub(super) fn live_stand_ins(&self, partition: PartitionId) -> impl Iterator<Item = MemberId> {
         let placement = self.placement.as_ref();
         let all = placement
@@ -44,7 +44,7 @@ impl Peer {
         self.owners.own.get(usize::from(partition.0)).is_some_and(|is_own| *is_own)
     }
 
-    /// In which capacity this peer takes an entry in; else why it does not, for people.
+    /// The role in which this peer would store an entry, or a human-readable reason to reject it. `owed` lists the hint targets.
     pub(super) fn capacity_for(&self, key: &[u8], owed: &[MemberId]) -> Result<(PartitionId, Capacity), String> {
         let Some(placement) = &self.placement else {
             return Err(format!("{} belongs to no cluster yet", self.config.name));
@@ -56,17 +56,17 @@ impl Peer {
         if self.is_owner(partition) {
             return Ok((partition, Capacity::Owner));
         }
-        // A debt to somebody who is no owner could never be paid.
+        // A hint for a non-owner could never be delivered.
         if !owed.is_empty() && owed.iter().all(|member| self.owners_of(partition).contains(member)) {
             return Ok((partition, Capacity::StandIn));
         }
         Err(format!("{} does not own partition {}", self.config.name, partition.0))
     }
 
-    /// Hands over what is owed to whoever can be reached, as fast as they take it.
+    /// Delivers hints to reachable targets, as fast as their send windows allow.
     pub(super) fn pay_hints(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let store = self.replica.store();
-        // That something was paid has to be written down, and gives back more room than it takes.
+        // A delivery needs a WAL record. Like a delete, it frees more space than it uses.
         if store.hints() == 0 || !store.takes_removals() {
             return;
         }
@@ -80,7 +80,7 @@ impl Peer {
         }
     }
 
-    /// When something may be handed over that nothing else brings up (monotonic milliseconds). On a full disk that is when there is room.
+    /// The next hint delivery timer (monotonic milliseconds). `None` while the disk has no space to record a delivery.
     pub(super) fn next_payment(&self) -> Option<u64> {
         if self.replica.store().takes_removals() { self.handoff.next_wake() } else { None }
     }
@@ -100,12 +100,12 @@ impl Peer {
         }
     }
 
-    /// The record of a hint that is to be paid is in memory: it goes.
+    /// Sends a hint, provided that its record is in memory.
     pub(super) fn try_pay(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) -> Result<(), StoreError> {
         let Some(payment) = self.handoff.payment(id).cloned() else { return Ok(()) };
         match self.replica.store_mut().hint_to_pay(payment.partition, &payment.key)? {
             Some((entry, position)) if position == payment.position => {
-                // By a clock that cannot be believed nothing has expired.
+                // Drop expired versions only if the wall clock is trusted.
                 let entry = match self.believes_its_clock() {
                     true => without_expired(&entry, now.wall_ms).unwrap_or(entry),
                     false => entry,
@@ -123,13 +123,13 @@ impl Peer {
                     self.on_hint_paid(payment.member, id);
                 }
             }
-            // It has grown since, and has its turn later; or nobody needs it any more.
+            // The hint has been updated and will be sent from its new LSN, or it is no longer needed.
             _ => self.handoff.cancel(id),
         }
         Ok(())
     }
 
-    /// An answer to a hint, if it is one. False: it belongs to something else.
+    /// Handles the response to a hint delivery. Returns false if `id` is not a delivery.
     pub(super) fn on_hint_applied(&mut self, now: Now, from: MemberId, id: OperationId, applied: &Applied) -> bool {
         if self.handoff.payment(id).is_none() {
             return false;
@@ -145,7 +145,7 @@ impl Peer {
         true
     }
 
-    /// The record of a hint cannot be read: it has its turn again later.
+    /// Backs off after a hint's record could not be read. The hint is retried later.
     pub(super) fn on_hint_unreadable(&mut self, now: Now, id: OperationId, reason: &str) {
         if let Some(member) = self.handoff.payment(id).map(|payment| payment.member) {
             tracing::warn!(owed_to = ?member, reason, "what is owed to a peer cannot be read");
@@ -159,7 +159,7 @@ impl Peer {
         }
     }
 
-    /// What this peer owes, for people.
+    /// The pending hints per target, for the status report.
     pub(super) fn debts(&self, now: Now) -> Vec<DebtStatus> {
         let status = |debt: crate::storage::Debt| {
             let founder = self.founders().iter().find(|founder| founder.member == debt.member);

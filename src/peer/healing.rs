@@ -1,5 +1,5 @@
-//! Healing: a record that the disk has damaged is fetched from the other owners, while the tasks of its key wait. What is kept for owners that are down
-//! is healed like what is owned.
+//! Corruption repair: a corrupt record is rebuilt from other replicas while the tasks for its key wait. Hints are repaired in the
+//! same way as owned keys.
 
 use super::replica::Task;
 use super::{Now, Output, Peer};
@@ -10,17 +10,17 @@ use crate::vclock::{Entry, Seen, Version, pack, unpack};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Records that are being healed.
+/// Running and queued repairs.
 #[derive(Debug, Default)]
 pub(super) struct Healings {
     by_place: BTreeMap<(PartitionId, Bytes), Healing>,
     places: BTreeMap<OperationId, (PartitionId, Bytes)>,
-    /// Keys of which nobody has asked for the record, which is bad all the same: they are healed when there is room.
+    /// Corrupt keys that no request is waiting for. They are repaired as `HEALINGS_MAX` allows.
     queue: VecDeque<(PartitionId, Bytes)>,
 }
 
 impl Healings {
-    /// True if nothing is being healed, or is to be.
+    /// True if no repair is running or queued.
     pub(super) fn are_none(&self) -> bool {
         self.by_place.is_empty() && self.queue.is_empty()
     }
@@ -32,26 +32,26 @@ struct Healing {
     lost: Damaged,
     answers: BTreeMap<MemberId, Entry>,
     begun_ms: u64,
-    /// When everybody is asked again (monotonic milliseconds).
+    /// When to query all members again (monotonic milliseconds).
     ask_ms: u64,
 }
 
-/// What becomes of a lost record.
+/// How to rebuild a corrupt record.
 struct Verdict {
-    /// The versions that it held, or that take the place of what it held.
+    /// The versions that the record held, or their replacements.
     versions: Vec<Version>,
-    /// What to take in after that.
+    /// The merged responses, applied after the record is rebuilt.
     merged: Entry,
-    /// What had been seen here, of the whole partition, and nobody accounts for: part of that may have been live in the record, and is lost.
+    /// Dots in the local partition clock that no response accounts for. Any that were live in the record are lost.
     unaccounted: Seen,
 }
 
-/// What cannot be read.
+/// The metadata of a corrupt record.
 #[derive(Clone, Debug)]
 enum Damaged {
-    /// The record of a key that is owned here.
+    /// The record of an owned key.
     Record(Lost),
-    /// That of what is kept of a key for its owners.
+    /// The record of a hint.
     Hint(LostHint),
 }
 
@@ -64,19 +64,19 @@ impl Damaged {
     }
 }
 
-/// Tasks of the key wait for this long; then they are refused, and others serve them (milliseconds).
+/// How long a key's tasks wait for a repair. They are then rejected, so that other replicas serve them.
 const TASKS_WAIT_MS: u64 = 1_000;
-/// Everybody is asked again this often (milliseconds).
+/// Interval between repeated queries to all members.
 const ASK_AGAIN_MS: u64 = 1_000;
-/// What all deny is given up after this long (milliseconds): what was on its way has arrived by then.
+/// Versions that no member has are declared lost after this long, by when in-flight messages have arrived.
 const GIVE_UP_MS: u64 = 5_000;
-/// Records that nobody has asked for are healed while fewer than this many healings are under way.
+/// Background repairs start only while fewer than this many repairs are running.
 const HEALINGS_MAX: usize = 64;
-/// The ticket of tasks that wait for a healing: no read of the disk has it.
+/// The ticket of tasks waiting for a repair. No disk read uses it.
 const NO_TICKET: u64 = 0;
 
 impl Peer {
-    /// A key's record is damaged: its tasks wait until it is healed.
+    /// Starts or joins the repair of a corrupt record, and holds `tasks` until it finishes or `TASKS_WAIT_MS` has passed.
     pub(super) fn heal(
         &mut self,
         now: Now,
@@ -107,7 +107,7 @@ impl Peer {
         self.wake_healings(now, outbox);
     }
 
-    /// What is known of the record of a key without reading it.
+    /// The in-memory metadata of a key's record.
     fn damaged(&self, (partition, key): &(PartitionId, Bytes)) -> Option<Damaged> {
         let store = self.replica.store();
         match self.is_owner(*partition) {
@@ -116,7 +116,7 @@ impl Peer {
         }
     }
 
-    /// Bad places of the log have been found, and these keys lie in them: they are healed, too, and then the next start can pass over the places.
+    /// Queues repairs for the keys in corrupt WAL ranges. Once all are repaired, the next startup can skip those ranges.
     pub(super) fn on_damage(&mut self, now: Now, keys: Vec<(PartitionId, Bytes)>, outbox: &mut Vec<Output>) {
         self.healings.queue.extend(keys);
         self.heal_queued(now, outbox);
@@ -126,7 +126,7 @@ impl Peer {
         while self.healings.by_place.len() < HEALINGS_MAX
             && let Some(place) = self.healings.queue.pop_front()
         {
-            // A task that waits for the record will find by itself that it is bad.
+            // A task already waiting for the record will detect the corruption itself.
             if self.replica.store().is_in_gap(&place) && !self.replica.is_held(&place) {
                 self.heal(now, place, VecDeque::new(), "nobody has asked for it, but it lies beside one that is damaged", outbox);
             }
@@ -134,17 +134,17 @@ impl Peer {
         self.replica.store_mut().close_gaps();
     }
 
-    /// How many records are being healed.
+    /// The number of running repairs.
     pub(super) fn healings(&self) -> usize {
         self.healings.by_place.len()
     }
 
-    /// When a healing wants to be woken (monotonic milliseconds).
+    /// The next repair timer (monotonic milliseconds).
     pub(super) fn next_healing(&self) -> Option<u64> {
         self.healings.by_place.values().map(|healing| healing.ask_ms).min()
     }
 
-    /// Asks everybody again, refuses the tasks that have waited for long, gives up what all deny.
+    /// Queries all members again, rejects timed-out tasks, and gives up on versions that no member has.
     pub(super) fn wake_healings(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let due = |healing: &&mut Healing| now.monotonic_ms >= healing.ask_ms;
         let mut late = Vec::new();
@@ -152,7 +152,7 @@ impl Peer {
             let Some(healing) = Some(healing).filter(due) else { continue };
             healing.ask_ms = now.monotonic_ms + ASK_AGAIN_MS;
             let fetch = Fetch { operation: healing.operation, key: place.1.clone(), mode: FetchMode::Full, hash: 0 };
-            // Whoever is no owner may keep a hint of it.
+            // Non-owners may hold a hint for the key.
             let others = self.placement.iter().flat_map(|placement| placement.members()).map(|founder| founder.member);
             for member in others.filter(|member| *member != self.me) {
                 self.effects.send(member, Message::Fetch(fetch.clone()));
@@ -170,7 +170,7 @@ impl Peer {
         }
     }
 
-    /// Somebody has told what it holds of a key whose record is lost here. False if the question was another one.
+    /// Handles a member's response to a repair query. Returns false if the response belongs to no repair.
     pub(super) fn on_fetched_for_healing(&mut self, now: Now, from: MemberId, fetched: &Fetched, outbox: &mut Vec<Output>) -> bool {
         let Some(place) = self.healings.places.get(&fetched.operation).cloned() else { return false };
         if fetched.mode == FetchMode::Full
@@ -184,7 +184,7 @@ impl Peer {
         true
     }
 
-    /// Writes the key down anew if the answers allow it, and lets its tasks go on.
+    /// If the responses suffice, rewrites the record and resumes the key's tasks.
     fn settle_healing(&mut self, now: Now, place: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
         let Some(healing) = self.healings.by_place.get(place) else { return };
         let lost = match healing.lost.clone() {
@@ -197,7 +197,7 @@ impl Peer {
         let store = self.replica.store_mut();
         if store.mend(place.0, &place.1, &lost, versions).is_some() {
             tracing::info!(partition = place.0.0, given_up, "a damaged record has been written anew");
-            // What the others have beside it comes in as ever.
+            // Any additional versions from the other replicas go through the normal merge.
             if let Err(error) = self.replica.store_mut().take(place.0, &place.1, &pack(&merged), None) {
                 tracing::warn!(
                     ?error,
@@ -218,11 +218,11 @@ impl Peer {
         self.go_on(now, place, outbox);
     }
 
-    /// The same for what is kept of a key for its owners.
+    /// Like `settle_healing`, for a hint.
     fn settle_hint(&mut self, now: Now, place: &(PartitionId, Bytes), lost: &LostHint, outbox: &mut Vec<Output>) {
         let Some(healing) = self.healings.by_place.get(place) else { return };
         let present = self.replica.store().lost_hint(place.0, &place.1);
-        // Handed over from memory meanwhile, or replaced: then there is nothing to heal.
+        // No repair is needed if the hint has since been delivered from memory or replaced.
         if present.is_some_and(|present| present.location == lost.location) {
             let Some((entry, given_up)) = self.verdict_of_hint(now, place.0, healing, lost) else { return };
             let store = self.replica.store_mut();
@@ -247,7 +247,7 @@ impl Peer {
         self.go_on(now, place, outbox);
     }
 
-    /// Nothing is to be healed any more in this place.
+    /// Resumes a key's tasks after its repair, and starts queued repairs.
     fn go_on(&mut self, now: Now, place: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
         for task in self.replica.release(place, NO_TICKET) {
             self.run_in_order(now, place.0, task, outbox);
@@ -255,7 +255,7 @@ impl Peer {
         self.heal_queued(now, outbox);
     }
 
-    /// What becomes of the lost record. None: not yet.
+    /// Decides how to rebuild the record, or returns `None` to keep waiting.
     fn verdict(&self, now: Now, (partition, key): &(PartitionId, Bytes), healing: &Healing, lost: &Lost) -> Option<Verdict> {
         let brought_back = |versions, merged| Some(Verdict { versions, merged, unaccounted: Seen::new() });
         let merged = healing.merged();
@@ -268,35 +268,35 @@ impl Peer {
             if self.replica.store().is_lost_state(key, lost, &same) {
                 return brought_back(same, merged);
             }
-            // It has been replaced since, and this replica was only behind.
+            // The version has been superseded, and this replica was merely stale.
             let is_gone = !answer.is_live(dot) && answer.context().contains(dot);
             if is_gone && self.owners_of(*partition).contains(member) {
                 return brought_back(Vec::new(), merged);
             }
         }
-        // A dot that is live there and was seen here may have been live here, too.
+        // A dot that is live elsewhere and is in the local clock may have been live here too.
         let versions: Vec<Version> = merged.versions().iter().filter(|version| lost.clock.contains(version.dot)).cloned().collect();
         let told = told_by(&merged);
-        // Whatever was live here has been seen elsewhere: it is live there, or gone.
+        // If the responses account for the whole local clock, every lost version is either live or superseded elsewhere.
         let mut unaccounted = lost.clock.clone();
         unaccounted.subtract(&told);
         let is_told_of_all = unaccounted.is_empty();
-        // They have seen more since, and the rest is just what was here. Or nothing of it is left, replaced, removed or expired: whoever
-        // has not answered could add nothing to that.
+        // Further responses can add nothing if these versions match the lost state exactly, or if every lost version has been
+        // superseded, deleted or expired.
         if self.replica.store().is_lost_state(key, lost, &versions) || (is_told_of_all && versions.is_empty()) {
             return brought_back(versions, merged);
         }
         if !self.have_all_answered(now, *partition, healing) {
             return None;
         }
-        // All owners have been heard: what is live among them is gone for none of them.
+        // All owners have responded, so no owner has superseded a version that survived the merge.
         (is_told_of_all || healing.is_old(now)).then_some(Verdict { versions, merged, unaccounted })
     }
 
-    /// What takes the place of a lost hint, and whether something may be lost by it. None: not yet.
+    /// The replacement for a corrupt hint, and whether data may have been lost. Returns `None` to keep waiting.
     ///
-    /// It says what the lost one said: of each of its versions that it is live, as somebody has it, or that it is gone; its context is known. What
-    /// nobody has seen is left out, as if it had never come here.
+    /// The hint's context and dots are known. Each version is restored if it is live elsewhere, or recorded as superseded. A dot
+    /// that no member has seen is omitted, as if it had never arrived.
     fn verdict_of_hint(&self, now: Now, partition: PartitionId, healing: &Healing, lost: &LostHint) -> Option<(Entry, bool)> {
         let merged = healing.merged();
         let mut unknown = lost.live.clone();
@@ -315,7 +315,7 @@ impl Peer {
         Some((Entry::new(versions, context), given_up))
     }
 
-    /// True if everybody has told what it holds. After a while whoever is no owner may be silent.
+    /// True if all members have responded. After `GIVE_UP_MS`, only the owners are required.
     fn have_all_answered(&self, now: Now, partition: PartitionId, healing: &Healing) -> bool {
         let may_be_silent = |member: MemberId| healing.is_old(now) && !self.owners_of(partition).contains(&member);
         let is_answered = |member: MemberId| member == self.me || healing.answers.contains_key(&member) || may_be_silent(member);
@@ -330,7 +330,7 @@ impl Peer {
 }
 
 impl Healing {
-    /// What all answers say together.
+    /// The merge of all responses.
     fn merged(&self) -> Entry {
         self.answers.values().fold(Entry::default(), |mut merged, answer| {
             merged.merge(answer.clone());
@@ -338,13 +338,13 @@ impl Healing {
         })
     }
 
-    /// True if what was on its way when it began has arrived.
+    /// True once messages that were in flight when the repair started can be assumed to have arrived.
     fn is_old(&self, now: Now) -> bool {
         now.monotonic_ms >= self.begun_ms + GIVE_UP_MS
     }
 }
 
-/// The dots that an entry has seen, live or gone.
+/// All dots that an entry has seen, live or superseded.
 fn told_by(entry: &Entry) -> Seen {
     let mut told: Seen = entry.context().clone();
     entry.dots().for_each(|dot| told.insert(dot));

@@ -1,69 +1,69 @@
-//! What a peer is told, and what it wants done: all that passes between it and its driver.
+//! The inputs and outputs exchanged between a peer and its driver.
 
 use crate::message::{Message, Position, Recipients, Reply, Request};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskJob};
 use crate::vclock::{Actor, Start};
 
-/// The time, as a driver tells it.
+/// The current time, supplied by the driver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Now {
-    /// Milliseconds of a clock that never goes back. For timers.
+    /// Monotonic milliseconds, for timers.
     pub monotonic_ms: u64,
-    /// Milliseconds since 1970, as far as this machine knows. For timestamps and expiry.
+    /// Local wall clock in Unix milliseconds, for timestamps and expiry.
     pub wall_ms: u64,
 }
 
-/// Who asked: a client connection, numbered by the driver, and the request's id on it.
+/// Identifies a client request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Origin {
-    /// The connection.
+    /// The connection id, assigned by the driver.
     pub client: u64,
-    /// The request.
+    /// The request id within the connection.
     pub request: u64,
 }
 
-/// One thing that happens to a peer.
+/// An event for the peer to handle.
 #[derive(Debug)]
 pub enum Input {
-    /// A link to a member is up: hellos are exchanged and checked.
+    /// A link to a member is up and its handshake has been validated.
     LinkUp {
         /// The member.
         member: MemberId,
         /// The actor under which its store writes.
         actor: Actor,
-        /// Its start.
+        /// Its generation.
         start: Start,
     },
-    /// The link is gone.
+    /// The link to a member has closed.
     LinkDown {
         /// The member.
         member: MemberId,
     },
-    /// A message came over the link to a member.
+    /// A message from another member.
     Message {
-        /// The member.
+        /// The sender.
         from: MemberId,
-        /// The start in which it said this: that of the link.
+        /// The sender's generation, from the link's handshake.
         start: Start,
         /// The message.
         message: Message,
     },
-    /// A client asks.
+    /// A client request.
     Request {
-        /// Who.
+        /// Where to send the response.
         from: Origin,
-        /// What.
+        /// The request.
         request: Request,
     },
     /// A disk job is finished.
     Disk(DiskDone),
-    /// The time of [`Peer::next_wake`](super::Peer::next_wake) has come.
+    /// The timer requested by [`Peer::next_wake`](super::Peer::next_wake) has fired.
     Wake,
 }
 
 impl Input {
-    /// How many keys it may be about, and at least one: so many things it brings to be done.
+    /// The number of work items in this input: one per replicated write, and at least one.
     #[inline]
     pub fn parts(&self) -> usize {
         match self {
@@ -73,46 +73,48 @@ impl Input {
     }
 }
 
-/// One thing that a peer wants done.
+/// An action for the driver to perform.
 #[derive(Debug)]
 pub enum Output {
-    /// Send a message to some members once [`Peer::released`](super::Peer::released) has reached `after`; to none whose link is down.
+    /// Send a message once [`Peer::released`](super::Peer::released) has reached `after`. Skip members whose link is down.
     Send {
-        /// The members.
+        /// The recipients.
         to: Recipients,
         /// The message.
         message: Message,
-        /// The position on which it stands; `Position(0)`: at once.
+        /// The LSN that must be durable first. `Position(0)` means immediately.
         after: Position,
     },
-    /// Answer a client once [`Peer::released`](super::Peer::released) has reached `after`.
+    /// Respond to a client once [`Peer::released`](super::Peer::released) has reached `after`.
     Reply {
         /// The client.
         to: Origin,
-        /// The answer.
+        /// The response.
         reply: Reply,
-        /// The position on which it stands.
+        /// The LSN that must be durable first.
         after: Position,
     },
-    /// Run a disk job, in any order with other jobs, and answer with [`Input::Disk`]. Log writes come by [`Peer::take_log_write`](super::Peer::take_log_write) instead.
+    /// Run a disk job, in any order relative to other jobs, and report completion with [`Input::Disk`]. WAL writes come from
+    /// [`Peer::take_log_write`](super::Peer::take_log_write) instead.
     Disk(DiskJob),
-    /// The others know that this peer runs from an old or second copy of its folder: note it in the folder, stop the process, tell why.
+    /// Other members have shown that this data directory is a stale or duplicate copy. Mark the directory, report the reason and
+    /// exit.
     Refused {
-        /// For people.
+        /// Human-readable reason.
         reason: String,
     },
-    /// This process has stood still for very long: close all connections, those of clients and links, and read nothing that lies in them.
+    /// The process was paused for a very long time. Close all client connections and links, and discard their unread data.
     HangUp,
-    /// The list of members has changed: keep a link to each of [`Peer::founders`](super::Peer::founders) but this one.
+    /// The member list has changed. Maintain a link to every other member in [`Peer::founders`](super::Peer::founders).
     Members,
-    /// Stop gracefully and start again: to recover an unreadable checkpoint, or to get a new range of dots.
+    /// Restart gracefully, to recover from an unreadable checkpoint or to get a new range of dots.
     StartAnew {
-        /// For people.
+        /// Human-readable reason.
         reason: String,
     },
-    /// The store can promise nothing any more: stop the process and tell why.
+    /// The store can no longer guarantee durability. Report the reason and exit.
     Halt {
-        /// For people.
+        /// Human-readable reason.
         reason: String,
     },
 }

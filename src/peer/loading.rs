@@ -1,12 +1,12 @@
-//! What waits for the keys of a partition that are on their way from their image (`storage::unloading`). Whatever is about one key waits with all else of that
-//! key (`replica`); here is what is about many.
+//! Defers scans and anti-entropy messages while a partition's index is reloaded from its checkpoint file (`storage::unloading`).
+//! Single-key tasks wait in the per-key queues of `replica` instead.
 
 use super::{Now, Output, Peer};
 use crate::message::{Comparing, Message, ScanAsk};
 use crate::ring::{MemberId, PartitionId};
 use crate::vclock::Start;
 
-/// Questions and answers that are taken up again when keys have come.
+/// Messages to handle again once a partition has been loaded.
 #[derive(Default, Debug)]
 pub(super) struct Loading {
     scans: Vec<(MemberId, ScanAsk)>,
@@ -14,7 +14,7 @@ pub(super) struct Loading {
 }
 
 impl Peer {
-    /// True if all keys that a scan asks for are in memory; else it waits for them.
+    /// True if the scan's partitions are loaded. Otherwise defers the scan.
     pub(super) fn can_scan(&mut self, from: MemberId, ask: &ScanAsk) -> bool {
         let partitions = ask.partitions.iter().map(|partition| PartitionId(*partition));
         let can = self.replica.store_mut().ensure_some_loaded(partitions);
@@ -24,8 +24,8 @@ impl Peer {
         can
     }
 
-    /// Gives a message of a comparison back if the keys that it is about are in memory, or it is about none; else it waits for them. To hear that both sides
-    /// hold the same takes no keys.
+    /// Returns an anti-entropy message if it can be handled now, or defers it until its partition is loaded. Finding that both
+    /// sides match does not need the index.
     pub(super) fn with_keys(&mut self, from: MemberId, start: Start, message: Comparing) -> Option<Comparing> {
         let partition = match &message {
             Comparing::Walk(walk) => Some(PartitionId(walk.partition)),
@@ -40,7 +40,7 @@ impl Peer {
         None
     }
 
-    /// The keys of a partition are in memory again: what has waited for them goes on.
+    /// Resumes the work that was waiting for a partition to load.
     pub(super) fn on_loaded(&mut self, now: Now, partition: PartitionId, outbox: &mut Vec<Output>) {
         for task in self.replica.release_loaded(partition) {
             self.run_in_order(now, partition, task, outbox);

@@ -1,8 +1,10 @@
-//! What this replica has seen and lost since: its clock says *seen*, its entry does not hold it, and nobody has replaced it.
+//! Tracks dots that this replica may have lost: they are in its partition clock, but neither stored nor superseded.
 //!
-//! Elsewhere "seen, and not held" means *gone*. Of a record that was given up, and of a copy that was dropped, it does not: a first try whose dots lay
-//! there alone took no effect in the end, and a retry must not be told that it did. It is not written down: an earlier start's first tries are
-//! forgotten with a dropped copy, and a folder with a record that was given up does not start again as it is.
+//! Normally a dot that is seen but not stored has been superseded. That inference fails after an unrepairable record or a dropped
+//! partition copy. A write whose dots existed only there has had no effect, so its retry must not report success.
+//!
+//! This state is not persisted: dropping a copy also discards the dedup entries of earlier generations, and a data directory with
+//! an unrepairable record cannot be restarted as it is.
 
 use crate::ring::PartitionId;
 use crate::vclock::{Actor, Dot, Seen};
@@ -17,12 +19,12 @@ pub(super) struct Losses {
 }
 
 impl Losses {
-    /// A key's record has been given up, which may have held these.
+    /// Records the dots that an unrepairable record may have held.
     pub fn note_record(&mut self, place: &(PartitionId, Bytes), lost: &Seen, own: Actor) {
         self.of_keys.entry(place.clone()).or_default().union_with(&of(own, lost));
     }
 
-    /// A copy of a partition has been dropped, which may have held these.
+    /// Records the dots that a dropped partition copy may have held.
     pub fn note_copy(&mut self, partition: PartitionId, lost: &Seen, own: Actor) {
         self.of_partitions.entry(partition).or_default().union_with(&of(own, lost));
     }
@@ -45,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_record_its_own_dots_are_lost_and_of_a_copy_those_of_all_its_keys() {
+    fn tracks_own_dots_per_lost_record_and_per_dropped_partition() {
         let (own, other) = (Actor(1), Actor(2));
         let dot = |actor, counter| Dot { actor, counter };
         let place = |partition, key: &'static str| (PartitionId(partition), Bytes::from_static(key.as_bytes()));

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, and who can be reached.
+//! Cluster membership and link state.
 
 use super::acquaintance::KnownStart;
 use super::{Linked, Now, Output, Peer};
@@ -6,35 +6,35 @@ use crate::message::Position;
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId, Placement};
 use crate::vclock::{Actor, Start};
 
-/// What to do when the newest folder is gone.
+/// Operator advice for when the newest data directory is lost.
 pub(super) const QUARANTINE: &str = "if that is lost, run `henge serve --quarantine` once with its usual flags";
 
-/// What a peer says of itself at the beginning of a link.
+/// The identity that a peer presents in the link handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Introduction {
     /// The member.
     pub member: MemberId,
     /// The actor under which its store writes.
     pub actor: Actor,
-    /// Its start.
+    /// Its generation.
     pub start: Start,
-    /// The start before, as its folder has it; 0 for a new one.
+    /// The previous generation recorded in its data directory, or 0 for a new directory.
     pub previous: Start,
-    /// The starts before that one, as far as its folder has them: the newest first.
+    /// The recorded generations before `previous`, newest first.
     pub earlier: Vec<Start>,
-    /// Drawn at this start: tells twins of one start number apart.
+    /// Random value drawn at startup, which distinguishes two processes with the same generation.
     pub nonce: u64,
     /// Its cluster, if it has been formed.
     pub cluster: Option<ClusterId>,
-    /// Where it is reached.
+    /// Its advertised address.
     pub address: String,
-    /// What people call it.
+    /// Its human-readable name.
     pub name: String,
 }
 
 impl Introduction {
-    /// True if its folder knows nothing of an earlier start that this member has had: then it is an old copy of another one. Its own starts it
-    /// knows, up to where its memory ends; of what lies behind that nothing can be told.
+    /// True if `start`, an earlier generation of this member, is missing from the data directory's history, which makes the
+    /// directory a stale copy. The history is bounded, so the result is false for generations before its oldest entry.
     pub fn lacks(&self, start: Start) -> bool {
         let mut past = [self.previous].into_iter().chain(self.earlier.iter().copied());
         let oldest = self.earlier.last().map_or(self.previous, |last| *last);
@@ -43,7 +43,7 @@ impl Introduction {
 }
 
 impl Peer {
-    /// What this peer says of itself.
+    /// This peer's handshake identity.
     pub fn introduction(&self) -> Introduction {
         let mut past = self.replica.store().past_starts();
         Introduction {
@@ -59,7 +59,7 @@ impl Peer {
         }
     }
 
-    /// Checks that another peer belongs to the same cluster, and is a member. The error is for people, and names both sides.
+    /// Checks that another peer is a member of the same cluster. The error is human-readable and names both sides.
     pub(super) fn check_membership(&self, other: &Introduction) -> Result<(), String> {
         let me = self.introduction();
         let who = |peer: &Introduction| format!("{} at {} (member {:?})", peer.name, peer.address, peer.member);
@@ -91,12 +91,13 @@ impl Peer {
         Ok(())
     }
 
-    /// Why another peer runs from an old copy of its folder, if it does. A disk cannot notice that it is one, and its new start number
-    /// is above all others. But this store has seen what the member wrote in starts of which the copy knows nothing: going on from it would
-    /// take back what was acknowledged.
+    /// Returns a reason if local fences or writes prove that another peer runs from a stale copy of its data directory.
+    ///
+    /// The copy cannot detect this itself, and its new generation is higher than all earlier ones. But this store has seen the
+    /// member's writes from generations that the copy lacks, and continuing from the copy would roll back acknowledged writes.
     pub fn old_copy(&self, other: &Introduction) -> Option<String> {
         let store = self.replica.store();
-        // A promise names a start that the actor has really had, or says that the actor has ended.
+        // A fence's bound is either a real generation of the actor or the marker for an ended actor.
         let fenced = store.fence(other.actor).filter(|below| *below > other.start || other.lacks(*below));
         if let Some(below) = fenced {
             let has_ended = if below == Start(u32::MAX) { "its actor has ended" } else { "newer starts of it have been met" };
@@ -116,7 +117,7 @@ impl Peer {
         })
     }
 
-    /// The members, this one included; nobody before the cluster was formed.
+    /// All members, including this one. Empty until the cluster is formed.
     pub fn founders(&self) -> &[Founder] {
         self.placement.as_ref().map_or(&[], Placement::members)
     }
@@ -138,30 +139,31 @@ impl Peer {
         }
     }
 
-    /// A member can be reached from now on.
+    /// Called when a member becomes reachable.
     pub(super) fn on_member_up(&mut self, now: Now, member: MemberId, _outbox: &mut Vec<Output>) {
         self.compare_with_returned(now, member);
         self.closing.look_soon(now.monotonic_ms);
     }
 
-    /// A member cannot be reached any more: whatever waits for it goes on without it.
+    /// Called when a member becomes unreachable. Work that was waiting for it continues without it.
     pub(super) fn on_member_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
         self.stop_comparing_with(now, member);
         self.on_link_lost(member, outbox);
         self.closing.on_member_down(now.monotonic_ms, member);
     }
 
-    /// Whether what a start of a member says counts.
+    /// Whether messages from this generation of a member are accepted.
     pub(super) fn may_say(&self, from: MemberId, start: Start) -> bool {
         self.is_current(from, start) && !self.is_fenced(from, start)
     }
 
-    /// Whether a message counts: whoever knows a newer start of a member refuses what its older ones have said.
+    /// False if the member is linked with a newer generation.
     fn is_current(&self, from: MemberId, start: Start) -> bool {
         self.links.get(&from).is_none_or(|known| start >= known.start)
     }
 
-    /// Takes in change 0, once. Answers with the position that must be durable before it counts; the error is for people.
+    /// Applies the bootstrap membership change (change 0), idempotently. Returns the LSN that must be durable before it is
+    /// acknowledged, or a human-readable error.
     pub(super) fn form(&mut self, now: Now, change: Change, outbox: &mut Vec<Output>) -> Result<Position, String> {
         let placement = Placement::from_changes(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
         if let Some(mine) = &self.placement {
@@ -204,12 +206,12 @@ impl Peer {
     }
 }
 
-/// Who owns the partitions.
+/// Partition ownership, indexed by partition.
 #[derive(Default, Debug)]
 pub(super) struct Owners {
-    /// The owners of each by their ids.
+    /// The owners of each partition.
     pub all: Vec<Vec<MemberId>>,
-    /// True for those that this peer owns: that is asked about every message.
+    /// Whether this peer is an owner. Precomputed because every message needs it.
     pub own: Vec<bool>,
 }
 

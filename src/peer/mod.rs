@@ -1,11 +1,11 @@
-//! A peer is a function: `step(now, input, outbox)`.
+//! The sans-I/O core of a peer: `step(now, input, outbox)`.
 //!
-//! It takes one input at a time (a message, a client's request, a finished disk job, a due timer) and answers with data. It never
-//! sleeps, spawns, locks, reads a clock, draws its own randomness or touches a socket. Two small drivers run it: tokio in
-//! `server/`, the simulator in `sim/`.
+//! A peer handles one input at a time (a message, a client request, a finished disk job, a timer) and returns its outputs as data.
+//! It never sleeps, spawns, locks, reads a clock, uses unseeded randomness or touches a socket. Two drivers run it: tokio in
+//! `server/` and the simulator in `sim/`.
 //!
-//! Every output that promises something names the log position on which it stands; the driver lets it go when the log is durable
-//! that far. What only informs (replicate messages, questions) goes at once.
+//! Acks and read responses carry an LSN (`Position`), and the driver holds them until the write-ahead log (WAL) is durable up to
+//! it. Replication and read requests are sent immediately.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -81,29 +81,29 @@ use sequence::Sequences;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use words::Words;
 
-/// What a peer is told about itself.
+/// The configuration of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerConfig {
-    /// What people call it.
+    /// Human-readable name.
     pub name: String,
-    /// Where others reach it: `host:port`.
+    /// Advertised address, as `host:port`.
     pub address: String,
-    /// Its failure zone.
+    /// Failure zone.
     pub zone: String,
-    /// Its share of the data, relative to the others.
+    /// Share of the data, relative to the other members.
     pub weight: u16,
-    /// True: a read that waits longer than usual asks one replica more, and slow ones are asked last.
+    /// Enables hedged reads: a read that takes longer than usual queries one more replica, and slow replicas are queried last.
     pub hedges: bool,
 }
 
-/// Who is at the other end of a link.
+/// The actor and generation at the remote end of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Linked {
     actor: Actor,
     start: Start,
 }
 
-/// A peer: the composition of all machines over one store.
+/// A peer: the protocol state machines composed over one store.
 #[derive(Debug)]
 pub struct Peer {
     config: PeerConfig,
@@ -114,7 +114,7 @@ pub struct Peer {
     owners: Owners,
     /// The links that are up.
     links: BTreeMap<MemberId, Linked>,
-    /// The newest start of each member that a link was up to.
+    /// The newest generation of each member seen on a link.
     met: BTreeMap<MemberId, KnownStart>,
     gossip: Gossiping,
     clock: HybridClock,
@@ -122,34 +122,34 @@ pub struct Peer {
     folding: Folding,
     operations: Operations,
     sequences: Sequences,
-    /// When each operation is looked at again: for its deadline, and to ask again whoever has not answered.
+    /// When each operation is next checked for a timeout or a retransmission, earliest first.
     checks: VecDeque<(u64, OperationId)>,
-    /// How often what has had no answer may be asked again.
+    /// Retransmission budget.
     asking_again: Budget,
-    /// What it has said to itself.
+    /// Loopback queue.
     words: Words,
-    /// What it has to say of writes, in this turn.
+    /// Write acks to send at the end of this batch.
     acknowledgements: Vec<Acknowledgement>,
     effects: Effects,
-    /// What it owes and is paying.
+    /// Hint delivery state.
     handoff: Handoff,
-    /// When to learn what from whom.
+    /// Anti-entropy schedule.
     rounds: Rounds,
     pulls: Pulls,
     paces: Paces,
     confirming: Confirming,
     counts: RequestCounts,
     repairs: u64,
-    /// Reads that were answered with the help of stand-ins.
+    /// Number of reads served with the help of fallback nodes.
     stood_in: u64,
-    /// The time of the present step.
+    /// The time of the current step.
     now: Now,
     started_ms: u64,
     stripped_ms: u64,
     expiring: Expiring,
     drain: Drain,
     stopping: bool,
-    /// What is taken now has arrived while the process stood still for very long.
+    /// The current batch arrived during a very long process pause, so its messages and requests are discarded.
     is_hanging_up: bool,
     closing: Closing,
     strangers: Strangers,
@@ -158,28 +158,28 @@ pub struct Peer {
     losses: Losses,
     /// Partitions that count as complete though acknowledged writes may be missing.
     doubtful: BTreeSet<PartitionId>,
-    /// What people have to know, as long as this process runs.
+    /// Operator alarms, kept until the process exits.
     alarms: Vec<String>,
-    /// Memory that the process takes beside this peer (bytes), as its driver says.
+    /// Process memory used outside this peer (bytes), as reported by the driver.
     beside: usize,
-    /// The same when it was weighed last.
+    /// The value of `beside` at the last memory accounting.
     beside_weighed: usize,
     rng: ChaCha8Rng,
-    /// Says whom the reads of this turn ask; drawn anew for each.
+    /// Random salt, drawn per batch, that selects the replicas its reads query.
     turn: u128,
 }
 
-/// An operation is looked at this often (milliseconds): the granularity of deadlines, and after how long a lost message is sent again.
+/// Interval between checks of an operation: the granularity of deadlines, and the retransmission timeout.
 const CHECK_MS: u64 = 250;
 
-/// Explicit contexts are held against the clocks at most this often (milliseconds): what the clock has seen meanwhile costs nothing any more.
+/// Minimum interval between passes that shrink explicit contexts by removing dots the partition clock now contains.
 const STRIP_MS: u64 = 1_000;
 
-/// Memory is weighed at once when what is taken beside the peer has changed by one in so many bytes of all that there may be.
+/// Memory is recounted immediately when the driver's overhead changes by more than `1 / BESIDE_SHARE` of the memory limit.
 const BESIDE_SHARE: usize = 64;
 
 impl Peer {
-    /// A peer over an opened store. `seed` feeds all of its randomness.
+    /// Creates a peer over an open store. All of its randomness derives from `seed`.
     pub fn new(mut store: Store, config: PeerConfig, seed: u64, now: Now) -> Peer {
         let placement = match store.membership() {
             [] => None,
@@ -243,21 +243,23 @@ impl Peer {
         peer
     }
 
-    /// Takes one input and appends to the outbox what it leads to.
+    /// Handles one input and appends the resulting outputs to `outbox`.
     pub fn step(&mut self, now: Now, mut input: Input, outbox: &mut Vec<Output>) {
         self.take(now, &mut input, &[], outbox);
         self.settle(now, outbox);
     }
 
-    /// The first half of a step: takes one input. Several may be taken, at one time, before they are settled together. Then much is done once for all of them,
-    /// and the rest stage by stage: the processor's nearest cache has room for the code of one stage, and not for that of a whole step. `found`: where
-    /// the keys of the input are, as far as [`Peer::look_ahead`] has said so. What is left of the input is of no use.
+    /// The first half of a step: handles one input, whose contents may be moved out and must not be reused.
+    ///
+    /// A driver may pass a batch of inputs with the same `now` and then call [`Peer::settle`] once. This amortizes shared work and
+    /// runs the rest stage by stage: the L1 instruction cache fits one stage, but not a whole step. `found` holds the input's index
+    /// lookups from [`Peer::look_ahead`], and may be empty.
     pub fn take(&mut self, now: Now, input: &mut Input, found: &[Whereabouts], outbox: &mut Vec<Output>) {
         if self.stopping {
             return self.step_stopping(now, std::mem::replace(input, Input::Wake), outbox);
         }
         self.is_hanging_up |= self.notice_pause(now, outbox);
-        // Most writes are read where they lie, and never moved.
+        // The fast paths borrow the input to avoid moving it.
         let first = || found.first().copied().unwrap_or_default();
         let is_done = !self.is_hanging_up
             && match input {
@@ -279,7 +281,7 @@ impl Peer {
 
     fn take_any(&mut self, now: Now, input: Input, outbox: &mut Vec<Output>) {
         match input {
-            // What has arrived while this process stood still is not to be read any more.
+            // Discard what was queued during a very long process pause.
             Input::Message { .. } | Input::Request { .. } if self.is_hanging_up => {}
             Input::LinkUp { member, actor, start } => self.on_link_up(now, member, Linked { actor, start }, outbox),
             Input::LinkDown { member } => self.on_link_down(now, member, outbox),
@@ -290,7 +292,7 @@ impl Peer {
         }
     }
 
-    /// Takes what a member has said in this start of its, unless it may not say anything any more.
+    /// Handles a message unless the sender's generation is outdated or fenced.
     fn take_message(&mut self, now: Now, from: MemberId, start: Start, message: Message, outbox: &mut Vec<Output>) {
         if self.may_say(from, start) {
             match message {
@@ -300,7 +302,8 @@ impl Peer {
         }
     }
 
-    /// The second half: what the inputs have led to within this peer. Whoever has taken inputs calls it before anything else is asked of the peer.
+    /// The second half of a step: runs the work that the batch deferred. After a batch of [`Peer::take`] calls, this must be called
+    /// before any other method.
     pub fn settle(&mut self, now: Now, outbox: &mut Vec<Output>) {
         self.is_hanging_up = false;
         self.turn = self.rng.random();
@@ -324,18 +327,18 @@ impl Peer {
         self.drive_drain(outbox);
     }
 
-    /// The next batch for the log, if there is something to write and no batch is under way. The driver runs it in order with other
-    /// log writes and answers with [`Input::Disk`].
+    /// The next WAL batch, if there is data to write and no batch is in flight. The driver runs WAL writes in order and reports
+    /// completion with [`Input::Disk`].
     pub fn take_log_write(&mut self, now: Now) -> Option<DiskJob> {
         self.replica.store_mut().take_log_write(now.monotonic_ms)
     }
 
-    /// Whatever stands on this position or an earlier one may leave.
+    /// The durable LSN. Outputs whose `after` is at or below it may be sent.
     pub fn released(&self) -> Position {
         self.replica.store().durable()
     }
 
-    /// When the peer wants [`Input::Wake`] next, on the monotonic clock.
+    /// When the next [`Input::Wake`] is due (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
         let store = self.replica.store();
         if self.stopping {
@@ -350,18 +353,17 @@ impl Peer {
         rest.chain(pulls).flatten().min()
     }
 
-    /// True while requests are answered with `Overloaded`, so that a driver may as well leave them in their sockets.
+    /// True while requests are rejected with `Overloaded`. The driver can leave them unread in their sockets instead.
     pub fn is_overloaded(&self) -> bool {
         self.under_way() >= crate::limits::REQUESTS_IN_FLIGHT_MAX || self.replica.store().has_much_to_write()
     }
 
-    /// How many requests are under way.
+    /// The number of requests in flight.
     fn under_way(&self) -> usize {
         self.operations.len() + self.confirming.len()
     }
 
-    /// The process takes so much memory beside this peer (bytes): for its code, and for what waits in its connections. What the peer caches gives
-    /// way to it.
+    /// Reports the process memory used outside this peer (bytes), for code and connection buffers. The cache shrinks to make room.
     pub fn takes_beside(&mut self, bytes: usize) {
         self.beside = bytes;
         if bytes.abs_diff(self.beside_weighed) > self.replica.store().memory().bytes_max / BESIDE_SHARE {
@@ -369,19 +371,20 @@ impl Peer {
         }
     }
 
-    /// The whole process takes so much memory (bytes), as the system says: what the peer caches gives way if that is too much.
+    /// Reports the resident set size of the process (bytes). The cache shrinks if it is too large.
     pub fn takes_in_all(&mut self, resident: usize) {
         self.replica.store_mut().fit_cache(resident);
     }
 
-    /// Counts what is in memory, and gives the cache the rest.
+    /// Recounts memory use and assigns the rest of the budget to the cache.
     fn weigh(&mut self) {
         self.beside_weighed = self.beside;
         let beside = self.beside + self.retries.bytes();
         self.replica.store_mut().weigh(beside);
     }
 
-    /// Begins a clean stop: the log ends with a mark that names this start. From here on nothing is taken in but ends of disk jobs.
+    /// Begins a clean shutdown, which ends the WAL with a marker for this generation. Only disk completions are handled from now
+    /// on.
     pub fn stop(&mut self) {
         self.stopping = true;
         self.replica.store_mut().stop();
@@ -392,29 +395,29 @@ impl Peer {
         self.replica.store().is_stopped()
     }
 
-    /// What this peer says of itself, for oracles that look inside.
+    /// This peer's gossip record, for the simulator's checkers.
     pub fn own_record(&self) -> &MemberRecord {
         self.gossip.own_record()
     }
 
-    /// What it believes of the others, for oracles that look inside.
+    /// This peer's gossip view of the other members, for the simulator's checkers.
     pub fn view(&self) -> &View {
         self.gossip.view()
     }
 
-    /// The store below, for oracles that look inside.
+    /// The underlying store, for the simulator's checkers.
     pub fn store(&self) -> &Store {
         self.replica.store()
     }
 
-    /// After a stop the log takes nothing any more, so nothing can be promised any more. What is under way comes to its end.
+    /// After `stop` the WAL accepts no records, so nothing new can be acknowledged. Only pending disk work is completed.
     fn step_stopping(&mut self, now: Now, input: Input, outbox: &mut Vec<Output>) {
         if let Input::Disk(done) = input
             && let DiskEvent::Failed { reason } = self.replica.store_mut().on_disk(done)
         {
             outbox.push(Output::Halt { reason });
         }
-        // The end of the log may need a segment yet.
+        // The tail of the WAL may still need a new segment.
         while let Some(job) = self.replica.store_mut().take_background_job(now.monotonic_ms, now.wall_ms) {
             outbox.push(Output::Disk(job));
         }
@@ -426,7 +429,7 @@ impl Peer {
         if now.monotonic_ms >= self.stripped_ms + STRIP_MS {
             self.stripped_ms = now.monotonic_ms;
             self.replica.store_mut().strip_contexts();
-            // A hint in a bad place may have been handed over meanwhile.
+            // A hint in a corrupt range may have been delivered in the meantime.
             self.replica.store_mut().close_gaps();
             self.weigh();
         }
@@ -478,7 +481,7 @@ impl Peer {
             Message::FencePromise(promise) => self.on_fence_promise(now, from, &promise),
             Message::ActorAsk(ask) => self.on_actor_ask(from, ask, outbox),
             Message::ActorDenial(denial) => self.on_actor_denial(now, from, denial),
-            // A pull is never from this very peer.
+            // Only loopback messages could get here, and a peer never pulls from itself.
             Message::Comparing(_) => {}
             Message::Gossip(said) => self.on_gossip(now, from, *said, outbox),
         }
@@ -488,7 +491,8 @@ impl Peer {
         member == self.me || self.gossip.is_reachable(member)
     }
 
-    /// True if all members are live, as they mostly are: then nobody has to be looked for. There are links to members only.
+    /// True if all members are live, the common case, which needs no per-member lookup. A count suffices because only members have
+    /// links.
     fn are_all_live(&self) -> bool {
         self.gossip.reachable() + 1 == self.founders().len()
     }

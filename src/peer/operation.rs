@@ -1,4 +1,5 @@
-//! Operations under way at a coordinator: their deadlines and ends. What moves them stands in `writing`, `reading` and `forwarding`.
+//! A coordinator's in-flight operations: deadlines, retransmission and completion. `writing`, `reading` and `forwarding` advance
+//! them.
 
 use super::forwarding::Forwarding;
 use super::reading::read_failure;
@@ -11,7 +12,7 @@ use crate::storage::RetryNote;
 use crate::vclock::{Path, Sealed, Seen};
 use bytes::Bytes;
 
-/// Where an operation's end is told.
+/// Where an operation's result goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ReplyTo {
     /// To a client of this peer.
@@ -24,85 +25,88 @@ pub(super) enum ReplyTo {
     Write(OperationId),
 }
 
-/// An operation under way. Thousands of reads may be, so what they have no use for lies elsewhere.
+/// An in-flight operation. There may be thousands of reads, so data that reads do not need is boxed.
 #[derive(Debug)]
 pub(super) struct Operation {
     pub to: ReplyTo,
     pub deadline_ms: u64,
     pub machine: Machine,
-    /// What this peer's own replica writes down with the record.
+    /// The dedup entry that the local replica persists with the record.
     pub retry: Option<Box<RetryNote>>,
-    /// True if the answer is to bring a context.
+    /// True if the response should include a causal context.
     pub wants_context: bool,
 }
 
-/// What an operation is waiting for.
+/// The state machine of an operation.
 #[derive(Debug)]
 pub(super) enum Machine {
     /// A write that waits for this peer's own view of the key.
     Drafting(Box<Drafting>),
-    /// A write. `removal`: session and number of a removal that a retry may ask for.
+    /// A write being replicated. `removal` is the session and sequence number of a delete whose result is kept for retries.
     Write { write: Write, removal: Option<(u64, u64)> },
-    /// A read, and how it is answered.
+    /// A read and its response options.
     Read { read: Read, answer: AnswerAs },
     /// A scan.
     Scan(Box<Scan>),
-    /// An explanation, of this path in the client's syntax.
+    /// A `why` request. `path` is in the client's syntax.
     Why { inquiry: Inquiry, path: String },
-    /// A request handed on to an owner.
+    /// A forwarded request.
     Forward(Forwarding),
 }
 
-/// A write that has not been drawn up yet. What most writes have no use for lies elsewhere: it is moved some times.
+/// A write that has not been prepared yet. It is moved several times, so rarely used fields are boxed.
 #[derive(Debug)]
 pub(super) struct Drafting {
-    /// That of the key.
+    /// The key's partition.
     pub partition: PartitionId,
     pub key: Bytes,
     pub intent: Intent,
     pub sealed: Option<Box<Sealed>>,
     pub demand: Demand,
-    /// When what is written expires (milliseconds since 1970); 0: never.
+    /// The expiry time (Unix milliseconds), or 0 for none.
     pub expiry_ms: u64,
-    /// Its session and number, if it has any, and what is to be remembered of it.
+    /// The dedup entry to record, if the write has a session and sequence number.
     pub retry: Option<Box<RetryNote>>,
-    /// True once the other owners have been read because this replica was behind its client.
+    /// True once the key has been read from other owners to bring the local replica up to date.
     pub has_caught_up: bool,
-    /// A retry: what is remembered of the first try. The present state of the key is spread again, except for `waits_for_first_try`.
+    /// For a retry, the dedup entry of the first attempt. The key's current state is replicated again, unless `waits_for_first_try`
+    /// or `is_done_anew` applies.
     pub again: Option<Box<Remembered>>,
 }
 
 impl Drafting {
-    /// True if it is a retry of a removal without a context that made no dot: nothing is spread again, the first try is all there is.
+    /// True for a retried delete that has no context and created no dot. It replicates nothing and reports the first attempt's
+    /// result.
     pub fn waits_for_first_try(&self) -> bool {
         self.sealed.is_none() && self.again.as_ref().is_some_and(|first| first.count == 0)
     }
 
-    /// If it is a retry of a removal with a context, which made no dot: what the first try covered. It takes away what its context has seen, and nothing
-    /// else, however often it is done; and what its own replica holds does not tell whether the first try was taken in. So it is drawn up anew.
+    /// For a retried delete that has a context and created no dot, the dots that the first attempt superseded. Such a delete is
+    /// prepared again: it is idempotent, as it removes only versions in its context, and local state does not show whether the
+    /// first attempt was applied.
     pub fn is_done_anew(&self) -> Option<&Seen> {
         self.again.as_ref().filter(|first| self.sealed.is_some() && first.count == 0).map(|first| &first.covered)
     }
 }
 
-/// What a read is to find out, for whom, and how it is answered.
+/// The parameters of a read.
 #[derive(Debug)]
 pub(super) struct Wanted {
     pub id: OperationId,
     pub to: ReplyTo,
     pub deadline_ms: u64,
-    /// That of the key.
+    /// The key's partition.
     pub partition: PartitionId,
     pub key: Bytes,
     pub r: usize,
-    /// What the answer must have seen, if anything in particular. Elsewhere, since most reads have none.
+    /// Dots that the result must have seen. Boxed because most reads have none.
     pub must_see: Option<Box<Seen>>,
     pub path: Path,
     pub last_writer_wins: bool,
     pub wants_context: bool,
 }
 
-/// How a read is answered.
+/// The response options of a read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct AnswerAs {
     pub path: Path,
@@ -110,14 +114,14 @@ pub(super) struct AnswerAs {
 }
 
 impl Peer {
-    /// Starts an operation: from now on it is looked at now and then, until it ends.
+    /// Registers an operation and schedules its periodic check.
     pub(super) fn begin(&mut self, now: Now, id: OperationId, operation: Operation) {
         self.asking_again.earn();
         self.checks.push_back((now.monotonic_ms + CHECK_MS, id));
         self.operations.insert(id, operation);
     }
 
-    /// Looks at an operation: ends it at its deadline, else asks again whoever has not answered, as far as the budget for that goes.
+    /// Ends an operation at its deadline. Otherwise resends its unanswered requests, if the retransmission budget allows.
     pub(super) fn check(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get(&id) else { return };
         let is_hopeless = matches!(&operation.machine, Machine::Write { write, .. } if write.is_hopeless());
@@ -126,7 +130,7 @@ impl Peer {
         }
         match &operation.machine {
             Machine::Drafting(drafting) if drafting.waits_for_first_try() => self.answer_removal_again(now, id, outbox),
-            // They have asked nobody.
+            // These have no replica requests to resend.
             Machine::Drafting(_) | Machine::Forward(_) => {}
             _ if self.asking_again.take() => self.ask_again(now, id),
             _ => {}
@@ -136,11 +140,11 @@ impl Peer {
         let at = self.checks.partition_point(|check| check.0 <= next);
         self.checks.insert(at, (next, id));
         self.flush_effects(outbox);
-        // Who can be reached may have changed without a word: a link that came up, a peer that was found dead.
+        // Reachability may have changed without any response arriving: a link came up, or a member was marked dead.
         self.look_around(now, id, outbox);
     }
 
-    /// Sends what an operation has asked once more to whoever has not answered.
+    /// Resends an operation's unanswered requests.
     fn ask_again(&mut self, now: Now, id: OperationId) {
         let walk = match self.operations.get(&id).map(|operation| &operation.machine) {
             Some(Machine::Write { write, .. }) => self.walk_of(self.partition_of(write.key())),
@@ -155,14 +159,15 @@ impl Peer {
         }
     }
 
-    /// There is a new link to a member: what the one before has lost, and what was begun without the member, is sent now.
+    /// Resends unanswered requests when a link comes up. They may have been lost with the old link, or started while there was
+    /// none.
     pub(super) fn on_new_link(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
         ids.into_iter().for_each(|id| self.ask_again(now, id));
         self.flush_effects(outbox);
     }
 
-    /// A member cannot be reached any more.
+    /// Updates all operations after a member has become unreachable.
     pub(super) fn on_link_lost(&mut self, member: MemberId, outbox: &mut Vec<Output>) {
         self.confirm_without(self.now, member, outbox);
         let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
@@ -179,7 +184,7 @@ impl Peer {
         }
     }
 
-    /// Ends an operation without its quorum, and says what is known.
+    /// Ends an operation that has not reached its quorum, with the best available result or an error.
     pub(super) fn end_late(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         if let Machine::Read { read, .. } = &mut operation.machine {
@@ -239,7 +244,7 @@ impl Peer {
         let Some(operation) = self.operations.remove(&id) else { return };
         let failure = Reply::Failed(Failure { kind, message, retry_after_ms });
         match operation.to {
-            // A key that could not be read leaves its scan or write without an answer too.
+            // A failed internal read also fails its parent scan or write.
             ReplyTo::Scan(parent) => self.end_late(parent, outbox),
             ReplyTo::Write(parent) => {
                 let message =
@@ -250,7 +255,7 @@ impl Peer {
         }
     }
 
-    /// Tells the end of an operation to whom it concerns.
+    /// Sends an operation's result, and counts it if it is a failure.
     pub(super) fn reply(&mut self, to: ReplyTo, reply: Reply, after: Position, outbox: &mut Vec<Output>) {
         if matches!(reply, Reply::Failed(_)) {
             self.counts.failed += 1;

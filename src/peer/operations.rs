@@ -1,29 +1,29 @@
-//! The operations under way at a coordinator, by their numbers.
+//! A coordinator's table of in-flight operations, keyed by id.
 
 use super::operation::Operation;
 use crate::message::OperationId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Numbers are given out one after the other, and most operations end soon, about in that order. So most stand in a row, each at the place of its number,
-/// and are found without a search, as they are a dozen times; those that last give up their places and wait in a map.
+/// Ids are sequential, and most operations finish quickly and roughly in order. Each is looked up about a dozen times, so recent
+/// ones are indexed directly by id in a sliding window (`row`). Long-running ones move to a map (`lasting`).
 #[derive(Debug)]
 pub(super) struct Operations<T = Operation> {
-    /// The number of the first place in the row. It never falls: whatever lies before it is looked for in the map.
+    /// The id at the front of the window. It never decreases; lower ids are looked up in the map.
     first: u64,
     row: VecDeque<Option<Slot>>,
     lasting: BTreeMap<OperationId, Slot>,
     /// The operations themselves.
     slots: Vec<Option<T>>,
-    /// Slots without one. What ended last lies in the processor's caches still, and begins next.
+    /// Free slots, reused in LIFO order because the most recently freed one is still in the CPU cache.
     free: Vec<Slot>,
 }
 
-/// Where in the slots an operation is.
+/// An index into `slots`.
 type Slot = u32;
 
-/// So long is the row at most: some thousand operations begin while a usual one goes on.
+/// Maximum window length. A few thousand operations can start during a typical one.
 const ROW_MAX: usize = 4_096;
-/// So many slots are kept when nothing is under way any more.
+/// Maximum number of slots retained when no operation is in flight.
 const SLOTS_KEPT_MAX: usize = 1_024;
 
 impl<T> Operations<T> {
@@ -31,7 +31,7 @@ impl<T> Operations<T> {
         Operations { first: 0, row: VecDeque::new(), lasting: BTreeMap::new(), slots: Vec::new(), free: Vec::new() }
     }
 
-    /// The place of a number in the row; none if it lies before it.
+    /// The offset of an id in the window, or `None` if it precedes the window.
     #[inline]
     fn place(&self, id: OperationId) -> Option<usize> {
         id.0.checked_sub(self.first).and_then(|place| usize::try_from(place).ok())
@@ -56,10 +56,10 @@ impl<T> Operations<T> {
         self.slots[slot as usize].as_mut()
     }
 
-    /// Requires: it is not there yet.
+    /// Requires: `id` is not in the table.
     pub fn insert(&mut self, id: OperationId, operation: T) {
         if self.row.is_empty() {
-            // Some come later than others with greater numbers: reads that others were to confirm first.
+            // Ids can arrive out of order: a read is inserted late if it first waited for a partition digest.
             self.first = self.first.max(id.0);
         }
         let slot = match self.free.pop() {
@@ -77,7 +77,7 @@ impl<T> Operations<T> {
             return;
         };
         if place >= self.row.len() + ROW_MAX {
-            // So many numbers in a row were never heard of here.
+            // More than a window of ids was skipped, so restart the window at this one.
             let row = (self.first..).zip(self.row.drain(..));
             self.lasting.extend(row.filter_map(|(id, slot)| Some((OperationId(id), slot?))));
             self.first = id.0;
@@ -95,7 +95,7 @@ impl<T> Operations<T> {
         }
     }
 
-    /// Takes an operation out, to be looked at once more.
+    /// Removes an operation and returns it.
     pub fn remove(&mut self, id: &OperationId) -> Option<T> {
         let slot = self.leave(id)?;
         let operation = self.slots[slot as usize].take();
@@ -103,7 +103,7 @@ impl<T> Operations<T> {
         operation
     }
 
-    /// Forgets an operation where it lies.
+    /// Drops an operation in place, which avoids the move in `remove`.
     pub fn end(&mut self, id: &OperationId) {
         if let Some(slot) = self.leave(id) {
             self.slots[slot as usize] = None;
@@ -111,7 +111,7 @@ impl<T> Operations<T> {
         }
     }
 
-    /// Gives up the place of a number; says which slot it led to.
+    /// Unmaps an id and returns its slot.
     fn leave(&mut self, id: &OperationId) -> Option<Slot> {
         let slot = match self.place(*id) {
             Some(place) => self.row.get_mut(place)?.take(),
@@ -139,7 +139,7 @@ impl<T> Operations<T> {
         self.slots.len() - self.free.len()
     }
 
-    /// All of them, in the order of their numbers.
+    /// Iterates in id order.
     pub fn iter(&self) -> impl Iterator<Item = (OperationId, &T)> {
         let row = (self.first..).zip(&self.row).filter_map(|(id, slot)| Some((OperationId(id), (*slot)?)));
         let all = self.lasting.iter().map(|(id, slot)| (*id, *slot)).chain(row);
@@ -154,12 +154,12 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     #[test]
-    fn it_says_what_a_map_says() {
+    fn behaves_like_a_map() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let (mut operations, mut map) = (Operations::new(), BTreeMap::new());
         let mut next = 5 << 32;
         for _ in 0..60_000 {
-            // Now and then some numbers are left out.
+            // Occasionally skip some ids.
             next += if rng.random_bool(0.0005) {
                 50_000
             } else if rng.random_bool(0.02) {
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_come_late_are_found_though_all_others_have_gone() {
+    fn out_of_order_ids_are_found_after_the_window_empties() {
         let mut operations = Operations::new();
         operations.insert(OperationId(7), 7);
         operations.insert(OperationId(5), 5);

@@ -1,8 +1,8 @@
-//! How quick the other members are, whom a read asks first, and when it asks one more.
+//! Latency tracking, replica selection and hedged reads.
 //!
-//! A peer that is slow or paused is not down: its link is up, and it may answer at any moment. So reads ask it last while it owes
-//! answers, and a read that waits for it asks another owner after the time in which it usually answers, within a budget
-//! (`hedging`). Writes need none of this: they go to all owners at once and wait for W of them.
+//! A slow or paused peer is not down: its link is up and it may respond at any moment. Reads query it last while its responses are
+//! overdue. A read that has waited longer than the peer's usual latency also queries another owner, within a budget (`hedging`).
+//! Writes need no hedging, because they go to all owners at once and wait for W acks.
 
 use super::operation::Machine;
 use super::{CHECK_MS, Now, Output, Peer};
@@ -15,42 +15,42 @@ use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-/// What is known of the others' pace, and the reads that may have to ask one owner more.
+/// Per-member latency and the hedge timers of in-flight reads.
 #[derive(Debug)]
 pub(super) struct Paces {
     is_on: bool,
     members: BTreeMap<MemberId, Member>,
     budget: Budget,
-    /// When each read may have to ask one more. Those that are done by then are dropped on the way.
+    /// Hedge timers. Those of finished reads are removed lazily.
     due: BinaryHeap<Reverse<(u64, OperationId)>>,
-    /// Since the start: reads that asked one more.
+    /// Number of hedges since startup.
     pub(super) hedges: u64,
 }
 
 #[derive(Default, Debug)]
 struct Member {
     latency: Latency,
-    /// How long it takes for reads that are handed on to it.
+    /// The latency of reads forwarded to this member.
     forwards: Latency,
-    /// The first question since its last answer (monotonic milliseconds).
+    /// When the first read request since its last response was sent (monotonic milliseconds).
     owes_since: Option<u64>,
-    /// The first write since its last acknowledgement (monotonic milliseconds).
+    /// When the first write since its last ack was sent (monotonic milliseconds).
     owes_write_since: Option<u64>,
-    /// When it was last tried although it was slow.
+    /// When it was last probed while slow.
     tried_ms: u64,
 }
 
-/// A read looks again after this long (milliseconds) whether it may ask one more, if it was not allowed to.
+/// Delay before a read that was denied a hedge tries again.
 pub(super) const LOOK_AGAIN_MS: u64 = 10;
 
-/// Who takes so many times as long as the quickest owner is slow, even if it answers in the end.
+/// An owner is slow if its p95 latency exceeds the fastest owner's by this factor, even if it always responds.
 const SLOW_FACTOR: u64 = 4;
 
 impl Member {
-    /// True if it owes answers for longer than it should.
+    /// True if a response or an ack is overdue.
     fn is_late(&self, now_ms: u64) -> bool {
         let is_over = |since: Option<u64>, bound| since.is_some_and(|since| now_ms.saturating_sub(since) >= bound);
-        // A write waits for a disk: that takes what it takes.
+        // Writes wait for the disk, so read latency is no guide to their timeout.
         is_over(self.owes_since, self.latency.slow_ms()) || is_over(self.owes_write_since, SLOW_MS_MAX)
     }
 }
@@ -60,43 +60,43 @@ impl Paces {
         Paces { is_on, members: BTreeMap::new(), budget: Budget::default(), due: BinaryHeap::new(), hedges: 0 }
     }
 
-    /// When the next read may have to ask one more (monotonic milliseconds).
+    /// The next hedge timer (monotonic milliseconds).
     pub(super) fn next_wake(&self) -> Option<u64> {
         self.due.peek().map(|Reverse((due, _))| *due)
     }
 
-    /// What was known is old: the process has stood still, and may have been elsewhere.
+    /// Discards all measurements after a process pause, during which the machine may even have moved.
     pub(super) fn forget(&mut self) {
         self.members.clear();
     }
 
-    /// The link is gone: whatever was asked over it is answered no more.
+    /// Resets a member's state, since requests on a closed link get no response.
     pub(super) fn on_link_down(&mut self, member: MemberId) {
         self.members.remove(&member);
     }
 
-    /// A member has been asked what it holds.
+    /// Records that a read request was sent to a member.
     pub(super) fn on_asked(&mut self, member: MemberId, now_ms: u64) {
         self.members.entry(member).or_default().owes_since.get_or_insert(now_ms);
     }
 
-    /// A member has been sent a write.
+    /// Records that a write was sent to a member.
     pub(super) fn on_told(&mut self, member: MemberId, now_ms: u64) {
         self.members.entry(member).or_default().owes_write_since.get_or_insert(now_ms);
     }
 
-    /// A member has acknowledged a write.
+    /// Records a write ack.
     pub(super) fn on_applied(&mut self, member: MemberId) {
         self.members.entry(member).or_default().owes_write_since = None;
     }
 
-    /// A member has answered what was handed on to it.
+    /// Records a response to a forwarded request.
     pub(super) fn on_forwarded(&mut self, member: MemberId) {
         let member = self.members.entry(member).or_default();
         (member.owes_since, member.owes_write_since) = (None, None);
     }
 
-    /// A read that was handed on to a member has taken so long (milliseconds), or at least so long if it has not answered.
+    /// Records the latency of a forwarded read. Without a response, `took_ms` is a lower bound.
     pub(super) fn note_forward(&mut self, member: MemberId, took_ms: u64, is_answered: bool) {
         let forwards = &mut self.members.entry(member).or_default().forwards;
         if is_answered || took_ms >= forwards.hedge_ms() {
@@ -104,13 +104,13 @@ impl Paces {
         }
     }
 
-    /// A member has answered: to a question of a read that still waits after so long (milliseconds), or to an older one.
+    /// Records a read response. `took_ms` is `None` if no read is waiting for it.
     pub(super) fn on_answered(&mut self, from: MemberId, id: OperationId, took_ms: Option<u64>, now_ms: u64) {
         let member = self.members.entry(from).or_default();
         member.owes_since = None;
         match took_ms {
             Some(ms) => member.latency.note(ms),
-            // It was only tried: if it is quick again, what it was is forgotten.
+            // A fast response to a probe clears the member's latency history.
             None if id == OperationId(0) && now_ms < member.tried_ms + SLOW_MS_MIN => member.latency = Latency::default(),
             None => {}
         }
@@ -120,7 +120,8 @@ impl Paces {
         asked_ms + latency.map_or_else(|| Latency::default().hedge_ms(), Latency::hedge_ms)
     }
 
-    /// One question is put to these members: when the first of them has had its time (monotonic milliseconds). A small part of a hedge is earned.
+    /// Credits the hedging budget for one request to `members`, and returns the earliest of their hedge times (monotonic
+    /// milliseconds).
     pub(super) fn ask_together(&mut self, members: &[MemberId], now_ms: u64) -> u64 {
         let late_ms = now_ms + CHECK_MS;
         if !self.is_on {
@@ -131,14 +132,14 @@ impl Paces {
         members.iter().map(due).min().unwrap_or(late_ms)
     }
 
-    /// Somebody is late: true if others may be asked as well.
+    /// Takes one hedge from the budget, if available.
     pub(super) fn may_hedge(&mut self) -> bool {
         let may = self.is_on && self.budget.take();
         self.hedges += u64::from(may);
         may
     }
 
-    /// Something has ended without the answer of a member, which has taken so long at least (milliseconds).
+    /// Records a lower bound on the latency of a member that had not responded when the operation ended.
     pub(super) fn note_waited(&mut self, member: MemberId, waited_ms: u64) {
         if let Some(known) = self.members.get_mut(&member)
             && waited_ms >= known.latency.hedge_ms()
@@ -147,12 +148,12 @@ impl Paces {
         }
     }
 
-    /// True if a member owes answers for longer than it should.
+    /// True if a member's response or ack is overdue.
     pub(super) fn is_late(&self, member: MemberId, now_ms: u64) -> bool {
         self.members.get(&member).is_some_and(|known| known.is_late(now_ms))
     }
 
-    /// True once in a while: a slow member is to be asked something, to see whether it still is.
+    /// Rate-limits probes of a slow member: true at most once per `SLOW_TRY_MS`.
     fn is_to_be_tried(&mut self, member: MemberId, now_ms: u64) -> bool {
         let Some(known) = self.members.get_mut(&member) else { return false };
         let is_due = now_ms >= known.tried_ms + SLOW_TRY_MS;
@@ -164,8 +165,8 @@ impl Paces {
 }
 
 impl Peer {
-    /// Who can be asked for a key of this partition, and how well. With all owners there, those who stand in are asked for nothing but what a
-    /// session has seen.
+    /// The replicas that a read can query, and their responsiveness. While all owners are live, fallback nodes are needed only for
+    /// versions that a session has seen.
     pub(super) fn reach(&self, partition: PartitionId, has_session: bool) -> Reach {
         let owners = self.owner_paces(partition);
         let is_owner_down = owners.iter().any(|(_, pace)| *pace == Pace::Down);
@@ -176,14 +177,14 @@ impl Peer {
         Reach { owners, stand_ins }
     }
 
-    /// Puts owners in the order in which reads ask them: one that is drawn anew for each turn (rendezvous hashing: Thaler, Ravishankar 1998). So the load
-    /// spreads, and all reads of a turn ask the same peer if they can: it is written to once, and its answers come back together.
+    /// Orders owners for reads by rendezvous hashing (Thaler, Ravishankar 1998) with a per-batch salt. Load spreads across batches,
+    /// while the reads of one batch prefer the same peer, so they share a socket write and their responses arrive together.
     pub(super) fn shuffle(&self, owners: &mut OwnerPaces) {
         const ODD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
         owners.sort_unstable_by_key(|(owner, _)| (owner.0 ^ self.turn).wrapping_mul(ODD));
     }
 
-    /// How well each owner can be reached, in order of preference.
+    /// Classifies each owner as quick, slow or down, in preference order.
     pub(super) fn owner_paces(&self, partition: PartitionId) -> OwnerPaces {
         let owners = self.owners_of(partition);
         let known = |owner: &MemberId| if self.paces.is_on { self.paces.members.get(owner) } else { None };
@@ -202,7 +203,7 @@ impl Peer {
             paces.push((*owner, pace));
         }
         let slow_ms = quickest.saturating_mul(SLOW_FACTOR).max(SLOW_MS_MIN);
-        // Nobody who answers within that is slow, and mostly all do.
+        // Usually every owner is within the threshold, and this pass is skipped.
         if slowest > slow_ms {
             for (owner, pace) in paces.iter_mut().filter(|(_, pace)| *pace == Pace::Quick) {
                 if known(owner).and_then(|known| known.latency.p95_ms()).is_some_and(|ms| ms > slow_ms) {
@@ -213,8 +214,8 @@ impl Peer {
         paces
     }
 
-    /// A slow owner is asked for nothing while others answer, so nobody would learn that it is quick again: once in a while it is asked
-    /// what nobody waits for.
+    /// Occasionally probes slow owners with a request that no read waits for. Reads avoid them, so their recovery would otherwise
+    /// go unnoticed.
     pub(super) fn try_the_slow(&mut self, now: Now, key: &Bytes, owners: &[(MemberId, Pace)]) {
         for (owner, _) in owners.iter().filter(|(_, pace)| *pace == Pace::Slow) {
             if self.paces.is_to_be_tried(*owner, now.monotonic_ms) {
@@ -224,7 +225,7 @@ impl Peer {
         }
     }
 
-    /// A read has begun: when may it have to ask one more?
+    /// Credits the hedging budget and sets the hedge timer of a new read.
     pub(super) fn plan_hedge(&mut self, now: Now, id: OperationId) {
         if !self.paces.is_on {
             return;
@@ -234,14 +235,14 @@ impl Peer {
     }
 
     fn plan_next_hedge(&mut self, now: Now, id: OperationId) {
-        // Whoever is over his time already was passed over for want of budget: that is looked at again a little later.
+        // A time in the past means that the hedge was denied for lack of budget. Try again shortly.
         if let Some(due) = self.hedge_due(id) {
             let due = if due > now.monotonic_ms { due } else { now.monotonic_ms + LOOK_AGAIN_MS };
             self.paces.due.push(Reverse((due, id)));
         }
     }
 
-    /// When the first of those that a read waits for has had its time; none if there is nobody else to ask.
+    /// The earliest hedge time among a read's outstanding requests, or `None` if there is no other owner to query.
     fn hedge_due(&self, id: OperationId) -> Option<u64> {
         let paces = &self.paces;
         let known = |member| paces.members.get(&member);
@@ -258,7 +259,7 @@ impl Peer {
         }
     }
 
-    /// Looks at the reads that have waited for as long as it usually takes.
+    /// Hedges the reads whose timers have fired.
     pub(super) fn hedge(&mut self, now: Now, outbox: &mut Vec<Output>) {
         while let Some(Reverse((due, id))) = self.paces.due.peek().copied()
             && due <= now.monotonic_ms
@@ -267,7 +268,7 @@ impl Peer {
             if self.hedge_due(id).is_none() {
                 continue;
             }
-            // Of a member that is slow as a whole there are too many reads for a budget, and it has been given up for the moment.
+            // An unresponsive member stalls more reads than the budget allows for, so those hedges bypass it.
             if self.waits_for_the_late(now, id) || self.paces.budget.take() {
                 self.paces.hedges += 1;
                 if let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
@@ -290,7 +291,7 @@ impl Peer {
         }
     }
 
-    /// Timers of reads that are done wake nobody.
+    /// Removes the timers of finished reads to avoid needless wake-ups.
     pub(super) fn drop_idle_hedges(&mut self) {
         while let Some(Reverse((_, id))) = self.paces.due.peek()
             && !self.operations.contains_key(id)
@@ -299,7 +300,7 @@ impl Peer {
         }
     }
 
-    /// A read has ended: whom it still waited for has taken so long at least.
+    /// Records latency lower bounds for the members that had not responded when a read ended.
     pub(super) fn note_unanswered(&mut self, now: Now, read: &crate::coordinator::Read) {
         for (member, since) in read.waits_for().filter(|(member, _)| *member != self.me) {
             self.paces.note_waited(member, now.monotonic_ms.saturating_sub(since));

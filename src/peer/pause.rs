@@ -1,20 +1,19 @@
-//! A process that stood still (SIGSTOP, a suspended machine, a disk that blocked everything) and does not know it.
+//! Detects process pauses (SIGSTOP, a suspended machine, a disk stall that blocked everything).
 //!
-//! Its clock goes on meanwhile, and others have drawn their conclusions. So before it takes in what has piled up it ends what is
-//! over: a client that has given up must not be answered from acknowledgements that waited in a socket, as if nothing had been. And
-//! it believes nothing any more of how quick others are. After a very long pause it does not read what has piled up at all: a request that
-//! somebody handed on may be older than what is remembered of retries, and would be done twice.
+//! The clock advances during a pause, and clients and other peers time out. So the peer ends expired operations before it handles
+//! the backlog: a request that its client has abandoned must not succeed on acks that sat in a socket buffer. It also discards its
+//! latency measurements. After a very long pause it drops the backlog entirely, because a forwarded request may have outlived its
+//! dedup entry and would be applied twice.
 
 use super::{Now, Output, Peer};
 use crate::limits::{PAUSE_MS, STALE_MS};
 use crate::message::OperationId;
 
 impl Peer {
-    /// Notes the time of a step, and whether something should have been done long ago. True if that is so long ago that whatever has
-    /// arrived is not to be read any more.
+    /// Records the time of a step and detects a pause from overdue timers. Returns true if the backlog must be dropped.
     pub(super) fn notice_pause(&mut self, now: Now, outbox: &mut Vec<Output>) -> bool {
         let silent = now.monotonic_ms > self.now.monotonic_ms + PAUSE_MS;
-        // An idle peer is not stepped for long, and has missed nothing.
+        // A long interval between steps is not enough: an idle peer has missed no timer.
         let late_ms = if silent { self.next_wake().map_or(0, |due| now.monotonic_ms.saturating_sub(due)) } else { 0 };
         self.now = now;
         if silent {

@@ -1,5 +1,5 @@
-//! Most puts, in one go: bytes over bytes, by an owner that can reach everybody. All other writes go through `requests` and `writing` step by step,
-//! and come to the same.
+//! Fast path for puts: a plain value written at an owner while all members are live. The general path in `requests` and `writing`
+//! gives the same result.
 
 use super::operation::{Machine, Operation, ReplyTo};
 use super::requests::{deadline, digest};
@@ -13,8 +13,9 @@ use crate::vclock::{Dots, Kind};
 use smallvec::smallvec;
 
 impl Peer {
-    /// Takes a value in here, and sends it to the other owners. False, and nothing is done, if it is no put, or there is anything to think of: a context, an
-    /// expiry, a second try, a member that is down, a key that holds more than one plain version. `found`: where the key is, if that is known.
+    /// Applies a put locally and replicates it to the other owners. Returns false, with no effect, if the request needs the general
+    /// path: for example, it is not a put, has a context or TTL, or is a retry; a member is down; or the key holds more than one
+    /// plain version. `found` is the prefetched lookup, if any.
     pub(super) fn put_at_once(&mut self, now: Now, from: Origin, request: &Request, found: Whereabouts) -> bool {
         let Request::Put(put) = request else { return false };
         let Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms: 0, wants_context: false } = put else {
@@ -33,7 +34,7 @@ impl Peer {
             return false;
         }
         let partition = found.partition.unwrap_or_else(|| self.partition_of(key));
-        // With W = 1 it would be done before the others hear of it.
+        // With W = 1 the write would complete before it reaches the other owners.
         let Ok(w @ 2..) = quorum_size(*w, self.owners_of(partition).len(), "W") else { return false };
         if !self.is_owner(partition) || self.words.has_write_of(partition, key) {
             return false;
@@ -66,7 +67,7 @@ impl Peer {
         };
         let mut write = Write::new(plan, self.owners_of(partition), Demand { w, strict: *strict, needs_owners: false });
         let (id, complete) = (self.next_operation_id(), self.counts_for(partition));
-        // It leaves with all others of the turn.
+        // Sent together with the other writes of this batch.
         write.send_to_others(self.me, id, &mut self.effects);
         if after == Position(0) {
             write.count(self.me, self.sync_mode(), complete);

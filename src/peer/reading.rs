@@ -1,4 +1,4 @@
-//! Reads and scans under way.
+//! Coordination of quorum reads and scans.
 
 use super::operation::{AnswerAs, Machine, Operation, ReplyTo, Wanted};
 use super::{Now, Output, Peer};
@@ -29,7 +29,7 @@ impl Peer {
         self.flush_effects(outbox);
     }
 
-    /// A replica has told what it holds.
+    /// Handles a replica's read response.
     pub(super) fn on_fetched(&mut self, now: Now, from: MemberId, fetched: &Fetched, outbox: &mut Vec<Output>) {
         let id = fetched.operation;
         if self.on_fetched_for_healing(now, from, fetched, outbox) {
@@ -49,7 +49,7 @@ impl Peer {
         self.advance_read(now, id, outcome, outbox);
     }
 
-    /// A replica holds what this one does.
+    /// Handles a digest match: the replica holds the same state as this one.
     pub(super) fn on_agreed(&mut self, now: Now, from: MemberId, agreed: Agreed, outbox: &mut Vec<Output>) {
         let id = agreed.operation;
         self.note_answer(now, from, id);
@@ -59,7 +59,7 @@ impl Peer {
         self.advance_read(now, id, outcome, outbox);
     }
 
-    /// A replica has answered: how long did it take?
+    /// Records the latency of a replica's response.
     fn note_answer(&mut self, now: Now, from: MemberId, id: OperationId) {
         if from == self.me {
             return;
@@ -94,7 +94,7 @@ impl Peer {
                 self.on_scan_key(scan, read.key(), is_visible, outbox);
             }
             ReplyTo::Write(write) => {
-                // What was read, and what it has seen, is taken in here before the write is drawn up.
+                // Apply the merged versions and context locally before preparing the write.
                 let entry = pack(&merged.entry);
                 let apply = Apply {
                     operation: OperationId(0),
@@ -116,7 +116,7 @@ impl Peer {
         }
     }
 
-    /// A replica has listed keys.
+    /// Handles a replica's page of scan results.
     pub(super) fn on_scan_page(&mut self, now: Now, from: MemberId, page: ScanPage, outbox: &mut Vec<Output>) {
         let id = page.operation;
         let Some(placement) = &self.placement else { return };
@@ -187,7 +187,7 @@ impl Peer {
         self.reply(operation.to, Reply::Listed(listed), Position(0), outbox);
     }
 
-    /// A read takes note of who can be reached now.
+    /// Updates a read with the currently reachable replicas.
     pub(super) fn look_around(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(Machine::Read { read, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
         let reach = self.reach(self.partition_of(read.key()), read.has_session());

@@ -1,4 +1,4 @@
-//! A peer as a replica: takes entries in, tells what it holds, in order for each key also when one of them waits for the disk.
+//! The replica role: applies writes and serves reads. Tasks for the same key run in order, even when one waits for the disk.
 
 use super::handoff::Capacity;
 use super::{Now, Output, Peer};
@@ -16,11 +16,11 @@ use crate::vclock::{Dots, Entry, Kind, Path, Plain, Seen, Version, pack, pack_ba
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The store and the tasks that wait for one of its cold records.
+/// The store, and the tasks waiting for records that are not in memory.
 #[derive(Debug)]
 pub(super) struct Replica {
     store: Store,
-    /// Per key the tasks in order; the first of them has asked for the record of this ticket.
+    /// Per-key task queues, each with the ticket of the disk read that its first task waits for.
     waiting: BTreeMap<(PartitionId, Bytes), (u64, VecDeque<Task>)>,
     tickets: BTreeMap<u64, (PartitionId, Bytes)>,
     last_ticket: u64,
@@ -31,22 +31,22 @@ pub(super) struct Replica {
 /// A skewed clock affects every write, so the warning about it is rate-limited.
 const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
 
-/// The ticket of those that wait for the keys of their partition.
+/// The ticket of tasks waiting for their partition's index to load.
 const LOADING: u64 = u64::MAX;
 
-/// Something to do with one key.
+/// A unit of work on one key.
 #[derive(Debug)]
 pub(super) enum Task {
     Apply(MemberId, Apply),
     Fetch(MemberId, Fetch),
     View(Bytes, OperationId),
-    /// A hint that is to be handed over under this operation.
+    /// Deliver a hint under this operation id.
     Pay(Bytes, OperationId),
-    /// Drop what expired by then (milliseconds since 1970).
+    /// Drop the versions that expired by this time (Unix milliseconds).
     Expire(Bytes, u64),
-    /// Take in what a pull has brought.
+    /// Apply a pulled entry or context.
     Take(OperationId, Taking),
-    /// Read the entry that belongs at this place of an answer to a pull.
+    /// Read an entry for a pull: the key, the response id and the slot in the response.
     Serve(Bytes, u64, u16),
 }
 
@@ -65,7 +65,7 @@ impl Replica {
         Replica { store, waiting: BTreeMap::new(), tickets: BTreeMap::new(), last_ticket: 0, next_warning_ms: 0 }
     }
 
-    /// True if something that this member said waits for the disk; for member 0, if anybody's words do.
+    /// True if a write from `member` is queued on disk I/O. Member 0 matches any sender.
     pub(super) fn waits_with_words_of(&self, member: MemberId) -> bool {
         let is_of = |task: &Task| matches!(task, Task::Apply(from, _) if *from == member || member == MemberId(0));
         self.waiting.values().any(|(_, tasks)| tasks.iter().any(is_of))
@@ -79,27 +79,27 @@ impl Replica {
         &mut self.store
     }
 
-    /// Lets tasks of a key wait, and whatever comes behind them.
+    /// Queues `tasks` and blocks later tasks for the key behind them.
     pub(super) fn hold(&mut self, place: (PartitionId, Bytes), ticket: u64, tasks: VecDeque<Task>) {
         self.waiting.entry(place).or_insert_with(|| (ticket, VecDeque::new())).1.extend(tasks);
     }
 
-    /// The key of a record that was asked for under this ticket.
+    /// The key of the disk read with this ticket.
     pub(super) fn key_of(&self, ticket: u64) -> Option<&Bytes> {
         self.tickets.get(&ticket).map(|(_, key)| key)
     }
 
-    /// True if tasks of a key wait.
+    /// True if the key has queued tasks.
     pub(super) fn is_held(&self, place: &(PartitionId, Bytes)) -> bool {
         self.waiting.contains_key(place)
     }
 
-    /// True if tasks of any key wait.
+    /// True if any key has queued tasks.
     pub(super) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// The tasks that have waited for the keys of a partition, those of each key in order; they wait no more.
+    /// Dequeues the tasks that were waiting for a partition to load, preserving per-key order.
     pub(super) fn release_loaded(&mut self, partition: PartitionId) -> Vec<Task> {
         let of_partition = self.waiting.range((partition, Bytes::new())..).take_while(|(place, _)| place.0 == partition);
         let waiting = of_partition.filter(|(_, (ticket, _))| *ticket == LOADING);
@@ -107,7 +107,7 @@ impl Replica {
         places.iter().flat_map(|place| self.release(place, LOADING)).collect()
     }
 
-    /// The tasks of a key that wait under this ticket, in order; they wait no more.
+    /// Dequeues a key's tasks, in order, if they are waiting on `ticket`.
     pub(super) fn release(&mut self, place: &(PartitionId, Bytes), ticket: u64) -> VecDeque<Task> {
         match self.waiting.get(place) {
             Some((of, _)) if *of == ticket => self.waiting.remove(place).map(|(_, tasks)| tasks).unwrap_or_default(),
@@ -130,7 +130,7 @@ impl Peer {
         }
     }
 
-    /// Takes in the writes that came in one message, in order. `found`: where their keys are, as far as that is known.
+    /// Applies a batch of replicated writes in order. `found` holds the prefetched lookups, if any.
     pub(super) fn apply_all(
         &mut self,
         now: Now,
@@ -146,8 +146,8 @@ impl Peer {
         }
     }
 
-    /// Takes in at once what most writes of others bring: a plain value over nothing but what it covers. False, and nothing is done, if there is anything
-    /// else to think of. `found`: where its key is, if that is known.
+    /// Fast path for a replicated write: a plain value that supersedes everything stored for the key. Returns false, with no
+    /// effect, if the write needs the general path. `found` is the prefetched lookup, if any.
     pub(super) fn apply_at_once(&mut self, now: Now, from: MemberId, apply: &Apply, found: Whereabouts) -> bool {
         let partition = found.partition.unwrap_or_else(|| self.partition_of(&apply.key));
         let is_usual = from != self.me && apply.owed.is_empty() && !apply.relief && (1..=KEY_BYTES_MAX).contains(&apply.key.len());
@@ -159,14 +159,14 @@ impl Peer {
         true
     }
 
-    /// True if no key waits for the disk, and there is room for whatever may come.
+    /// True if no key is waiting for the disk, and neither disk space nor memory is low.
     pub(super) fn is_at_ease(&self) -> bool {
         let store = &self.replica.store;
         !self.replica.has_waiting() && !store.is_full() && !store.is_short_of_memory() && !store.is_out_of_memory()
     }
 
-    /// Why what somebody else brings is not taken in, if it is not: there is no room for it on the disk, or it is a new key and there is no memory. What only
-    /// removes is taken in as long as it can be written down: it makes room.
+    /// Rejects an entry from another peer if the disk is full, or if the key is new and memory is exhausted. Deletes free space, so
+    /// they are accepted as long as they can be logged.
     pub(super) fn room_for(&self, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), String> {
         let store = self.replica.store();
         let brings_something = || unpack(packed).is_ok_and(|entry| !entry.versions().is_empty());
@@ -180,13 +180,13 @@ impl Peer {
     }
 
     pub(super) fn on_fetch(&mut self, now: Now, from: MemberId, fetch: Fetch, outbox: &mut Vec<Output>) {
-        // A peer that cannot say anything of the key says nothing: the coordinator asks another one.
+        // A peer that cannot serve the key sends no response, and the coordinator queries another.
         if let Ok(partition) = self.partition_to_serve(&fetch.key) {
             self.run_in_order(now, partition, Task::Fetch(from, fetch), outbox);
         }
     }
 
-    /// True if this peer can tell at once what it holds of a key that it owns: nothing of the key waits, be it for the disk or to be heard.
+    /// True if this peer owns the key and can read it immediately, with no queued task or pending loopback write.
     fn is_at_hand(&mut self, partition: PartitionId, key: &Bytes) -> bool {
         let is_held = self.replica.has_waiting() && self.replica.is_held(&(partition, key.clone()));
         !is_held
@@ -195,7 +195,7 @@ impl Peer {
             && self.replica.store.ensure_loaded(partition)
     }
 
-    /// The plain value that this peer holds of a key, if it is one and it can tell that at once. `found`: looking the key up has led there.
+    /// Reads a key locally, if it holds a plain value that is available immediately. `found` is the prefetched lookup.
     pub(super) fn plain_at_hand(&mut self, partition: PartitionId, key: &Bytes, found: Whereabouts) -> Option<(Plain, Bytes)> {
         if !self.is_at_hand(partition, key) {
             return None;
@@ -204,7 +204,7 @@ impl Peer {
         (self.told_after(position) <= self.released()).then_some((plain, value))
     }
 
-    /// What this peer holds of a key that it owns, if it can tell that at once.
+    /// Reads an owned key locally, if its entry is available immediately.
     pub(super) fn at_hand(&mut self, partition: PartitionId, key: &Bytes) -> Option<Own> {
         if !self.is_at_hand(partition, key) {
             return None;
@@ -217,19 +217,19 @@ impl Peer {
         Some(Own { entry, hash, complete: self.counts_for(partition) })
     }
 
-    /// What has to be durable before it is told what stands on this position.
+    /// The LSN that must be durable before a read of the record at `position` is answered.
     pub(super) fn told_after(&self, position: Position) -> Position {
         if is_broken(Rule::ReadEarly) { Position(0) } else { self.replica.store.promise(position) }
     }
 
-    /// Shows the key of a write to its coordinator, this very peer, as [`Peer::on_view`].
+    /// Reads the local state of the key for a write that this peer coordinates, and passes it to [`Peer::on_view`].
     pub(super) fn view_for(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(drafting) = self.drafting(id) else { return };
         let (partition, key) = (drafting.partition, drafting.key.clone());
         self.run_in_order(now, partition, Task::View(key, id), outbox);
     }
 
-    /// Which keys this replica holds, over some partitions.
+    /// Responds with a page of this replica's keys in the requested partitions.
     pub(super) fn on_scan_ask(&mut self, from: MemberId, ask: &ScanAsk, outbox: &mut Vec<Output>) {
         if !self.can_scan(from, ask) {
             return;
@@ -245,12 +245,12 @@ impl Peer {
         self.respond(from, Message::ScanPage(page), after, outbox);
     }
 
-    /// Drops what expired in this key by then.
+    /// Drops the key's versions that expired by `by_ms`.
     pub(super) fn expire(&mut self, now: Now, place: (PartitionId, Bytes), by_ms: u64, outbox: &mut Vec<Output>) {
         self.run_in_order(now, place.0, Task::Expire(place.1, by_ms), outbox);
     }
 
-    /// A cold record has come from the disk: its key's tasks go on.
+    /// Resumes a key's tasks after a disk read.
     pub(super) fn on_record(&mut self, now: Now, ticket: u64, record: Result<(), Unread>, outbox: &mut Vec<Output>) {
         let Some(place) = self.replica.tickets.remove(&ticket) else { return };
         let Some((_, tasks)) = self.replica.waiting.remove(&place) else { return };
@@ -301,7 +301,7 @@ impl Peer {
     }
 
     fn try_apply(&mut self, now: Now, partition: PartitionId, from: MemberId, apply: &Apply) -> Result<(), StoreError> {
-        // What is no owner's has been looked at when it came in.
+        // For a non-owner, `on_apply` has already validated the hint targets.
         let capacity = if self.is_owner(partition) { Capacity::Owner } else { Capacity::StandIn };
         let retry = match from == self.me && capacity == Capacity::Owner {
             true => self.operations.get(&apply.operation).and_then(|operation| operation.retry.clone()),
@@ -315,14 +315,15 @@ impl Peer {
         if retry.is_some()
             && let Some(operation) = self.operations.get_mut(&apply.operation)
         {
-            // Written down: when the entry is sent again, there is nothing new to write.
+            // The dedup entry is logged, so a retransmission need not log it again.
             operation.retry = None;
         }
         self.tell_taken(now, from, (apply, &taken), capacity == Capacity::Owner && self.counts_for(partition));
         Ok(())
     }
 
-    /// An entry has been taken in: whoever sent it hears of it. `complete`: by an owner that has lost nothing.
+    /// Advances the hybrid clock and acknowledges an applied entry. `complete` means that this peer is an owner that has lost no
+    /// data.
     fn tell_taken(&mut self, now: Now, from: MemberId, (apply, taken): (&Apply, &Taken), complete: bool) {
         if !self.clock.follow(taken.newest, now.wall_ms, CLOCK_AHEAD_MS_MAX) && now.monotonic_ms >= self.replica.next_warning_ms {
             self.replica.next_warning_ms = now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
@@ -334,8 +335,8 @@ impl Peer {
         }
     }
 
-    /// What an acknowledgement waits for. Whoever lets something go on the strength of it relies on all that made this store say so, a clock
-    /// that came with a comparison included: so everything up to now is to be on the disk.
+    /// The LSN that an ack waits for. With `relief` the sender will drop its copy, so it relies on all state behind the ack,
+    /// including clocks merged by anti-entropy. The whole WAL must then be synced.
     fn promise_of(&mut self, apply: &Apply, taken: &Taken) -> Position {
         let store = &mut self.replica.store;
         if !apply.relief {
@@ -360,7 +361,7 @@ impl Peer {
             return Ok(());
         }
         let (mut entry, position) = match fetch.mode {
-            // A stand-in speaks for what it owes, with explicit contexts: it forgets what it has paid back.
+            // A fallback node serves its hint with the explicit context only, because it keeps no trace of delivered hints.
             _ if !is_owner => self.replica.store.read_hint(partition, &fetch.key)?.unwrap_or_default(),
             FetchMode::Full | FetchMode::Explain => self.replica.store.read(partition, &fetch.key)?,
             FetchMode::Dots => self.replica.store.read_dots(partition, &fetch.key)?,
@@ -393,7 +394,7 @@ impl Peer {
         let entry = match (self.is_owner(partition), self.drafting_needs_values(id)) {
             (true, true) => self.replica.store.read(partition, key)?.0,
             (true, false) => self.replica.store.read_dots(partition, key)?.0,
-            // A stand-in sees what it keeps for the owners, and nothing else.
+            // A fallback node has only its hint for the key.
             (false, _) => self.replica.store.read_hint(partition, key)?.map(|held| held.0).unwrap_or_default(),
         };
         self.on_view(now, id, Ok(entry), outbox);
@@ -406,26 +407,26 @@ impl Peer {
                 self.refuse_write(from, apply.operation, reason.to_string());
             }
             Task::Fetch(from, fetch) => {
-                // No entry at all: held, but not to be read.
+                // Empty bytes mean that the key exists but is unreadable.
                 let fetched =
                     Fetched { operation: fetch.operation, entry: Bytes::new(), mode: fetch.mode, complete: false, holding: None };
                 self.respond(from, Message::Fetched(fetched), Default::default(), outbox);
             }
             Task::View(_, id) => self.on_view(now, id, Err(reason.to_string()), outbox),
             Task::Pay(_, id) => self.on_hint_unreadable(now, id, reason),
-            // It stays hidden, and is tried again.
+            // The expired version stays hidden, and a later sweep retries.
             Task::Expire(..) => {}
             Task::Take(pull, _) => self.refuse_take(pull, reason.to_string()),
             Task::Serve(_, answer, place) => self.refuse_serve(answer, place, outbox),
         }
     }
 
-    /// Whether what this peer says of a partition counts as that of a store that has lost nothing.
+    /// Whether this peer's responses for a partition count as those of a complete replica, one that has lost no data.
     pub(super) fn counts_for(&self, partition: PartitionId) -> bool {
         self.replica.store.is_complete(partition) || is_broken(Rule::IncompleteCounts)
     }
 
-    /// The partition of a key that this peer owns; else why it takes nothing of it in.
+    /// The key's partition, or an error if the key is invalid or this peer does not own it.
     pub(super) fn serves(&self, key: &[u8]) -> Result<PartitionId, String> {
         let partition = self.partition_to_serve(key)?;
         if self.owners_of(partition).contains(&self.me) {
@@ -435,7 +436,7 @@ impl Peer {
         }
     }
 
-    /// The partition of a key, of which this peer is an owner, or may stand in for one; else why it has nothing to say of it.
+    /// The key's partition, owned or not. Fails if the key is invalid or the cluster is not formed.
     fn partition_to_serve(&self, key: &[u8]) -> Result<PartitionId, String> {
         let Some(placement) = &self.placement else {
             return Err(format!("{} belongs to no cluster yet", self.config.name));
@@ -447,9 +448,9 @@ impl Peer {
     }
 }
 
-/// The live dots that are to be named because a write without a context has not covered them here.
+/// The live dots that a write without a context should have superseded here but did not. They are reported to the coordinator.
 fn uncovered(apply: &Apply, taken: &Taken) -> Dots {
-    // Nothing is held, or the write itself.
+    // The key is empty or holds only this write.
     let Held::Entry(entry) = &taken.held else { return Dots::new() };
     match &apply.naming {
         Naming::Nothing => Dots::new(),

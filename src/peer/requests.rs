@@ -1,4 +1,4 @@
-//! Requests: checked, routed to an owner, started.
+//! Validates, routes and starts requests.
 
 use super::operation::{Drafting, Machine, Operation, ReplyTo, Wanted};
 use super::{Now, Output, Peer};
@@ -18,7 +18,7 @@ use crate::vclock::{Dot, Path, SealKey, SealKeys, Sealed, Seen};
 use bytes::Bytes;
 use std::hash::Hasher;
 
-/// A write of any kind, as far as routing and quorums are concerned.
+/// The routing and quorum fields common to all write requests.
 pub(super) struct Write<'a> {
     pub key: &'a Bytes,
     context: &'a Bytes,
@@ -27,15 +27,15 @@ pub(super) struct Write<'a> {
     pub retry: Option<Retry>,
     pub strict: bool,
     ttl_ms: u64,
-    /// When it is to expire (milliseconds since 1970; 0: never), if that is what is asked for.
+    /// The absolute expiry time, if the request sets one (Unix milliseconds; 0 means never).
     expiry_ms: Option<u64>,
-    /// It only takes something away.
+    /// True for a delete.
     pub is_removal: bool,
     wants_context: bool,
 }
 
 impl Write<'_> {
-    /// None of a request that does not write.
+    /// Returns `None` if the request is not a write.
     pub fn of(request: &Request) -> Option<Write<'_>> {
         let ttl_ms = match request {
             Request::Put(put) => put.ttl_ms,
@@ -64,7 +64,7 @@ impl Write<'_> {
         }
     }
 
-    /// Tells requests of one session and number apart: two requests of one digest are one request.
+    /// Hashes the request's contents. Requests with the same session, sequence number and digest are treated as the same write.
     fn digest(&self, request: &Request) -> u64 {
         let kind = match request {
             Request::Put(Put { body: Body::Typed(_), .. }) => 7,
@@ -114,15 +114,15 @@ impl Write<'_> {
     }
 }
 
-/// Tells apart what is written under one session and number.
+/// The digest that detects a session's sequence number being reused for a different write.
 pub(super) fn digest(request: &Request) -> u64 {
     Write::of(request).map_or(0, |write| write.digest(request))
 }
 
-/// What is remembered of the first try of a write, and what is to be remembered of this one.
+/// The dedup entry of a write's first attempt, and the entry to record for this attempt.
 type Tries = (Option<Box<Remembered>>, Option<Box<RetryNote>>);
 
-/// A request that is refused before anything was done.
+/// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
 pub(super) struct Refusal(pub FailureKind, pub String, pub u32);
 
 impl From<Refusal> for Reply {
@@ -132,7 +132,7 @@ impl From<Refusal> for Reply {
 }
 
 impl Peer {
-    /// A request has come, from a client or from a peer that has forwarded it.
+    /// Handles a request from a client or a forwarding peer.
     pub(super) fn on_request(&mut self, now: Now, to: ReplyTo, request: Request, outbox: &mut Vec<Output>) {
         if let Err(refusal) = self.try_request(now, to, request, outbox) {
             self.reply(to, refusal.into(), Position(0), outbox);
@@ -201,7 +201,7 @@ impl Peer {
         *count += 1;
         match write {
             Some(write) => {
-                // Only what may come again is told apart by it.
+                // Only retryable writes need a digest.
                 let digest = if write.retry.is_some() { digest(&request) } else { 0 };
                 self.start_write(now, to, (&write, partition, digest), intent.map_err(refused)?, outbox)
             }
@@ -218,7 +218,7 @@ impl Peer {
         outbox: &mut Vec<Output>,
     ) -> Result<(), Refusal> {
         if self.words.has_write_of(partition, write.key) {
-            // It was taken before this one, and this one is to see it.
+            // Apply the earlier write to this key first, so that this one sees it.
             self.hear_itself(now, outbox);
         }
         let w = self.quorum(write.w, partition, "W")?;
@@ -238,7 +238,7 @@ impl Peer {
         }
         self.check_ttl(write.ttl_ms, write.expiry_ms.is_some())?;
         let expiry_ms = self.expiry_of(now, write)?;
-        // Whose expiry is to be set is read first, unless this is a retry, which spreads what is there.
+        // Setting an expiry starts with a quorum read, except for a retry, which replicates the current state.
         let catches_up = is_expiry && again.is_none();
         let drafting =
             Drafting { partition, key: write.key.clone(), intent, sealed, demand, expiry_ms, retry, has_caught_up: false, again };
@@ -253,7 +253,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Refuses a write that would take memory for good when there is none left for it.
+    /// Rejects a write that adds a key or an expiry entry while memory is low.
     fn check_memory(&self, partition: PartitionId, write: &Write<'_>, intent: &Intent) -> Result<(), Refusal> {
         let store = self.replica.store();
         if !store.is_short_of_memory() || intent.only_removes() {
@@ -276,7 +276,7 @@ impl Peer {
         Err(Refusal(FailureKind::OutOfMemory, message, 0))
     }
 
-    /// When what a write sets expires (milliseconds since 1970); 0: never.
+    /// A write's expiry time (Unix milliseconds), or 0 for none.
     fn expiry_of(&self, now: Now, write: &Write<'_>) -> Result<u64, Refusal> {
         match write.expiry_ms {
             Some(expiry_ms) if expiry_ms > now.wall_ms.saturating_add(TTL_MS_MAX) => Err(lives_too_long()),
@@ -286,8 +286,8 @@ impl Peer {
         }
     }
 
-    /// A peer whose clock is far off would let values expire far too early, everywhere.
-    /// Nor can it say what has expired already, and must not be given another expiry.
+    /// Rejects an excessive TTL, and any expiry while the wall clock is skewed. A skewed coordinator could expire values early on
+    /// every replica, and cannot tell which values have already expired and must not get a new expiry.
     fn check_ttl(&self, ttl_ms: u64, is_absolute: bool) -> Result<(), Refusal> {
         if ttl_ms > TTL_MS_MAX && !is_absolute {
             return Err(lives_too_long());
@@ -304,7 +304,7 @@ impl Peer {
         }
     }
 
-    /// What is remembered of a write that is tried again, and what to remember of it.
+    /// Looks up a write in the dedup table. Fails if its sequence number was reused or the first attempt's entry may be lost.
     fn remembered(&self, retry: Option<Retry>, digest: u64) -> Result<Tries, Refusal> {
         let Some(retry) = retry else { return Ok((None, None)) };
         match self.retries.get(retry.session, retry.number) {
@@ -337,7 +337,7 @@ impl Peer {
         Ok((again, Some(Box::new(self.note_of(retry, digest)))))
     }
 
-    /// What is to be remembered of a write of this digest, before it is drawn up.
+    /// A new dedup entry, to be completed once the write is prepared.
     pub(super) fn note_of(&self, retry: Retry, digest: u64) -> RetryNote {
         let first = Dot { actor: self.replica.store().actor(), counter: 0 };
         RetryNote { session: retry.session, number: retry.number, digest, wall_ms: 0, first, count: 0, covered: Seen::new() }
@@ -382,7 +382,7 @@ impl Peer {
             let message = format!("a prefix and a key to go on from have at most {KEY_BYTES_MAX} bytes");
             return Err(Refusal(FailureKind::TooLarge, message, 0));
         }
-        // Keys of one `{group}` lie together: a prefix that holds a whole group needs one partition alone.
+        // Keys with the same `{group}` hash tag share a partition, so a prefix with a complete tag scans only that partition.
         let all = match group(&list.prefix) {
             whole if whole.len() == list.prefix.len() => 0..placement.partitions(),
             _ => placement.partition(&list.prefix).0..placement.partition(&list.prefix).0 + 1,
@@ -419,7 +419,7 @@ impl Peer {
         if self.are_all_live() { owners.len() } else { owners.iter().filter(|owner| self.is_live(**owner)).count() }
     }
 
-    /// Of a read, stand-ins fill up R for what is found.
+    /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
     fn check_reach(&self, partition: PartitionId, r: usize) -> Result<(), Refusal> {
         let owners = self.live_owners(partition);
         if owners >= r || owners + self.live_stand_ins(partition).take(READ_STAND_INS_MAX).count() >= r {
@@ -429,7 +429,7 @@ impl Peer {
         }
     }
 
-    /// Refuses a write that too few could take in.
+    /// Rejects a write if fewer than W eligible replicas are reachable.
     fn check_takers(&self, partition: PartitionId, demand: Demand) -> Result<(), Refusal> {
         let Demand { w, strict, needs_owners } = demand;
         let live = self.live_owners(partition);
@@ -437,7 +437,7 @@ impl Peer {
             return Ok(());
         }
         let walk = self.walk_of(partition);
-        // One peer that stands in for several owners counts once.
+        // A fallback node counts once, even if it holds hints for several owners.
         let takers = live + walk.stand_ins.len().min(walk.down.len());
         if takers >= w && !strict && !needs_owners {
             return Ok(());
@@ -500,7 +500,8 @@ impl Peer {
         }
     }
 
-    /// A patch must see the paths of the document; the present state is what a retry spreads.
+    /// Whether a write needs the key's values as well as its dots. A patch needs the document's paths; a retry replicates the
+    /// current state.
     pub(super) fn drafting_needs_values(&self, id: OperationId) -> bool {
         self.drafting(id).is_some_and(|drafting| drafting.again.is_some() || drafting.intent.needs_values())
     }
@@ -518,7 +519,7 @@ fn refused(error: DraftError) -> Refusal {
     }
 }
 
-/// How long a request may take, as it says itself (milliseconds); 0: it does not say.
+/// The request's timeout in milliseconds, or 0 if it sets none.
 pub(super) fn deadline_of(request: &Request) -> u32 {
     match request {
         Request::Put(put) => put.deadline_ms,

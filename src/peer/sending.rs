@@ -1,4 +1,4 @@
-//! What a peer says to others, and to itself.
+//! Routes outgoing messages to links or to the loopback queue.
 
 use super::{Output, Peer};
 use crate::message::{Message, OperationId, Position, Request};
@@ -6,7 +6,8 @@ use crate::ring::MemberId;
 use smallvec::smallvec;
 
 impl Peer {
-    /// Sends what a machine has asked for. To itself without a detour; to members whose link is down not at all.
+    /// Sends the messages queued by the state machines. Those for this peer use the loopback queue; those for members without a
+    /// link are dropped.
     pub(super) fn flush_effects(&mut self, outbox: &mut Vec<Output>) {
         if self.effects.sends.is_empty() {
             return;
@@ -23,11 +24,11 @@ impl Peer {
             if hears_it_itself {
                 self.words.say(message.clone());
             }
-            // Whether it waits for an answer, and then for that of a read.
+            // `None` if latency tracking expects no response.
             let is_read = match &message {
                 Message::Fetch(_) | Message::Confirm(_) => Some(true),
                 Message::Forward(forward) => Some(matches!(forward.request, Request::Get(_))),
-                // A repair is not acknowledged.
+                // A read repair is not acknowledged.
                 Message::Apply(apply) => (apply.operation != OperationId(0)).then_some(false),
                 Message::ApplyAll(_) => Some(false),
                 _ => None,
@@ -43,7 +44,7 @@ impl Peer {
         }
     }
 
-    /// Answers a coordinator, which may be this very peer, once the log is durable up to `after`.
+    /// Responds to a coordinator, possibly this peer, once the WAL is durable up to `after`.
     pub(super) fn respond(&mut self, to: MemberId, message: Message, after: Position, outbox: &mut Vec<Output>) {
         match to == self.me {
             true => self.tell_itself(message, after),

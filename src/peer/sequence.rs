@@ -1,7 +1,7 @@
 //! The two sequences that grow with uptime: operation ids and dots.
 //!
-//! Operation ids have 64 bits and do not run out. A dot has 32 bits per partition and start, fixed by the wire and storage formats,
-//! so a peer restarts itself gracefully before a partition exhausts them.
+//! Operation ids have 64 bits and do not run out. A dot has 32 bits per partition and generation, fixed by the wire and storage
+//! formats, so a peer restarts itself gracefully before a partition exhausts them.
 
 use super::{Output, Peer};
 use crate::limits::{DOTS_LEFT_FORCED_RESTART, DOTS_LEFT_RESTART};
@@ -19,7 +19,7 @@ pub(super) struct Sequences {
 impl Sequences {
     pub(super) fn new(start: Start, seed: u64) -> Sequences {
         // A late response to the previous process must not match an operation of this one. Reversing the bits puts the ranges of
-        // nearby start numbers far apart, and the clear top bit leaves every range room for 2^63 ids.
+        // nearby generations far apart, and the clear top bit leaves every range room for 2^63 ids.
         let last_operation = u64::from(start.0.reverse_bits() >> 1) << 32;
         // Evenly loaded peers use dots at the same rate. The jitter keeps them from restarting together.
         let jitter = (seed % u64::from(DOTS_LEFT_RESTART / 2)) as u32;

@@ -1,32 +1,32 @@
-//! How whole this peer is, partition by partition, and what people have to know of what it has lost.
+//! Partition completeness after data loss, and operator alarms.
 
 use super::{Now, Peer};
 use crate::message::Position;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Completeness;
 
-/// Alarms that are kept; beyond so many the log of events has to tell.
+/// Maximum number of alarms. Further ones are dropped.
 const ALARMS_MAX: usize = 32;
 
-/// How far the incomplete partitions are.
+/// Recovery progress of the incomplete partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Incomplete {
     /// How many partitions are incomplete.
     pub partitions: u32,
-    /// The comparisons with complete owners that they have behind them.
+    /// Finished pulls from complete owners.
     pub compared: u32,
-    /// And how many they need.
+    /// Total number of such pulls required.
     pub needed: u32,
 }
 
 impl Peer {
-    /// Everything that an owner held of a partition when the pull began has been taken over here, durably.
+    /// Called once everything that `partner` held in the partition when the pull started is durable here.
     pub(super) fn on_pull_finished(&mut self, now: Now, partition: PartitionId, partner: MemberId, partner_is_complete: bool) {
         self.note_compared(now, partition, Some((partner, partner_is_complete)));
         self.close_what_is_pulled(now);
     }
 
-    /// Partitions that nobody else owns have nobody to compare with.
+    /// Resolves the completeness of partitions that have no other owner to pull from.
     pub(super) fn settle_alone(&mut self, now: Now) {
         for partition in self.partitions() {
             if self.owners_of(partition) == [self.me] {
@@ -59,13 +59,15 @@ impl Peer {
         }
     }
 
-    /// All partitions, whoever owns them.
+    /// All partitions, owned or not.
     pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
         (0..self.owners.all.len()).map(|at| PartitionId(at as u16))
     }
 
-    /// Drops what this peer holds of a partition, as an owner does that is none any more, and lets it be an owner again at once. Answers
-    /// with what has to be durable before that counts. Requires: nobody compares the partition with this peer at this moment, and its keys are loaded.
+    /// Drops the local copy of a partition, as if this peer had lost ownership and immediately regained it. Returns the LSN that
+    /// must be durable for the drop to take effect.
+    ///
+    /// Requires: the partition is loaded, and no other peer is pulling it from this one.
     pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
         self.closing.give_up(partition);
         self.stop_comparing(partition);
@@ -74,7 +76,6 @@ impl Peer {
         self.replica.store_mut().begin_anew(partition)
     }
 
-    /// How far the incomplete partitions are.
     pub(super) fn incomplete(&self) -> Incomplete {
         let store = self.replica.store();
         let missing = self.partitions().filter(|partition| !store.is_complete(*partition) && self.is_owner(*partition));
@@ -88,7 +89,7 @@ impl Peer {
         })
     }
 
-    /// Tells people, once in the log of events and as long as this process runs in the status.
+    /// Raises an alarm, which is logged once and shown in the status until the process exits.
     pub(super) fn alarm(&mut self, text: String) {
         if self.alarms.len() < ALARMS_MAX && !self.alarms.contains(&text) {
             tracing::error!("{text}");
@@ -96,7 +97,7 @@ impl Peer {
         }
     }
 
-    /// The same for one that takes the place of an earlier one that begins alike; only the first is told in the log of events.
+    /// Raises an alarm, or replaces an existing one with the prefix `begins`. A replacement is not logged.
     fn alarm_in_place(&mut self, begins: &str, text: String) {
         match self.alarms.iter_mut().find(|alarm| alarm.starts_with(begins)) {
             Some(alarm) => *alarm = text,

@@ -1,31 +1,31 @@
-//! What a peer tells of itself.
+//! Status, load and ring reports.
 
 use super::{Now, Peer};
 use crate::anti_entropy::Pairing;
 use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
 use crate::ring::{Founder, Placement};
 
-/// What is under way at a peer, and what it keeps for a while: each within its bound in `limits`.
+/// A peer's in-flight work and temporary state. `limits` defines the bounds.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Load {
-    /// Requests under way, and reads for itself.
+    /// In-flight requests, including internal reads.
     pub operations: usize,
-    /// Pulls under way.
+    /// Running anti-entropy pulls.
     pub pulls: usize,
-    /// Pulls that have asked for all they need, and wait for the disk.
+    /// Finished pulls whose results are not yet durable.
     pub settling: usize,
-    /// Writes remembered for retries.
+    /// Entries in the dedup table.
     pub retries: usize,
-    /// Keys that are kept for others.
+    /// Stored hints.
     pub hints: usize,
-    /// Bytes of their records, about.
+    /// Approximate size of the hint records, in bytes.
     pub hint_bytes: u64,
-    /// Damaged records that are being fetched from the others.
+    /// Running corruption repairs.
     pub healings: usize,
 }
 
 impl Peer {
-    /// What is under way here, for oracles that bound it.
+    /// The current load, for the simulator's checks of resource bounds.
     pub fn load(&self) -> Load {
         let store = self.replica.store();
         Load {
@@ -39,7 +39,7 @@ impl Peer {
         }
     }
 
-    /// How this peer is.
+    /// Builds the status report.
     pub fn status(&self, now: Now) -> Status {
         let store = self.replica.store();
         let (incomplete, memory, scrubbed) = (self.incomplete(), store.memory(), store.scrubbed());
@@ -90,7 +90,7 @@ impl Peer {
         Status { member, links: others.map(link).collect(), comparisons: self.comparisons(now), gossip: self.gossip_status(now) }
     }
 
-    /// What it is short of, for people, as long as it is.
+    /// Alarms for current disk and memory shortages.
     fn shortages(&self) -> impl Iterator<Item = String> {
         let store = self.replica.store();
         let disk = store.is_full().then_some("its disk is full: it takes no writes until there is room. Make room, or remove keys");
@@ -125,7 +125,7 @@ impl Peer {
         Description { founder, changes: self.replica.store().membership().to_vec(), starts }
     }
 
-    /// A founder with the address at which it is reached now.
+    /// A member's bootstrap entry with its current address.
     fn present(&self, founder: &Founder) -> Founder {
         let address = self.address_of(founder.member).unwrap_or(&founder.address).to_string();
         Founder { address, ..founder.clone() }
@@ -138,7 +138,7 @@ impl Peer {
         Some(RingTable {
             cluster: placement.cluster(),
             replicas: placement.replicas(),
-            // Where they are now, for clients that dial them.
+            // Clients dial these addresses, so they must be current.
             members: members.iter().map(|founder| self.present(founder)).collect(),
             owners: placement.partition_ids().map(owners_of).collect(),
         })

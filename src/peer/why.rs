@@ -1,4 +1,4 @@
-//! `why`: everybody who can be reached is asked what he holds of a key.
+//! The `why` request: collects a key's state from every reachable member.
 
 use super::operation::{Machine, Operation, ReplyTo};
 use super::requests::{Refusal, deadline};
@@ -42,7 +42,7 @@ impl Peer {
         Ok(())
     }
 
-    /// A member that was asked cannot be reached any more.
+    /// Stops waiting for a member that has become unreachable.
     pub(super) fn explain_without(&mut self, id: OperationId, member: MemberId, outbox: &mut Vec<Output>) {
         let Some(Machine::Why { inquiry, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
@@ -52,7 +52,7 @@ impl Peer {
         }
     }
 
-    /// Answers with what is known: all that can be reached have answered, or the time is over.
+    /// Sends the result, once all reachable members have responded or the deadline has passed.
     pub(super) fn finish_why(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.remove(&id) else { return };
         let Machine::Why { inquiry, path } = operation.machine else { return };

@@ -1,4 +1,4 @@
-//! What a peer says to itself: as a coordinator to its own replica, and back.
+//! The loopback queue, which carries messages between a coordinator and its local replica.
 
 use super::{Now, Output, Peer};
 use crate::message::{Message, Position};
@@ -6,14 +6,14 @@ use crate::ring::PartitionId;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// What has been said and not been heard yet.
+/// Pending loopback messages.
 #[derive(Debug, Default)]
 pub(super) struct Words {
-    /// To be heard before the step ends, in order.
+    /// Messages to handle, in order, before the step ends.
     ready: VecDeque<Message>,
-    /// The partitions of the writes among them: a bit for each, shared by those whose numbers end alike.
+    /// A filter for the writes in `ready`: one bit per partition number modulo 256.
     writes: [u64; 4],
-    /// Acknowledgements and answers that wait for the disk.
+    /// Acks and read responses waiting for their LSN to become durable.
     held: VecDeque<(Position, Message)>,
 }
 
@@ -22,13 +22,13 @@ impl Words {
         self.ready.push_back(message);
     }
 
-    /// What is said next is a write of this partition.
+    /// Records that a write to this partition is about to be queued.
     pub fn note_write(&mut self, partition: PartitionId) {
         let (word, bit) = place_in(partition);
         self.writes[word] |= bit;
     }
 
-    /// True if a write of this key is among what has not been heard.
+    /// True if a write to this key is pending.
     pub fn has_write_of(&self, partition: PartitionId, key: &Bytes) -> bool {
         let (word, bit) = place_in(partition);
         let is_it = |message: &Message| matches!(message, Message::Apply(apply) if apply.key == *key);
@@ -60,13 +60,13 @@ impl Words {
     }
 }
 
-/// Where the bit of a partition stands among 256.
+/// The word index and bit mask of a partition in `Words::writes`.
 fn place_in(partition: PartitionId) -> (usize, u64) {
     (usize::from(partition.0 >> 6) % 4, 1 << (partition.0 & 63))
 }
 
 impl Peer {
-    /// Says something to itself, once the log is durable up to `after`.
+    /// Queues a loopback message for delivery once the WAL is durable up to `after`.
     pub(super) fn tell_itself(&mut self, message: Message, after: Position) {
         match after <= self.released() {
             true => self.words.say(message),
@@ -74,7 +74,7 @@ impl Peer {
         }
     }
 
-    /// Handles what it has said to itself, until there is nothing left.
+    /// Handles loopback messages until none is ready.
     pub(super) fn hear_itself(&mut self, now: Now, outbox: &mut Vec<Output>) {
         self.words.release(self.released());
         while let Some(message) = self.words.next() {

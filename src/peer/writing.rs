@@ -1,4 +1,4 @@
-//! Writes under way: this replica's view of the key, the draft, the dots, the acknowledgements.
+//! Write coordination: read the local state, prepare the write, assign dots, replicate and count acks.
 
 use super::operation::{Machine, ReplyTo, Wanted};
 use super::{Now, Output, Peer};
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 impl Peer {
-    /// This replica's view of the key of a write has been read.
+    /// Continues a write once the local state of its key has been read.
     pub(super) fn on_view(&mut self, now: Now, id: OperationId, view: Result<Entry, String>, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get(&id) else { return };
         let Machine::Drafting(drafting) = &operation.machine else { return };
@@ -26,7 +26,7 @@ impl Peer {
         };
         let partition = drafting.partition;
         let is_owner = self.is_owner(partition);
-        // Another try of this write may have been drawn up while this one waited for the disk or for other owners.
+        // Another attempt of this write may have been prepared while this one waited for the disk or for other owners.
         let meanwhile = drafting
             .retry
             .as_ref()
@@ -40,7 +40,7 @@ impl Peer {
             return self.spread_again(id, &entry, &again, outbox);
         }
         if let Some(meanwhile) = meanwhile.cloned().filter(|_| !is_drawn_up) {
-            // This view may have no values; what is spread again needs them.
+            // This view may hold only dots, but replicating the state again needs the values.
             self.remember(id, meanwhile);
             return self.view_for(now, id, outbox);
         }
@@ -58,7 +58,7 @@ impl Peer {
         let view = View { folds, ..self.as_view(now, &entry, partition) };
         let sealed = drafting.sealed.as_deref();
         let prepared = match is_drawn_up {
-            // The first try has taken effect, so its retry must not be refused or turn into an array edit.
+            // The first attempt has taken effect, so its retry must not be rejected or turn into an array edit.
             true => drafting.intent.draw_up(view, sealed).map_err(PrepareError::from),
             false => drafting.intent.prepare(view, sealed, drafting.expiry_ms != 0),
         };
@@ -121,7 +121,7 @@ impl Peer {
         }
     }
 
-    /// Gives a drawn-up write its dots and sends it to the owners.
+    /// Assigns dots to a prepared write and replicates it.
     fn spread(&mut self, now: Now, id: OperationId, mut draft: Draft, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let until_ms = operation.deadline_ms;
@@ -144,7 +144,7 @@ impl Peer {
         if let Some(retry) = &mut retry {
             (retry.first, retry.count, retry.wall_ms) = (first, draft.dots(), now.wall_ms);
             retry.covered = draft.covered().iter().copied().collect();
-            // By the clock that never jumps: a jump must not make it forget a write that may be tried again.
+            // Use the monotonic clock, so that a wall clock jump cannot evict a write that may still be retried.
             self.retries.insert(now.monotonic_ms, retry.session, retry.number, remembered(retry, until_ms));
         }
         let write = Write::new(draft.plan(key.clone(), first, time, expiry_ms), self.owners_of(partition), demand);
@@ -152,18 +152,19 @@ impl Peer {
         self.send_write(id, partition, write, (retry, removal), outbox);
     }
 
-    /// What a peer may say with when it draws up a write: an owner's clock. A stand-in has none (rule `standin_clock`).
+    /// The partition clock to prepare a write with. It is empty on a fallback node (mutant `standin_clock`).
     fn clock_for(&self, partition: PartitionId) -> &Seen {
         if self.is_owner(partition) { self.replica.store().clock(partition) } else { const { &Seen::new() } }
     }
 
-    /// What is seen of a key here when a write of it is drawn up.
+    /// The local state against which a write is prepared.
     fn as_view<'a>(&'a self, now: Now, entry: &'a Entry, partition: PartitionId) -> View<'a> {
         let (clock, time) = (self.clock_for(partition), self.clock.next(now.wall_ms));
         View { entry, clock, folds: None, wall_ms: now.wall_ms, time }
     }
 
-    /// Whose amounts an increment may fold. A stand-in forgets what it has handed over, and might take an amount in again that it has folded.
+    /// The dot after which an increment may compact this actor's amounts, or `None` if it may compact none. A fallback node never
+    /// compacts: it keeps no trace of delivered hints, so it could accept an already compacted amount again.
     fn folds(&mut self, key: &Bytes, entry: &Entry) -> Option<Dot> {
         let partition = self.partition_of(key);
         if !self.is_owner(partition) {
@@ -178,7 +179,7 @@ impl Peer {
         may_fold.then(|| store.began_behind(partition))
     }
 
-    /// There is nothing whose expiry could be set: a majority of the owners has been read.
+    /// Responds with `Missing` to an expiry request whose majority read found no value.
     fn answer_missing(&mut self, id: OperationId, entry: &Entry, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.remove(&id) else { return };
         let Machine::Drafting(drafting) = operation.machine else { return };
@@ -209,12 +210,13 @@ impl Peer {
         self.flush_effects(outbox);
     }
 
-    /// A retry of a removal without a context (`FirstTry` says why it spreads nothing): answered as the first try was, once that has ended.
+    /// Gives a retried delete without a context the result of its first attempt, once that has ended. `FirstTry` explains why
+    /// nothing is replicated.
     pub(super) fn answer_removal_again(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(Machine::Drafting(drafting)) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
         let remembered = drafting.retry.as_ref().and_then(|retry| self.retries.get(retry.session, retry.number));
         match remembered.map_or(FirstTry::Unknown, |first| first.first_try(now.monotonic_ms, drafting.demand)) {
-            // `check` looks again.
+            // `check` polls again.
             FirstTry::UnderWay => {}
             FirstTry::Acknowledged(acknowledged) => {
                 let Some(operation) = self.operations.remove(&id) else { return };
@@ -231,7 +233,7 @@ impl Peer {
         }
     }
 
-    /// A retry: spreads the present state of the key, which holds the dots of the first try or what has replaced them since.
+    /// Handles a retry by replicating the key's current state, which holds the first attempt's versions or their successors.
     fn spread_again(&mut self, id: OperationId, entry: &Entry, again: &Remembered, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get(&id) else { return };
         let Machine::Drafting(drafting) = &operation.machine else { return };
@@ -244,7 +246,7 @@ impl Peer {
         let place = (partition, key);
         let is_lost = |dot: Dot| !entry.is_live(dot) && self.losses.may_hold(&place, dot);
         if again.dots().into_iter().any(is_lost) && !is_broken(Rule::LossesForgotten) {
-            // It is not live, and nobody has replaced it either.
+            // The version is missing without having been superseded.
             let message = format!(
                 "{} has begun this write before and has lost what it held of the key since. It may or may not have taken effect: read the key \
                  to see, or write anew, under a number of its own",
@@ -256,14 +258,14 @@ impl Peer {
         let clock = self.clock_for(partition);
         let is_unseen = |dot: Dot| !entry.has_seen(dot) && !clock.contains(dot);
         if again.dots().into_iter().any(is_unseen) || entry.dots().any(|dot| again.covered.contains(dot)) {
-            // What is spread would be the state before the write.
+            // The local state predates the write, so replicating it would not include the write.
             let message = format!(
                 "{} has not taken in the first try yet, which waits for its disk: read the key to see whether it took effect",
                 self.config.name
             );
             return self.fail(id, FailureKind::Unknown, message, 0, outbox);
         }
-        // What came after the first try is not named: it may have been acknowledged since.
+        // Replicas must not report versions newer than the first attempt for superseding: they may have been acknowledged since.
         let written = entry.versions().iter().find(|version| version.dot == again.first);
         let before = written.map(|version| version.time);
         let is_array_edit = written.zip(drafting.intent.target()).is_some_and(|(version, path)| version.is_array_above(path));
@@ -276,8 +278,9 @@ impl Peer {
             .map_or(Naming::Nothing, |(scope, before)| Naming::Of(Arc::new(Uncovered { scope, dots: again.dots(), before })));
         let mut entry = entry.clone();
         entry.fill(clock);
-        // The receipt covers what that of the first try would have: the client's own context too (a retry carries the same one).
-        // An increment asks nothing of what the client has seen, so this replica may not know it: the session goes on to insist on it.
+        // Return the context that the first attempt would have, including the client's own (a retry carries the same one). An
+        // increment does not require this replica to have the versions the client has seen, so the session must keep requiring
+        // them.
         let (mut context, mut left) = (again.covered.clone(), Seen::new());
         if let Some(sealed) = &drafting.sealed {
             context.union_with(&sealed.context);
@@ -297,11 +300,11 @@ impl Peer {
         self.send_write(id, partition, write, (None, None), outbox);
     }
 
-    /// A patch whose context has seen more than this replica, or an expiry: the key is read from others first.
+    /// Reads the key from other owners before an expiry change, or a patch whose context is ahead of this replica.
     pub(super) fn catch_up(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(drafting) = self.drafting(id) else { return };
         let is_expiry = matches!(drafting.intent, Intent::Expire { .. });
-        // Of a patch those who have seen what its client saw; of an expiry those who have seen whatever was acknowledged.
+        // A patch needs only the versions its client saw. An expiry needs every acknowledged write, and so a majority.
         let r = if is_expiry { self.owners_of(drafting.partition).len() / 2 + 1 } else { 1 };
         self.read_first(now, id, r, outbox);
     }
@@ -328,7 +331,7 @@ impl Peer {
         self.begin_read(now, wanted, outbox);
     }
 
-    /// A replica has stored what some writes sent it.
+    /// Handles a replica's response to one or more writes or hint deliveries.
     pub(super) fn on_applied(&mut self, now: Now, from: MemberId, applied: &Applied, outbox: &mut Vec<Output>) {
         for id in &applied.operations {
             if !self.on_hint_applied(now, from, *id, applied) {
@@ -341,7 +344,7 @@ impl Peer {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Write { write, .. } = &mut operation.machine else { return };
         match write.on_applied(from, applied) {
-            // Somebody else may stand in.
+            // Another fallback node may accept it.
             Outcome::Pending if applied.refused.is_some() => self.spread_on(id, outbox),
             Outcome::Pending => {}
             Outcome::Again => {
@@ -359,7 +362,7 @@ impl Peer {
         }
     }
 
-    /// Sends a write to those who stand in from now on.
+    /// Sends a write to newly selected fallback nodes.
     pub(super) fn spread_on(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(Machine::Write { write, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
         let walk = self.walk_of(self.partition_of(write.key()));
@@ -385,8 +388,8 @@ impl Peer {
     }
 }
 
-/// True if a stand-in still keeps what the first try of a write has made and covered. An owner does for ever, a stand-in until it has handed
-/// it over; what it spread from less than that would be acknowledged without being there.
+/// True if a fallback node's hint still has every dot that the first attempt created or superseded. An owner keeps them
+/// permanently, a fallback node only until delivery. Replicating less would acknowledge a write that the replicas do not hold.
 fn still_holds(entry: &Entry, again: &Remembered, sealed: Option<&Sealed>) -> bool {
     let mut needed: Seen = again.dots().into_iter().collect();
     needed.union_with(&again.covered);
@@ -399,8 +402,8 @@ fn still_holds(entry: &Entry, again: &Remembered, sealed: Option<&Sealed>) -> bo
     needed.is_empty()
 }
 
-/// What the coordinator keeps of what its replica writes down. `until_ms`: until when the first try may be under way; 0: it was begun in an
-/// earlier start.
+/// Converts a persisted dedup entry to its in-memory form. `until_ms` is the first attempt's deadline, or 0 if it ran in an earlier
+/// generation.
 pub(super) fn remembered(note: &RetryNote, until_ms: u64) -> Remembered {
     let RetryNote { digest, first, count, .. } = *note;
     Remembered { digest, first, count, covered: note.covered.clone(), until_ms, acknowledged: None }

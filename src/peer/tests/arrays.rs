@@ -171,7 +171,7 @@ fn a_retried_delete_removes_one_element() {
         let context = if has_context { cluster.found(0, "k").context } else { NONE };
         let Request::Remove(remove) = remove("k", "tags.0", &context) else { unreachable!() };
         let attempt = |first| Request::Remove(Remove { retry: Some(Retry { session: 9, number: 1, first }), ..remove.clone() });
-        // A duplicate during the first try's read, a retry after it, and one after a restart.
+        // A duplicate during the first attempt's read, a retry after it, and one after a restart.
         for request in [100, 101] {
             cluster.step(0, Input::Request { from: Origin { client: 1, request }, request: attempt(None) });
         }

@@ -1,4 +1,4 @@
-//! Gaps of starts that are over are closed, and lost stores are made whole, by the real pulls.
+//! Clock-gap sealing and recovery of lost stores, using real anti-entropy pulls.
 
 use super::*;
 use crate::storage::{OpenOptions, StoreOptions, replace};
@@ -9,7 +9,7 @@ fn intervals(cluster: &Cluster, at: usize) -> Vec<usize> {
     (0..8).flat_map(|partition| clock(partition).runs().map(|(_, intervals)| intervals.len()).collect::<Vec<_>>()).collect()
 }
 
-/// Kills each peer in turn, with writes and removals between.
+/// Kills and restarts each peer in turn, with writes and deletes in between.
 fn kills(cluster: &mut Cluster, rounds: usize) {
     for round in 0..rounds {
         let at = round % 3;
@@ -25,7 +25,7 @@ fn kills(cluster: &mut Cluster, rounds: usize) {
 }
 
 #[test]
-fn after_kills_and_a_quiet_minute_clocks_are_one_interval_an_actor_and_deleted_keys_cost_nothing() {
+fn sealing_after_crashes_leaves_one_interval_per_actor_and_no_contexts() {
     let mut cluster = Cluster::new(3);
     kills(&mut cluster, 9);
     assert!((0..3).any(|at| intervals(&cluster, at).iter().any(|count| *count > 1)), "there is nothing to close");
@@ -35,14 +35,14 @@ fn after_kills_and_a_quiet_minute_clocks_are_one_interval_an_actor_and_deleted_k
         assert_eq!(cluster.peer(at).store().contexts(), 0);
     }
     assert!(matches!(cluster.ask(0, Request::Status), Reply::Status(status) if status.member.open_gaps == 0));
-    // And again: what is written in the next start joins what has been closed.
+    // Dots of later generations must merge with the sealed intervals.
     kills(&mut cluster, 3);
     cluster.wait(60_000);
     assert!((0..3).all(|at| intervals(&cluster, at).iter().all(|count| *count == 1)));
 }
 
 #[test]
-fn nothing_is_closed_while_a_member_is_away() {
+fn no_gap_is_sealed_while_a_member_is_down() {
     let mut cluster = Cluster::new(3);
     kills(&mut cluster, 3);
     cluster.kill(2);
@@ -53,10 +53,10 @@ fn nothing_is_closed_while_a_member_is_away() {
     assert!(intervals(&cluster, 0).iter().any(|count| *count > 1));
 }
 
-/// An actor with a gap that no record and no promise tells of.
+/// An orphaned actor: it has a gap, but appears in no gossip record or fence.
 const STRANGER: Actor = Actor(77);
 
-/// Three peers of which the first has seen something of the stranger.
+/// Three peers, the first of which has seen a dot of the orphaned actor.
 fn with_a_stranger() -> Cluster {
     let mut cluster = Cluster::new(3);
     let gap: Seen = [Dot { actor: STRANGER, counter: Start(9).base() | 3 }].into_iter().collect();
@@ -70,7 +70,7 @@ fn is_closed(cluster: &Cluster, at: usize) -> bool {
     clock.intervals(STRANGER).first().is_some_and(|first| (first.first, first.last) == (1, end))
 }
 
-/// What a peer says to another at once, asked whether the stranger is its own.
+/// Queries a peer about the orphaned actor and returns its immediate denial, if any.
 fn answer(cluster: &mut Cluster, at: usize) -> Option<Message> {
     let (from, start) = (cluster.id(1), cluster.peer(1).introduction().start);
     let ask = Message::ActorAsk(crate::message::ActorAsk { actor: STRANGER });
@@ -84,12 +84,12 @@ fn answer(cluster: &mut Cluster, at: usize) -> Option<Message> {
 }
 
 #[test]
-fn an_actor_that_every_member_says_is_not_its_own_has_ended_and_its_gaps_are_closed() {
+fn gaps_of_an_actor_denied_by_all_members_are_sealed() {
     let mut cluster = with_a_stranger();
     cluster.wait(90_000);
     assert!((0..3).all(|at| cluster.peer(at).store().fence(STRANGER) == Some(Start(u32::MAX))));
     assert!((0..3).all(|at| is_closed(&cluster, at)));
-    // Nobody's promise shuts out anybody: all of them are heard as before.
+    // The orphan's fence must not block any linked member.
     for at in 0..3 {
         cluster.put(at, "later", "1", &NONE);
     }
@@ -97,17 +97,17 @@ fn an_actor_that_every_member_says_is_not_its_own_has_ended_and_its_gaps_are_clo
         let told = cluster.peer(other).introduction();
         assert!(!cluster.peer(at).is_fenced(told.member, told.start));
         assert_eq!(cluster.peer(at).check_introduction(&told), Ok(()));
-        // But what comes without a link may be the stranger's.
+        // A message from a generation without a link could come from the orphan.
         assert!(cluster.peer(at).is_fenced(told.member, Start(told.start.0 - 1)));
     }
 }
 
 #[test]
-fn an_actor_of_which_one_member_does_not_say_so_is_not_taken_for_one_that_has_ended() {
+fn orphaned_actor_is_not_fenced_until_every_member_denies_it() {
     for silent in [1, 2] {
         let mut cluster = with_a_stranger();
-        // As if that member had come back as this actor, and its old link had not been noticed to be gone.
-        // It does not answer then, nor ask after itself.
+        // Simulates a member that restarted as this actor while its old link still appears to be up. Such a member neither denies
+        // the actor nor queries others about it.
         cluster.filter =
             Box::new(move |to, message| to != silent || !matches!(message, Message::ActorAsk(_) | Message::ActorDenial(_)));
         cluster.wait(90_000);
@@ -117,7 +117,7 @@ fn an_actor_of_which_one_member_does_not_say_so_is_not_taken_for_one_that_has_en
         );
         assert!((0..3).all(|at| cluster.peer(at).store().fence(STRANGER).is_none()));
         assert!(matches!(cluster.ask(0, Request::Status), Reply::Status(status) if status.member.open_gaps == 0));
-        // It is closed as soon as that one answers too.
+        // The gap is sealed once that member denies the actor too.
         cluster.filter = Box::new(|_, _| true);
         cluster.wait(60_000);
         assert!((0..3).all(|at| is_closed(&cluster, at)));
@@ -125,7 +125,7 @@ fn an_actor_of_which_one_member_does_not_say_so_is_not_taken_for_one_that_has_en
 }
 
 #[test]
-fn a_promise_about_an_actor_whose_member_all_have_forgotten_keeps_the_member_that_it_named_before() {
+fn raising_a_fence_for_an_orphaned_actor_keeps_its_known_member() {
     let mut cluster = Cluster::new(3);
     let member = cluster.id(2);
     let store = cluster.machines[0].peer.as_mut().expect("it is up").replica.store_mut();
@@ -143,16 +143,16 @@ fn a_promise_about_an_actor_whose_member_all_have_forgotten_keeps_the_member_tha
 }
 
 #[test]
-fn who_writes_as_an_actor_or_knows_who_does_never_says_that_it_is_nobodys() {
+fn actor_known_to_be_in_use_is_never_denied() {
     let mut cluster = Cluster::new(3);
     assert!(answer(&mut cluster, 0).is_some(), "nobody has heard of it");
-    // The third one comes back as the stranger, and the first is linked with it.
+    // Peer 2 restarts as this actor and links to peer 0.
     let (third, start) = (cluster.id(2), cluster.peer(2).introduction().start);
     let back = Start(start.0 + 5);
     cluster.step(0, Input::LinkDown { member: third });
     cluster.step(0, Input::LinkUp { member: third, actor: STRANGER, start: back });
     assert_eq!(answer(&mut cluster, 0), None);
-    // The link is gone, and its record has come.
+    // The link closes, and then the actor's gossip record arrives.
     cluster.step(0, Input::LinkDown { member: third });
     assert!(answer(&mut cluster, 0).is_some());
     let mut record = cluster.peer(2).gossip.own_record().clone();
@@ -161,7 +161,7 @@ fn who_writes_as_an_actor_or_knows_who_does_never_says_that_it_is_nobodys() {
     let (from, start) = (cluster.id(1), cluster.peer(1).introduction().start);
     cluster.step(0, Input::Message { from, start, message: Message::Gossip(Box::new(news)) });
     assert_eq!(answer(&mut cluster, 0), None);
-    // And of its own.
+    // A peer never denies its own actor.
     let own = cluster.peer(0).store().actor();
     let ask = Message::ActorAsk(crate::message::ActorAsk { actor: own });
     let (mut outbox, now) = (Vec::new(), cluster.now);
@@ -171,7 +171,7 @@ fn who_writes_as_an_actor_or_knows_who_does_never_says_that_it_is_nobodys() {
 }
 
 #[test]
-fn a_replaced_member_is_made_whole_by_the_others_and_the_gaps_of_its_old_actor_are_closed() {
+fn replaced_member_recovers_its_data_and_its_old_gaps_are_sealed() {
     let mut cluster = Cluster::new(3);
     kills(&mut cluster, 3);
     for number in 0..40 {

@@ -25,7 +25,7 @@ fn partitions() -> impl Iterator<Item = PartitionId> {
 }
 
 impl Cluster {
-    /// All owners of every partition hold the same, know the same, and have no contexts left.
+    /// Lists the partitions whose owners differ in data or clock, and the peers that still have explicit contexts.
     fn differences(&self) -> Vec<String> {
         let up: Vec<usize> = (0..self.machines.len()).filter(|at| self.machines[*at].peer.is_some()).collect();
         let mut differences = Vec::new();
@@ -41,7 +41,7 @@ impl Cluster {
         differences
     }
 
-    /// What a peer holds of a key, values left out, its context filled.
+    /// A peer's entry for a key, without values and with the context filled from the partition clock.
     fn entry_at(&mut self, at: usize, key: &str) -> Entry {
         let other = self.id((at + 1) % self.machines.len());
         let start = self.peer((at + 1) % self.machines.len()).introduction().start;
@@ -59,7 +59,7 @@ impl Cluster {
 }
 
 #[test]
-fn what_a_clock_taken_over_makes_an_owner_say_waits_for_that_clock() {
+fn responses_that_depend_on_a_pulled_clock_wait_until_it_is_durable() {
     let mut cluster = Cluster::new(3);
     let key = bytes("held");
     cluster.put(0, "held", "1", &NONE);
@@ -74,13 +74,13 @@ fn what_a_clock_taken_over_makes_an_owner_say_waits_for_that_clock() {
     let removal = pack(&Entry::new(Vec::new(), seen));
     for key in [key, bytes("absent")] {
         assert_eq!(store.read_dots(partition, &key).expect("it is read").1, taken_over);
-        // A removal that brings nothing new: what it replaces is known to be gone, but only in memory.
+        // A redundant delete: its dots are already superseded, but that is not yet durable.
         assert_eq!(store.take(partition, &key, &removal, None).expect("it is taken").position, taken_over);
     }
 }
 
 #[test]
-fn a_peer_that_was_away_is_made_whole_by_pulls_alone_and_deletes_stay_deleted() {
+fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
     let mut cluster = Cluster::new(3);
     for n in 0..60 {
         cluster.put(n % 3, &format!("user:{n}"), &n.to_string(), &NONE);
@@ -96,7 +96,7 @@ fn a_peer_that_was_away_is_made_whole_by_pulls_alone_and_deletes_stay_deleted() 
     cluster.start(2);
     assert!(!cluster.differences().is_empty(), "else this test shows nothing");
     cluster.connect(2);
-    // Before anybody begins to close gaps.
+    // Stop before gap sealing starts.
     cluster.wait(1_900);
     assert_eq!(cluster.differences(), [""; 0]);
     for at in 0..3 {
@@ -108,7 +108,7 @@ fn a_peer_that_was_away_is_made_whole_by_pulls_alone_and_deletes_stay_deleted() 
 }
 
 #[test]
-fn what_every_link_has_missed_is_found_by_the_round() {
+fn periodic_round_repairs_dropped_writes() {
     let mut cluster = Cluster::new(3);
     let behind = cluster.owners("k")[2];
     cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
@@ -124,7 +124,7 @@ fn what_every_link_has_missed_is_found_by_the_round() {
 }
 
 #[test]
-fn nothing_counts_before_it_is_durable_and_wants_are_answered_by_pulls_that_began_later() {
+fn pull_request_is_satisfied_only_by_a_pull_that_starts_later() {
     let mut cluster = Cluster::new(3);
     cluster.wait(1_000);
     let (partition, partner) = (PartitionId(3), cluster.id(1));
@@ -146,9 +146,9 @@ fn nothing_counts_before_it_is_durable_and_wants_are_answered_by_pulls_that_bega
     assert!(cluster.peer(0).rounds.finished(partition, partner) >= second);
 }
 
-/// The write of a key reaches b alone and is deleted there; a pulls from b, and takes a late copy of the write in while it does.
+/// A key is written and deleted at `b` without reaching `a`. A delayed copy of the write arrives at `a` while it pulls from `b`.
 #[test]
-fn a_late_copy_of_what_the_other_side_has_deleted_is_asked_for_again() {
+fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
     let mut cluster = Cluster::new(3);
     let (a, b) = (0, 1);
     let tapped = Tapped::default();
@@ -167,7 +167,7 @@ fn a_late_copy_of_what_the_other_side_has_deleted_is_asked_for_again() {
     cluster.put(b, "{g}different", "1", &NONE);
     let partition = cluster.peer(a).partition_of(b"{g}k");
     let (from, start) = (cluster.id(b), cluster.peer(b).introduction().start);
-    // b's answer to the walk is held back.
+    // Drop `b`'s responses to the Merkle tree walk.
     cluster.filter =
         Box::new(move |to, message| !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, Comparing::Walked(_)))));
     let peer = cluster.machines[a].peer.as_mut().expect("it is up");
@@ -181,9 +181,9 @@ fn a_late_copy_of_what_the_other_side_has_deleted_is_asked_for_again() {
     assert_eq!(cluster.entry_at(a, "{g}k").versions(), [], "and is gone again");
 }
 
-/// What a pull has found equal so far is not here any more when its partition is dropped: that pull must not make it whole.
+/// Dropping a partition loses the keys that a running pull has already matched, so that pull must not mark it complete.
 #[test]
-fn a_copy_that_is_dropped_in_the_middle_of_its_own_pull_does_not_count_before_all_is_there() {
+fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
     let mut cluster = Cluster::new(3);
     let (a, b) = (0, 1);
     for n in 0..20 {
@@ -195,7 +195,7 @@ fn a_copy_that_is_dropped_in_the_middle_of_its_own_pull_does_not_count_before_al
     assert_eq!((cluster.peer(a).rounds.in_step(), cluster.peer(a).store().keys()), ((8, 8), all), "else this test shows nothing");
     cluster.filter = Box::new(move |to, message| !(to == a && matches!(message, Message::Apply(_))));
     cluster.put(b, "{g}different", "1", &NONE);
-    // It has found out where it differs from both of the others; what they hold there has not come.
+    // The pulls from both partners find the difference, but do not receive the entries.
     cluster.filter =
         Box::new(move |to, message| !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, Comparing::Entries(_)))));
     for partner in [b, 2] {
@@ -215,7 +215,7 @@ fn a_copy_that_is_dropped_in_the_middle_of_its_own_pull_does_not_count_before_al
 }
 
 #[test]
-fn contexts_that_do_not_fit_one_answer_come_by_pages() {
+fn contexts_that_exceed_one_response_are_paged() {
     let mut cluster = Cluster::new(3);
     let (a, b) = (0, 1);
     let partition = cluster.peer(b).partition_of(b"{g}");
@@ -247,15 +247,15 @@ fn contexts_that_do_not_fit_one_answer_come_by_pages() {
     });
     let pages = pages.count();
     assert!(pages >= 2, "{pages} pages");
-    // The context holds: what it has seen does not come alive any more.
+    // The pulled context keeps its dots from being resurrected.
     let key = "{g}4711";
     assert!(cluster.entry_at(a, key).context().contains(stranger(4_711)));
 }
 
-/// Writes and removals at random while messages are lost, doubled and overtaken and peers are killed; then pulls alone make all equal, and
-/// what they hold is the merge of everything that was ever sent.
+/// Random writes and deletes under message loss, duplication, reordering and crashes. Anti-entropy alone must then converge all
+/// owners on the merge of every write sent.
 #[test]
-fn whatever_has_happened_pulls_bring_all_owners_to_the_merge_of_all_that_was_written() {
+fn owners_converge_on_the_merge_of_all_writes_after_random_faults() {
     for seed in 0..12 {
         storm(seed);
     }
@@ -308,7 +308,7 @@ fn storm(seed: u64) {
                 cluster.step(there, Input::LinkUp { member: a.member, actor: a.actor, start: a.start });
             }
             82..84 => {
-                // Killed and started again. What it has said may still be under way, and is refused or not, as it may be.
+                // Crash and restart. Messages from the old generation may still be in flight, and may or may not be rejected.
                 let (at, kept) = (rng.random_range(0..3), cluster.mail.clone());
                 cluster.now.wall_ms += 1_000;
                 cluster.machines[at].peer = None;
@@ -336,7 +336,7 @@ fn storm(seed: u64) {
             }
         }
     }
-    // From here on nothing is lost; requests that are under way come to their ends, then nothing but pulls is left.
+    // Stop injecting faults. In-flight requests finish, and then only anti-entropy runs.
     cluster.run();
     cluster.wait(130_000);
     assert_eq!(cluster.differences(), [""; 0], "seed {seed}");

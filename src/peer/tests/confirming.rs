@@ -1,10 +1,10 @@
-//! Reads of partitions at rest, which ask whether others hold the same of the whole partition.
+//! Batched digest reads of partitions that have not changed recently.
 
 use super::*;
 use crate::limits::REST_MS;
 use crate::message::{Confirm, Confirmed, OperationId};
 
-/// Lets reads see that the partition of this key is at rest at a peer.
+/// Makes the key's partition eligible for batched digest reads at a peer.
 fn come_to_rest(cluster: &mut Cluster, at: usize, key: &str) {
     cluster.found(at, key);
     cluster.now.monotonic_ms += REST_MS;
@@ -21,7 +21,7 @@ fn confirms(cluster: &mut Cluster) -> Vec<(usize, usize)> {
 }
 
 #[test]
-fn what_is_at_rest_is_read_by_one_question_for_all_reads_of_a_turn() {
+fn reads_of_a_batch_share_one_digest_request() {
     let mut cluster = Cluster::new(3);
     let keys = ["a", "b", "c", "d"];
     keys.iter().for_each(|key| drop(cluster.put(0, key, &format!("\"{key}\""), &NONE)));
@@ -45,7 +45,7 @@ fn what_is_at_rest_is_read_by_one_question_for_all_reads_of_a_turn() {
 }
 
 #[test]
-fn a_write_that_this_peer_has_missed_is_seen_however_long_it_has_been_at_rest() {
+fn digest_mismatch_reveals_a_missed_write() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     come_to_rest(&mut cluster, 0, "k");
@@ -57,13 +57,13 @@ fn a_write_that_this_peer_has_missed_is_seen_however_long_it_has_been_at_rest() 
     assert_eq!(found.value, json("2"));
     let is_confirm = |(_, message): &(usize, Message)| matches!(message, Message::Confirm(_));
     assert!(cluster.take_offered().iter().any(is_confirm), "it had asked for the partition first");
-    // It has been repaired, and the next read begins as usual.
+    // Read repair has changed the partition, so the next read skips the fast path.
     assert_eq!(cluster.found(0, "k").agreed, 2);
     assert!(!cluster.take_offered().iter().any(is_confirm));
 }
 
 #[test]
-fn silence_and_a_lost_link_make_it_a_read_like_any_other() {
+fn timeout_or_lost_link_falls_back_to_a_quorum_read() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     come_to_rest(&mut cluster, 0, "k");
@@ -79,7 +79,7 @@ fn silence_and_a_lost_link_make_it_a_read_like_any_other() {
     assert!(!cluster.replies.contains_key(&cut));
     cluster.kill(1);
     if !cluster.replies.contains_key(&cut) {
-        // It had asked the other one.
+        // The request went to the other owner.
         cluster.start(1);
         cluster.connect(1);
         cluster.kill(2);
@@ -88,7 +88,7 @@ fn silence_and_a_lost_link_make_it_a_read_like_any_other() {
 }
 
 #[test]
-fn a_question_in_twentyfive_may_be_lost_for_ever_and_nobody_waits_long() {
+fn hedging_absorbs_a_steady_loss_of_one_digest_request_in_25() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     come_to_rest(&mut cluster, 0, "k");
@@ -104,7 +104,7 @@ fn a_question_in_twentyfive_may_be_lost_for_ever_and_nobody_waits_long() {
 }
 
 #[test]
-fn nobody_vouches_for_what_it_does_not_own_or_cannot_know() {
+fn wrong_hashes_and_unknown_partitions_are_not_confirmed() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let (from, start) = (cluster.id(0), cluster.peer(0).introduction().start);
@@ -116,7 +116,7 @@ fn nobody_vouches_for_what_it_does_not_own_or_cannot_know() {
     cluster.step(1, Input::Message { from, start, message });
     let answer = Message::Confirmed(Confirmed { operation: OperationId(7), others: vec![1, 2, 3] });
     assert_eq!(cluster.take_offered(), [(0, answer)]);
-    // An answer to nothing, and one that names what was not asked for.
+    // Responses with an unknown id and an out-of-range index are ignored.
     let (from, start) = (cluster.id(1), cluster.peer(1).introduction().start);
     for operation in [OperationId(0), OperationId(u64::MAX)] {
         let message = Message::Confirmed(Confirmed { operation, others: vec![u32::MAX] });

@@ -28,7 +28,7 @@ fn counter(text: &str) -> Option<Value> {
     Some(Value::Counter(bytes(text)))
 }
 
-/// The sum that every owner alone would show, whoever has more.
+/// The counter's value at each owner, read with R = 1.
 fn shown_by_each(cluster: &mut Cluster, key: &str) -> Vec<Option<Value>> {
     let owners = cluster.owners(key);
     let get = |at: usize, cluster: &mut Cluster| {
@@ -50,7 +50,7 @@ fn restart(cluster: &mut Cluster, at: usize) {
 }
 
 #[test]
-fn a_counter_is_the_sum_of_all_increments_and_one_coordinator_keeps_one_version_of_it() {
+fn counter_sums_increments_and_keeps_one_version_per_coordinator() {
     let mut cluster = Cluster::new(3);
     for n in 1..=100 {
         let receipt = written(cluster.ask(0, increment("k", "", n)));
@@ -65,7 +65,7 @@ fn a_counter_is_the_sum_of_all_increments_and_one_coordinator_keeps_one_version_
 }
 
 #[test]
-fn a_counter_in_a_document_is_a_number_and_a_patch_beside_it_leaves_it_alone() {
+fn nested_counter_reads_as_a_number_and_survives_other_patches() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", r#"{"name":"x"}"#, &NONE);
     for at in 0..3 {
@@ -78,7 +78,7 @@ fn a_counter_in_a_document_is_a_number_and_a_patch_beside_it_leaves_it_alone() {
 }
 
 #[test]
-fn an_increment_of_what_is_no_counter_stands_beside_it() {
+fn incrementing_a_non_counter_creates_a_sibling() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", "\"text\"", &NONE);
     written(cluster.ask(1, increment("k", "", 1)));
@@ -91,7 +91,7 @@ fn an_increment_of_what_is_no_counter_stands_beside_it() {
 }
 
 #[test]
-fn an_increment_that_is_tried_again_counts_once() {
+fn retried_increment_counts_once() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let first = Some({
@@ -99,12 +99,12 @@ fn an_increment_that_is_tried_again_counts_once() {
         Attempt { member: introduction.member, start: introduction.start }
     });
     written(cluster.ask(owners[0], increment("k", "", 100)));
-    // Nobody else hears of it.
+    // The increment reaches no other replica.
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
     let failure = failed(cluster.ask(owners[0], tried(increment("k", "", 7), 1, None)));
     assert_eq!(failure.kind, FailureKind::Unknown);
     cluster.filter = Box::new(|_, _| true);
-    // It has been folded into a later one meanwhile.
+    // A later increment compacts it before the retry.
     written(cluster.ask(owners[0], increment("k", "", 1_000)));
     for _ in 0..2 {
         written(cluster.ask(owners[0], tried(increment("k", "", 7), 1, first)));
@@ -114,7 +114,7 @@ fn an_increment_that_is_tried_again_counts_once() {
 }
 
 #[test]
-fn a_session_sees_its_increments_also_when_they_have_been_folded_since() {
+fn session_reads_its_increments_after_compaction() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let lagging = owners[2];
@@ -130,7 +130,7 @@ fn a_session_sees_its_increments_also_when_they_have_been_folded_since() {
 }
 
 #[test]
-fn a_session_sees_what_it_had_seen_also_after_a_retry_by_an_owner_that_has_missed_it() {
+fn retry_at_a_stale_owner_preserves_the_session_guarantee() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let lagging = owners[2];
@@ -150,12 +150,12 @@ fn a_session_sees_what_it_had_seen_also_after_a_retry_by_an_owner_that_has_misse
 }
 
 #[test]
-fn what_an_earlier_start_of_the_coordinator_added_is_not_folded_and_not_lost() {
+fn increments_of_an_earlier_generation_are_neither_compacted_nor_lost() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let at = owners[0];
     written(cluster.ask(at, increment("k", "", 1)));
-    // A fold that only another owner gets: its author loses it with its power.
+    // A compacting increment reaches one other owner, and its coordinator loses it in a power failure.
     let other = owners[1];
     let before = cluster.machines[at].disk.clone();
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to == other);
@@ -173,7 +173,7 @@ fn what_an_earlier_start_of_the_coordinator_added_is_not_folded_and_not_lost() {
 }
 
 #[test]
-fn however_often_the_coordinator_starts_its_counters_take_increments() {
+fn counter_accepts_increments_after_more_restarts_than_the_sibling_limit() {
     let mut cluster = Cluster::new(3);
     let at = cluster.owners("k")[0];
     for n in 0..SIBLINGS_MAX + 6 {
@@ -189,21 +189,21 @@ fn however_often_the_coordinator_starts_its_counters_take_increments() {
 }
 
 #[test]
-fn a_fold_of_a_fold_that_nobody_got_shows_nothing_twice() {
+fn compacting_an_unreplicated_compaction_does_not_double_count() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     for n in 0..2 {
         written(cluster.ask(owners[0], with_w(increment("k", "", 1), Quorum::All)));
-        // Its fold comes to nobody.
+        // The first compaction reaches no other replica.
         cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
         let lost = failed(cluster.ask(owners[0], tried(increment("k", "", 10), n, None)));
         assert_eq!(lost.kind, FailureKind::Unknown);
-        // The fold of that fold comes to one of the others.
+        // The second compaction includes the first, and reaches one other replica.
         let other = owners[1];
         cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to == other);
         written(cluster.ask(owners[0], increment("k", "", 100)));
         cluster.filter = Box::new(|_, _| true);
-        // Whoever has seen neither does not add what it has to what those hold who have seen the second.
+        // The amount on the replica that missed both must not be added to the compacted total.
         let author = cluster.id(owners[0]);
         let away = owners[0];
         cluster.filter = Box::new(move |to, _| to != away);
@@ -270,7 +270,7 @@ fn idle_counters_are_not_tracked_forever() {
 }
 
 #[test]
-fn a_removed_counter_begins_anew_and_what_a_fold_holds_survives_a_removal_beside_it() {
+fn delete_resets_a_counter_but_a_concurrent_compaction_survives() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     written(cluster.ask(owners[0], increment("k", "", 5)));
@@ -287,7 +287,7 @@ fn a_removed_counter_begins_anew_and_what_a_fold_holds_survives_a_removal_beside
 }
 
 #[test]
-fn increments_are_taken_in_while_no_owner_is_up_and_are_not_folded_there() {
+fn fallback_nodes_accept_increments_without_compacting() {
     let mut cluster = Cluster::new(6);
     let order = cluster.owners("k");
     written(cluster.ask(order[0], increment("k", "", 1)));
@@ -308,7 +308,7 @@ fn increments_are_taken_in_while_no_owner_is_up_and_are_not_folded_there() {
 }
 
 #[test]
-fn a_counter_expires_as_a_whole_and_begins_anew() {
+fn counter_expires_as_a_whole_and_restarts_from_zero() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     for at in owners.iter().take(3) {
@@ -335,7 +335,7 @@ fn a_counter_expires_as_a_whole_and_begins_anew() {
 }
 
 #[test]
-fn an_increment_with_a_time_to_live_gives_the_counter_a_term() {
+fn increment_with_a_ttl_sets_the_counter_ttl() {
     let mut cluster = Cluster::new(3);
     let at = cluster.owners("k")[0];
     written(cluster.ask(at, increment("k", "n", 1)));

@@ -1,4 +1,4 @@
-//! What a peer does that has lost a part of its log, or all of it.
+//! Recovery from a corrupt or lost WAL.
 
 use super::*;
 use crate::storage::{OpenOptions, Standing, StoreOptions, replace, store_refusal};
@@ -10,7 +10,7 @@ fn with_one_down() -> (Cluster, Vec<String>) {
     keys.iter().for_each(|key| drop(cluster.put(0, key, "1", &NONE)));
     cluster.put(0, "gone", "1", &NONE);
     cluster.ask(0, remove("gone", "", &NONE));
-    // An idle mark says that all of it was durable.
+    // Wait for the idle marker, which records that all of these writes are durable.
     cluster.wait(300);
     cluster.kill(0);
     (cluster, keys)
@@ -21,7 +21,7 @@ pub(super) fn options(cluster: &Cluster, quarantine: bool) -> StoreOptions {
     StoreOptions { log, ..cluster.options }
 }
 
-/// The first segment of a peer's log, and a place in the middle of its records, in that of a key.
+/// The path of a peer's first WAL segment, and an offset inside a key's record about halfway through.
 fn middle(cluster: &Cluster, at: usize) -> (String, usize) {
     let (path, bytes) = cluster.machines[at].disk.files("log/").swap_remove(0);
     let place = bytes.windows(6).position(|some| some == b"key-20").expect("it has been written to");
@@ -42,7 +42,7 @@ pub(super) fn held(cluster: &mut Cluster, at: usize, key: &str) -> usize {
 }
 
 #[test]
-fn a_hole_in_the_log_is_refused_and_with_quarantine_what_can_be_read_survives_under_a_new_actor() {
+fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     let (mut cluster, keys) = with_one_down();
     let (path, at) = middle(&cluster, 0);
     let sound = cluster.machines[0].disk.files("log/");
@@ -59,13 +59,13 @@ fn a_hole_in_the_log_is_refused_and_with_quarantine_what_can_be_read_survives_un
     partitions.clone().for_each(|partition| assert_eq!(*store.standing(partition), Standing::lost()));
     let ended: Vec<_> = store.fences().filter(|(_, fence)| fence.member == store.member()).collect();
     assert!(matches!(ended[..], [(actor, fence)] if actor != store.actor() && fence.below == Start(u32::MAX)), "{ended:?}");
-    // Nothing is said to have been seen but what survived: the deleted key's dots are not.
+    // The clocks hold only the surviving dots, and not those of the deleted key.
     let seen: u64 = partitions.map(|of| store.clock(of).dots().count() as u64).sum();
     assert_eq!(seen, survivors);
     let moved = cluster.machines[0].disk.files("quarantine/");
     assert_eq!(moved.len(), sound.len(), "nothing is deleted");
 
-    // It says of itself that it counts for nothing, and reads are right meanwhile. No comparison makes it whole here.
+    // The peer reports its partitions as incomplete, and reads stay correct. Block anti-entropy so that it does not recover.
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     cluster.connect(0);
     let Reply::Status(status) = cluster.ask(0, Request::Status) else { panic!("a status") };
@@ -79,14 +79,14 @@ fn a_hole_in_the_log_is_refused_and_with_quarantine_what_can_be_read_survives_un
     cluster.kill(1);
     assert!(matches!(cluster.get(0, "gone"), Reply::Failed(_)), "one complete owner is not enough");
 
-    // A second start has the same to say.
+    // The partitions are still incomplete after another restart.
     cluster.kill(0);
     cluster.start(0);
     assert!((0..8).all(|of| !cluster.peer(0).store().is_complete(PartitionId(of))));
 }
 
 #[test]
-fn a_quarantine_with_nothing_to_quarantine_changes_nothing() {
+fn quarantine_of_an_intact_store_changes_nothing() {
     let (mut cluster, keys) = with_one_down();
     let before = cluster.machines[0].disk.files("log/").len();
     start_with_quarantine(&mut cluster, 0);
@@ -97,7 +97,7 @@ fn a_quarantine_with_nothing_to_quarantine_changes_nothing() {
 }
 
 #[test]
-fn every_place_of_a_hole_can_be_salvaged_and_nothing_that_was_deleted_or_replaced_is_made_up() {
+fn quarantine_salvages_corruption_at_any_offset() {
     let (cluster, keys) = with_one_down();
     let (path, _) = middle(&cluster, 0);
     let sound = cluster.machines[0].disk.clone_files();
@@ -107,7 +107,7 @@ fn every_place_of_a_hole_can_be_salvaged_and_nothing_that_was_deleted_or_replace
         cluster.machines[0].disk.flip(&path, at);
         match Store::open(&cluster.machines[0].disk, &options(&cluster, true)) {
             Ok((store, _)) => assert!(store.keys() <= keys.len() as u64 + 1 && store.keys() + 3 >= keys.len() as u64, "byte {at}"),
-            // The record of the members was hit.
+            // The corruption hit the membership record.
             Err(error) => assert!(error.to_string().contains("--replace"), "byte {at}: {error}"),
         }
     }
@@ -115,7 +115,7 @@ fn every_place_of_a_hole_can_be_salvaged_and_nothing_that_was_deleted_or_replace
 }
 
 #[test]
-fn a_renewal_that_broke_off_is_not_taken_for_the_log_and_is_done_again() {
+fn interrupted_wal_rebuild_is_discarded_and_redone() {
     let (mut cluster, keys) = with_one_down();
     let (path, at) = middle(&cluster, 0);
     let first_mark = 4_096;
@@ -126,7 +126,7 @@ fn a_renewal_that_broke_off_is_not_taken_for_the_log_and_is_done_again() {
         let damaged = disk.clone_files();
         let (renewed, _) = Store::open(&disk, &options(&cluster, true)).expect("it is salvaged");
         let (survivors, actor) = (renewed.keys(), renewed.actor());
-        // The new log is on the disk, and NODE does not name it yet.
+        // The rebuilt WAL is on disk, but the `NODE` file does not refer to it yet.
         let begun = disk.files("log/");
         disk.restore(&damaged);
         begun.into_iter().for_each(|(name, bytes)| disk.put(&name, bytes));
@@ -142,7 +142,7 @@ fn a_renewal_that_broke_off_is_not_taken_for_the_log_and_is_done_again() {
 }
 
 #[test]
-fn a_folder_that_was_refused_as_an_old_copy_is_emptied_by_quarantine() {
+fn quarantine_empties_a_data_directory_rejected_as_a_stale_copy() {
     let (mut cluster, _) = with_one_down();
     let (member, before) = (cluster.id(1), cluster.machines[0].disk.files("log/").len());
     store_refusal(&cluster.machines[0].disk, "an old copy").expect("it is noted");
@@ -156,14 +156,14 @@ fn a_folder_that_was_refused_as_an_old_copy_is_emptied_by_quarantine() {
     let moved = cluster.machines[0].disk.files("quarantine/");
     assert_eq!(moved.len(), before + 1, "the log, and the note of the refusal");
     assert!(cluster.machines[0].disk.files("REFUSED").is_empty());
-    // Run with the flag again and again, it does no more harm.
+    // Starting with the flag again quarantines nothing more.
     cluster.kill(0);
     start_with_quarantine(&mut cluster, 0);
     assert_eq!(cluster.machines[0].disk.files("quarantine/").len(), moved.len());
 }
 
 #[test]
-fn a_fresh_folder_takes_the_place_of_a_member_once_and_is_incomplete() {
+fn replacing_a_member_is_idempotent_and_starts_incomplete() {
     let (mut cluster, keys) = with_one_down();
     let changes = cluster.peer(1).store().membership().to_vec();
     let Change::Formed { founders, .. } = &changes[0];
@@ -179,7 +179,7 @@ fn a_fresh_folder_takes_the_place_of_a_member_once_and_is_incomplete() {
     for _ in 0..2 {
         replace(disk, &options(&cluster, false).log, (member, last), &changes).expect("it is fresh, or replaced already");
     }
-    // The clock has gone back: the new start is a later one all the same.
+    // The generation must increase even though the wall clock has gone back.
     cluster.now.wall_ms -= 5_000;
     cluster.start(0);
     let store = cluster.peer(0).store();
@@ -191,14 +191,14 @@ fn a_fresh_folder_takes_the_place_of_a_member_once_and_is_incomplete() {
     for key in &keys {
         assert_eq!(cluster.found(0, key).value, json("1"), "{key}");
     }
-    // It takes writes in like any other, but a removal without a context does not count it.
+    // An incomplete replica accepts writes normally, though it does not count towards W for a delete without a context.
     let receipt = cluster.put(0, "key-1", "2", &NONE);
     assert_eq!(receipt.acks.len(), 2);
     assert_eq!(held(&mut cluster, 0, "key-1"), 1);
 }
 
 #[test]
-fn an_owner_is_whole_again_after_comparing_with_two_complete_others_and_that_is_remembered() {
+fn pulls_from_both_other_owners_restore_completeness_durably() {
     let (mut cluster, _) = with_one_down();
     let (path, at) = middle(&cluster, 0);
     cluster.machines[0].disk.flip(&path, at);
@@ -224,7 +224,7 @@ fn an_owner_is_whole_again_after_comparing_with_two_complete_others_and_that_is_
 }
 
 #[test]
-fn a_promise_survives_a_restart_and_refuses_what_an_ended_start_said() {
+fn fence_survives_a_restart_and_rejects_older_generations() {
     let mut cluster = Cluster::new(3);
     let (actor, start, member) = {
         let told = cluster.peer(0).introduction();
@@ -245,7 +245,7 @@ fn a_promise_survives_a_restart_and_refuses_what_an_ended_start_said() {
     assert!(!cluster.peer(2).is_fenced(from.0, from.1));
 }
 
-/// Starts a peer anew, so that it has nothing in memory, and flips a bit of a value in its log.
+/// Restarts a peer to empty its caches, and flips a bit of a value in its WAL.
 pub(super) fn damage_value(cluster: &mut Cluster, at: usize, value: &str) {
     cluster.wait(300);
     cluster.kill(at);
@@ -270,7 +270,7 @@ pub(super) fn alarms(cluster: &mut Cluster, at: usize) -> Vec<String> {
 }
 
 #[test]
-fn a_damaged_record_is_fetched_from_another_owner_while_whoever_wants_it_waits() {
+fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
     for (key, value) in [("plain", "\"needle\""), ("document", "{\"a\":\"needle\",\"b\":1}")] {
         let mut cluster = Cluster::new(3);
         cluster.put(0, key, value, &NONE);
@@ -287,7 +287,7 @@ fn a_damaged_record_is_fetched_from_another_owner_while_whoever_wants_it_waits()
         assert!(held(&mut cluster, 0, key) > 0, "it has been written anew");
         assert_eq!(alarms(&mut cluster, 0), Vec::<String>::new());
 
-        // The next start passes over the bad bytes: nothing is missing, and it is the same store as before.
+        // Later startups skip the corrupt range, and keep the same actor and all data.
         let digest = cluster.peer(0).store().digest();
         let actor = cluster.peer(0).introduction().actor;
         for _ in 0..2 {
@@ -304,7 +304,7 @@ fn a_damaged_record_is_fetched_from_another_owner_while_whoever_wants_it_waits()
     }
 }
 
-/// Heals the record of "key", with "before" in front of it and "behind" behind it; gives the disk.
+/// A cluster whose first peer has repaired the record of "key", which lies between those of "before" and "behind".
 fn healed() -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "before", "\"needle-before\"", &NONE);
@@ -316,26 +316,26 @@ fn healed() -> Cluster {
     cluster
 }
 
-/// Starts a store on a copy of the first peer's disk.
+/// Opens a store on a copy of the first peer's disk.
 fn reopened(cluster: &Cluster) -> Result<Store, String> {
     let disk = crate::storage::memory_disk::MemoryDisk::default();
     disk.restore(&cluster.machines[0].disk.clone_files());
     Store::open(&disk, &options(cluster, false)).map(|(store, _)| store).map_err(|error| error.to_string())
 }
 
-/// Why a start is refused that has no images, and must read all of the log.
+/// Deletes the checkpoint files to force a full WAL replay, and returns the startup error, if any.
 fn refused(cluster: &Cluster) -> Option<String> {
     assert!(!cluster.machines[0].disk.files("checkpoint/").is_empty(), "images are made as soon as a place has been healed");
     cluster.machines[0].disk.forget("checkpoint/");
     reopened(cluster).err()
 }
 
-/// True if a start with images comes to what the running store holds, whatever is bad in that part of the log which it need not read.
+/// True if startup from checkpoints reproduces the running store, despite corruption in the part of the WAL that it skips.
 fn images_suffice(cluster: &Cluster) -> bool {
     reopened(cluster).is_ok_and(|store| store.digest() == cluster.peer(0).store().digest())
 }
 
-/// Flips a bit where these bytes stand for the last time.
+/// Flips a bit in the last occurrence of `bytes` in the WAL.
 fn flip_last(cluster: &Cluster, bytes: &[u8]) {
     let files = cluster.machines[0].disk.files("log/");
     let mut places =
@@ -345,10 +345,10 @@ fn flip_last(cluster: &Cluster, bytes: &[u8]) {
 }
 
 #[test]
-fn only_what_has_been_healed_is_passed_over_and_only_while_the_note_of_it_can_be_read() {
+fn startup_skips_only_repaired_ranges_with_an_intact_marker() {
     assert_eq!(refused(&healed()), None);
 
-    // What was written anew is bad, and so is what it should have made good.
+    // Both the original record and its replacement are corrupt.
     let mut cluster = healed();
     flip_last(&cluster, b"needle-key");
     assert!(refused(&cluster).is_some_and(|reason| reason.contains("is damaged at byte")));
@@ -356,7 +356,7 @@ fn only_what_has_been_healed_is_passed_over_and_only_while_the_note_of_it_can_be
     start_with_quarantine(&mut cluster, 0);
     assert!(cluster.peer(0).store().keys() == 2 && !cluster.peer(0).store().is_complete(PartitionId(0)));
 
-    // Another record beside it is bad, which nobody has healed: the bad place has grown, or there are two of them.
+    // A neighbouring record is corrupt and unrepaired, which extends the corrupt range or adds a second one.
     for other in ["needle-before", "needle-behind"] {
         let cluster = healed();
         flip_last(&cluster, other.as_bytes());
@@ -364,14 +364,14 @@ fn only_what_has_been_healed_is_passed_over_and_only_while_the_note_of_it_can_be
         assert!(refused(&cluster).is_some_and(|reason| reason.contains("is damaged at byte")), "{other}");
     }
 
-    // The note is bad.
+    // The repair marker is corrupt.
     let cluster = healed();
     let note = note_of(&cluster);
     cluster.machines[0].disk.flip(&note.0, note.1 + 20);
     assert!(refused(&cluster).is_some_and(|reason| reason.contains("is damaged at byte")));
 }
 
-/// Where the note lies that a place has been healed.
+/// The file and offset of the repair marker.
 fn note_of(cluster: &Cluster) -> (String, usize) {
     let files = cluster.machines[0].disk.files("log/");
     let is_note = |record: &[u8]| record[4..8] == 77u32.to_le_bytes() && record[16] == 14;
@@ -383,7 +383,7 @@ fn note_of(cluster: &Cluster) -> (String, usize) {
 }
 
 #[test]
-fn keys_beside_a_damaged_record_are_healed_with_it_and_a_removal_in_the_bad_bytes_is_not_passed_over() {
+fn repair_includes_neighbouring_keys_but_replay_cannot_skip_a_corrupt_delete() {
     for is_removed in [false, true] {
         let mut cluster = Cluster::new(3);
         cluster.put(0, "one", "\"needle-one\"", &NONE);
@@ -397,7 +397,7 @@ fn keys_beside_a_damaged_record_are_healed_with_it_and_a_removal_in_the_bad_byte
         }
         cluster.put(0, "three", "\"needle-three\"", &NONE);
         damage_value(&mut cluster, 0, "needle-two");
-        // All from there to the third one.
+        // Corrupt everything from there to the third value.
         let (path, bytes) = cluster.machines[0].disk.files("log/").swap_remove(0);
         let place = |value: &str| bytes.windows(value.len()).position(|window| window == value.as_bytes()).expect("a value");
         (place("dle-two")..place("needle-three") + 3).for_each(|at| cluster.machines[0].disk.flip(&path, at));
@@ -417,7 +417,7 @@ fn keys_beside_a_damaged_record_are_healed_with_it_and_a_removal_in_the_bad_byte
 }
 
 #[test]
-fn a_damaged_record_that_has_been_replaced_elsewhere_gives_way_without_an_alarm() {
+fn corrupt_record_superseded_elsewhere_raises_no_alarm() {
     let mut cluster = Cluster::new(3);
     cluster.put(1, "key", "\"needle-old\"", &NONE);
     cluster.filter = Box::new(|to, _| to != 0);
@@ -430,7 +430,7 @@ fn a_damaged_record_that_has_been_replaced_elsewhere_gives_way_without_an_alarm(
 }
 
 #[test]
-fn a_damaged_record_that_nobody_else_has_is_given_up_with_an_alarm_and_not_before_all_have_said_so() {
+fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
     let mut cluster = Cluster::new(3);
     cluster.filter = Box::new(|to, _| to == 0);
     let Request::Put(one) = put("key", "\"needle-alone\"", &NONE) else { panic!("a put") };
@@ -452,8 +452,9 @@ fn a_damaged_record_that_nobody_else_has_is_given_up_with_an_alarm_and_not_befor
     assert!(reason.is_some_and(|reason| reason.contains("is damaged at byte")), "what is lost is not passed over");
 }
 
-/// Three owners of the document "key"; while the first is away the second removes it, expires it, or adds a leaf. Then the record of the
-/// first turns out to be damaged, and the third is away. With `alone`, the first has a leaf that nobody else has seen.
+/// Sets up three owners of the document "key". While the first is down, the document is deleted, expires or gains a leaf, depending
+/// on `what`. The first then returns with a corrupt record while the third is down. With `alone`, the first also has an
+/// unreplicated leaf.
 fn with_a_damaged_document(what: &str, alone: bool) -> Cluster {
     let mut cluster = Cluster::new(3);
     let Request::Put(one) = put("key", "{\"a\":\"needle\",\"b\":1}", &NONE) else { panic!("a put") };
@@ -476,14 +477,14 @@ fn with_a_damaged_document(what: &str, alone: bool) -> Cluster {
     cluster.filter =
         Box::new(|to, message| !matches!(message, Message::Comparing(_)) && (to != 0 || !matches!(message, Message::Apply(_))));
     cluster.start(0);
-    // Where it lies last is what is read.
+    // Reads use the last copy in the WAL.
     flip_last(&cluster, b"needle");
     cluster.connect(0);
     cluster
 }
 
 #[test]
-fn a_damaged_document_that_another_owner_has_seen_and_holds_no_more_is_gone_though_a_third_is_away() {
+fn one_owner_that_saw_every_dot_suffices_to_repair_a_document() {
     for (what, keys) in [("remove", 0), ("expire", 0), ("add", 1)] {
         let mut cluster = with_a_damaged_document(what, false);
         assert_eq!(cluster.peer(0).store().keys(), 1, "{what}");
@@ -491,14 +492,14 @@ fn a_damaged_document_that_another_owner_has_seen_and_holds_no_more_is_gone_thou
         assert_eq!(matches!(answer, Reply::Missing(_)), keys == 0, "{what}: {answer:?}");
         assert!(!matches!(answer, Reply::Failed(_)), "{what}: {answer:?}");
         assert_eq!((cluster.peer(0).store().keys(), alarms(&mut cluster, 0).len()), (keys, 0), "{what}");
-        // It may be passed over from now on.
+        // Startup can now skip the corrupt range.
         cluster.wait(2_000);
         assert_eq!(refused(&cluster), None, "{what}");
     }
 }
 
 #[test]
-fn a_damaged_document_with_a_leaf_that_nobody_else_has_seen_is_not_given_up_by_one_word_and_not_without_an_alarm() {
+fn unreplicated_corrupt_leaf_raises_an_alarm_only_after_all_owners_respond() {
     for what in ["remove", "expire", "add"] {
         let mut cluster = with_a_damaged_document(what, true);
         read_at_one(&mut cluster, 0, "key");

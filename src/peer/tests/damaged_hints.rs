@@ -1,10 +1,11 @@
-//! What a peer does whose disk has damaged what it keeps for owners that are down.
+//! Repair of corrupt hints.
 
 use super::damage::{alarms, damage_value, held, options};
 use super::*;
 use crate::storage::memory_disk::MemoryDisk;
 
-/// Five peers; the last owner of "key" is down, and somebody stands in for it. Gives the cluster, the owners, and who stands in.
+/// Five peers with the last owner of "key" down. Returns the cluster, the peers with owners first, and the fallback node holding
+/// the hint.
 fn with_a_stand_in(value: &str) -> (Cluster, Vec<usize>, usize) {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("key");
@@ -14,7 +15,7 @@ fn with_a_stand_in(value: &str) -> (Cluster, Vec<usize>, usize) {
     (cluster, owners, stand_in)
 }
 
-/// Comparing would bring everything; what is handed over is to be seen by itself.
+/// Blocks anti-entropy, which would mask the effect of hint delivery.
 fn stop_comparing(cluster: &mut Cluster) {
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
 }
@@ -26,7 +27,7 @@ fn start_later(cluster: &mut Cluster, at: usize) {
 }
 
 #[test]
-fn a_damaged_hint_is_fetched_from_whoever_has_it_and_handed_over() {
+fn corrupt_hint_is_repaired_and_delivered() {
     for value in ["\"needle\"", "{\"a\":\"needle\",\"b\":1}"] {
         let (mut cluster, owners, stand_in) = with_a_stand_in(value);
         stop_comparing(&mut cluster);
@@ -36,7 +37,7 @@ fn a_damaged_hint_is_fetched_from_whoever_has_it_and_handed_over() {
         assert_eq!(cluster.peer(stand_in).store().hints(), 0, "{value}: it has been handed over");
         assert_eq!(held(&mut cluster, owners[2], "key"), held(&mut cluster, owners[0], "key"), "{value}");
         assert_eq!(alarms(&mut cluster, stand_in), Vec::<String>::new());
-        // The next start passes over the bad bytes.
+        // The next startup skips the corrupt range.
         let actor = cluster.peer(stand_in).introduction().actor;
         cluster.kill(stand_in);
         start_later(&mut cluster, stand_in);
@@ -45,7 +46,7 @@ fn a_damaged_hint_is_fetched_from_whoever_has_it_and_handed_over() {
 }
 
 #[test]
-fn what_is_added_to_a_damaged_hint_waits_until_it_is_healed_and_the_next_start_has_both() {
+fn write_to_a_corrupt_hint_waits_for_repair_and_survives_a_restart() {
     let (mut cluster, owners, stand_in) = with_a_stand_in("{\"a\":\"needle\"}");
     stop_comparing(&mut cluster);
     damage_value(&mut cluster, stand_in, "needle");
@@ -62,7 +63,7 @@ fn what_is_added_to_a_damaged_hint_waits_until_it_is_healed_and_the_next_start_h
 }
 
 #[test]
-fn of_a_damaged_hint_that_has_been_replaced_meanwhile_what_it_had_seen_is_handed_over() {
+fn superseded_corrupt_hint_is_delivered_as_a_context_only() {
     let (mut cluster, owners, stand_in) = with_a_stand_in("\"needle\"");
     let old = Box::new(move |to, message: &Message| to != stand_in || !matches!(message, Message::Apply(_)));
     cluster.filter = old;
@@ -86,7 +87,7 @@ fn of_a_damaged_hint_that_has_been_replaced_meanwhile_what_it_had_seen_is_handed
 }
 
 #[test]
-fn a_damaged_hint_that_nobody_else_has_is_given_up_with_an_alarm_and_not_before_all_owners_have_said_so() {
+fn unreplicated_corrupt_hint_raises_an_alarm_only_after_all_owners_respond() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("key");
     let stand_in = owners[3];

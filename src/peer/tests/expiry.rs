@@ -1,4 +1,4 @@
-//! Values that expire: hidden at once, dropped a minute later, without a quarrel between replicas.
+//! Expired values are hidden immediately and dropped a minute later, without conflicts between replicas.
 
 use super::*;
 use crate::limits::EXPIRED_KEPT_MS;
@@ -59,7 +59,7 @@ fn an_expiry_in_the_past_ends_a_counter() {
 }
 
 #[test]
-fn a_value_is_hidden_when_its_time_has_come_and_dropped_a_minute_later() {
+fn expired_value_is_hidden_immediately_and_dropped_a_minute_later() {
     let mut cluster = Cluster::new(3);
     written(cluster.ask(0, put_for("short", "1", 5_000)));
     written(cluster.ask(0, put("long", "2", &NONE)));
@@ -80,7 +80,7 @@ fn a_value_is_hidden_when_its_time_has_come_and_dropped_a_minute_later() {
 }
 
 #[test]
-fn what_expires_is_still_known_after_a_restart() {
+fn expiry_survives_a_restart() {
     let mut cluster = Cluster::new(3);
     written(cluster.ask(0, put_for("plain", "1", 5_000)));
     written(cluster.ask(0, put("doc", r#"{"a":1}"#, &NONE)));
@@ -96,7 +96,7 @@ fn what_expires_is_still_known_after_a_restart() {
 }
 
 #[test]
-fn a_write_without_a_time_to_live_takes_the_old_one_away() {
+fn write_without_a_ttl_clears_the_old_ttl() {
     let mut cluster = Cluster::new(3);
     written(cluster.ask(0, put_for("key", "1", 5_000)));
     written(cluster.ask(0, put("key", "2", &NONE)));
@@ -105,7 +105,7 @@ fn a_write_without_a_time_to_live_takes_the_old_one_away() {
 }
 
 #[test]
-fn a_replica_that_slept_through_it_does_not_bring_an_expired_value_back() {
+fn returning_replica_does_not_resurrect_an_expired_value() {
     let mut cluster = Cluster::new(3);
     written(cluster.ask(0, put_for("key", "1", 5_000)));
     let owner = cluster.owners("key")[0];
@@ -121,7 +121,7 @@ fn a_replica_that_slept_through_it_does_not_bring_an_expired_value_back() {
 }
 
 #[test]
-fn a_peer_whose_clock_has_just_jumped_or_that_has_met_nobody_drops_nothing_early() {
+fn peer_with_a_jumped_or_unverified_clock_reclaims_nothing_early() {
     const YEARS_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
     let mut cluster = Cluster::new(3);
     cluster.wait(5_000);
@@ -146,7 +146,7 @@ fn a_peer_whose_clock_has_just_jumped_or_that_has_met_nobody_drops_nothing_early
 }
 
 #[test]
-fn a_clock_that_was_years_behind_and_is_set_right_drops_within_a_minute() {
+fn reclaiming_resumes_within_a_minute_of_a_clock_correction() {
     let mut cluster = Cluster::new(1);
     cluster.now.wall_ms -= 1_000_000_000;
     cluster.wait(2_000);
@@ -158,7 +158,7 @@ fn a_clock_that_was_years_behind_and_is_set_right_drops_within_a_minute() {
 }
 
 #[test]
-fn a_time_to_live_without_an_end_in_sight_is_refused() {
+fn excessive_ttl_is_rejected() {
     let mut cluster = Cluster::new(3);
     assert_eq!(failed(cluster.ask(0, put_for("key", "1", u64::MAX))).kind, FailureKind::BadRequest);
 }

@@ -31,7 +31,7 @@ fn any_peer_explains_a_key_with_its_owners_and_their_versions() {
 }
 
 #[test]
-fn an_owner_that_is_down_is_said_to_be_and_not_waited_for() {
+fn down_owner_is_reported_without_waiting() {
     let mut cluster = Cluster::new(3);
     let order = cluster.owners("k");
     cluster.put(order[0], "k", "1", &NONE);
@@ -45,7 +45,7 @@ fn an_owner_that_is_down_is_said_to_be_and_not_waited_for() {
 }
 
 #[test]
-fn whoever_does_not_answer_is_waited_for_until_the_deadline_and_then_left_out() {
+fn unresponsive_owner_is_reported_without_state_at_the_deadline() {
     let mut cluster = Cluster::new(3);
     let order = cluster.owners("k");
     let silent = order[2];
@@ -56,7 +56,7 @@ fn whoever_does_not_answer_is_waited_for_until_the_deadline_and_then_left_out() 
 }
 
 #[test]
-fn what_is_wrong_with_the_question_is_said() {
+fn invalid_key_or_path_is_rejected() {
     let mut cluster = Cluster::new(3);
     assert_eq!(failed(cluster.ask(0, why("", ""))).kind, FailureKind::BadRequest);
     assert_eq!(failed(cluster.ask(0, why("k", "a..b"))).kind, FailureKind::BadRequest);

@@ -26,14 +26,14 @@ fn attempt(cluster: &Cluster, at: usize) -> Attempt {
     Attempt { member: cluster.id(at), start: cluster.peer(at).introduction().start }
 }
 
-/// Write 1 of session 1; `first`: where its client tried it first.
+/// Write 1 of session 1. For a retry, `first` is the peer that received the first attempt.
 fn write_one(first: Option<Attempt>) -> Request {
     let Request::Put(write) = put("k", "1", &NONE) else { unreachable!() };
     Request::Put(Put { retry: Some(Retry { session: 1, number: 1, first }), ..write })
 }
 
 #[test]
-fn a_write_that_a_full_owner_has_handed_on_is_one_write_however_it_is_tried_again() {
+fn write_forwarded_by_a_full_owner_is_deduplicated_through_any_peer() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let (full, other) = (owners[0], owners[1]);
@@ -53,12 +53,12 @@ fn a_write_that_a_full_owner_has_handed_on_is_one_write_however_it_is_tried_agai
 }
 
 #[test]
-fn a_write_that_an_owner_began_is_not_handed_on_when_its_disk_is_full_at_the_next_try() {
+fn retry_stays_with_its_coordinator_after_the_disk_fills() {
     let mut cluster = Cluster::new(3);
     let full = cluster.owners("k")[0];
     let dots = written(cluster.ask(full, write_one(None))).dots;
     fill(&mut cluster, full);
-    // The first try comes once more, too: it was overtaken.
+    // `None` is the first attempt arriving again, after its retry.
     for first in [Some(attempt(&cluster, full)), None] {
         assert_eq!(written(cluster.ask(full, write_one(first))).dots, dots);
     }
@@ -66,9 +66,9 @@ fn a_write_that_an_owner_began_is_not_handed_on_when_its_disk_is_full_at_the_nex
     assert_eq!(written(cluster.ask(full, write_one(None))).dots, dots);
 }
 
-/// Each hands it to the other, refuses what it is handed, and forgets that it ever had it: nobody sends it to and fro.
+/// Each owner forwards to the other, which rejects the write. The forwarding record is then dropped, so retries cannot loop.
 #[test]
-fn a_write_that_two_full_owners_have_handed_to_each_other_is_refused_and_done_once_when_there_is_room() {
+fn two_full_owners_reject_a_write_without_looping_and_later_apply_it_once() {
     let mut cluster = Cluster::new(3);
     for at in [0, 1] {
         fill(&mut cluster, at);
@@ -96,7 +96,7 @@ fn a_write_that_two_full_owners_have_handed_to_each_other_is_refused_and_done_on
 }
 
 #[test]
-fn on_full_disks_keys_can_still_be_removed_and_nothing_else_be_written() {
+fn full_disks_accept_only_deletes() {
     let mut cluster = Cluster::new(3);
     written(cluster.ask(0, put("k", "1", &NONE)));
     cluster.machines.iter().for_each(|machine| machine.disk.set_full(true));
@@ -109,7 +109,7 @@ fn on_full_disks_keys_can_still_be_removed_and_nothing_else_be_written() {
 }
 
 #[test]
-fn a_write_that_most_owners_have_no_room_for_says_so_at_once() {
+fn write_fails_fast_when_most_owners_are_full() {
     let mut cluster = Cluster::new(3);
     [0, 1].iter().for_each(|at| fill(&mut cluster, *at));
     let begun = cluster.now.monotonic_ms;
@@ -127,12 +127,12 @@ fn holds(cluster: &mut Cluster, at: usize, key: &str) -> bool {
 }
 
 #[test]
-fn a_write_is_not_done_again_while_whoever_was_handed_it_cannot_be_reached() {
+fn retry_fails_while_the_forwarding_target_is_unreachable() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let full = owners[0];
     fill(&mut cluster, full);
-    // Its coordinator alone hears of the write, and loses it.
+    // The write reaches only its coordinator, which then crashes.
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
     cluster.begin(full, write_one(None));
     cluster.filter = Box::new(|_, _| true);
@@ -144,11 +144,11 @@ fn a_write_is_not_done_again_while_whoever_was_handed_it_cannot_be_reached() {
 }
 
 #[test]
-fn a_log_that_waits_for_room_wakes_nobody_until_the_disk_is_tried_again() {
+fn wal_waiting_for_disk_space_does_not_busy_loop() {
     let mut cluster = Cluster::with_sync(3, SyncMode::Interval(50));
     let full = cluster.owners("k")[0];
     fill(&mut cluster, full);
-    // What no segment has room for any more.
+    // Write more than the remaining segments can hold.
     let large = format!("\"{}\"", "y".repeat(40_000));
     (0..5).for_each(|n| drop(cluster.put(full, &format!("more{n}"), &large, &NONE)));
     assert!(cluster.peer(full).store().pending_bytes() > 0);
@@ -160,7 +160,7 @@ fn a_log_that_waits_for_room_wakes_nobody_until_the_disk_is_tried_again() {
 }
 
 #[test]
-fn a_full_disk_hands_over_what_it_owes() {
+fn fallback_node_with_a_full_disk_still_delivers_hints() {
     let mut cluster = Cluster::new(4);
     let owners = cluster.owners("k");
     let (away, stand_in) = (owners[2], owners[3]);
@@ -177,7 +177,7 @@ fn a_full_disk_hands_over_what_it_owes() {
 }
 
 #[test]
-fn a_peer_that_is_asked_to_stop_while_its_disk_is_full_ends_when_there_is_room_even_if_its_wall_clock_stands_still() {
+fn shutdown_on_a_full_disk_finishes_once_space_returns_despite_a_frozen_wall_clock() {
     let mut cluster = Cluster::new(3);
     let full = cluster.owners("k")[0];
     fill(&mut cluster, full);

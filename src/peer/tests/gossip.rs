@@ -1,4 +1,4 @@
-//! What follows from the gossip: who counts as live, where members are, and who may come in.
+//! Liveness, member addresses and handshake validation based on gossip.
 
 use super::*;
 use crate::message::{EndedActor, Gossip, MemberRecord, News};
@@ -20,7 +20,7 @@ fn tell(cluster: &mut Cluster, at: usize, from: usize, record: MemberRecord) {
     cluster.step(at, Input::Message { from: member, start, message });
 }
 
-/// What a peer would say of itself some incarnations later.
+/// A peer's gossip record at incarnation `by`.
 fn later_record(peer: &Introduction, by: u32) -> MemberRecord {
     MemberRecord {
         member: peer.member,
@@ -40,7 +40,7 @@ fn is_copy(verdict: &Verdict, words: &[&str]) -> bool {
 }
 
 #[test]
-fn a_peer_that_is_deaf_counts_as_down_though_its_link_is_up_and_as_up_as_soon_as_it_hears_of_it() {
+fn peer_that_receives_nothing_is_down_despite_its_link_until_traffic_resumes() {
     let mut cluster = Cluster::new(4);
     let deaf = cluster.id(3);
     cluster.wait(3_000);
@@ -55,7 +55,7 @@ fn a_peer_that_is_deaf_counts_as_down_though_its_link_is_up_and_as_up_as_soon_as
 }
 
 #[test]
-fn older_starts_twins_and_old_copies_are_turned_away_and_newer_starts_and_new_actors_are_welcome() {
+fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_actors() {
     let cluster = Cluster::new(3);
     let met = cluster.peer(1).introduction();
     let judge = |other: Introduction| cluster.peer(0).judge(&other);
@@ -84,7 +84,7 @@ fn older_starts_twins_and_old_copies_are_turned_away_and_newer_starts_and_new_ac
 }
 
 #[test]
-fn a_start_and_an_ended_actor_are_known_from_a_record_alone() {
+fn handshake_uses_generations_and_ended_actors_learned_from_gossip() {
     let mut cluster = Cluster::new(3);
     cluster.wait(3_000);
     let other = cluster.peer(1).introduction();
@@ -108,7 +108,7 @@ fn a_start_and_an_ended_actor_are_known_from_a_record_alone() {
 }
 
 #[test]
-fn a_member_is_where_it_says_last_and_that_never_goes_back() {
+fn newest_gossiped_address_wins() {
     let mut cluster = Cluster::new(3);
     let other = cluster.peer(1).introduction();
     assert_eq!(cluster.peer(0).address_of(other.member), Some("127.0.0.1:7402"));
@@ -121,14 +121,14 @@ fn a_member_is_where_it_says_last_and_that_never_goes_back() {
 }
 
 #[test]
-fn where_members_are_and_in_which_start_outlives_a_restart_and_is_written_down_once() {
+fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
     let mut cluster = Cluster::new(3);
     cluster.wait(3_000);
     let other = cluster.peer(1).introduction();
     let moved = |by| MemberRecord { address: "10.0.0.9:1".into(), ..later_record(&other, by) };
     let places = |cluster: &Cluster| cluster.peer(0).places_of(other.member).join(" ");
     assert_eq!(places(&cluster), "127.0.0.1:7402");
-    // It would say anew where it is, if it heard that.
+    // Drop all messages, or the member would refute the false address.
     cluster.filter = Box::new(|_, _| false);
     tell(&mut cluster, 0, 2, moved(5));
     let written = cluster.peer(0).store().appended();
@@ -141,14 +141,14 @@ fn where_members_are_and_in_which_start_outlives_a_restart_and_is_written_down_o
     assert_eq!(cluster.peer(0).places().join(" "), "10.0.0.9:1 127.0.0.1:7402 127.0.0.1:7403", "nowhere is it itself");
     let remembered = cluster.peer(0).gossip.record(other.member).expect("it is remembered");
     assert_eq!((remembered.start, remembered.nonce, remembered.incarnation), (other.start, other.nonce, 5));
-    // What is older does not take its place.
+    // An older record does not replace the persisted one.
     link(&mut cluster, 0, 2);
     tell(&mut cluster, 0, 2, later_record(&other, 4));
     assert_eq!(cluster.peer(0).address_of(other.member), Some("10.0.0.9:1"));
 }
 
 #[test]
-fn a_member_remembers_under_which_actors_it_wrote_before() {
+fn former_actors_survive_a_restart() {
     let mut cluster = Cluster::new(3);
     cluster.wait(3_000);
     let me = cluster.peer(0).introduction();
@@ -163,7 +163,7 @@ fn a_member_remembers_under_which_actors_it_wrote_before() {
 }
 
 #[test]
-fn a_peer_that_dials_itself_is_no_copy() {
+fn self_connection_is_not_mistaken_for_a_copy() {
     let cluster = Cluster::new(3);
     let me = cluster.peer(0).introduction();
     assert!(matches!(cluster.peer(0).judge(&me), Verdict::Myself(_)));
@@ -172,14 +172,14 @@ fn a_peer_that_dials_itself_is_no_copy() {
 }
 
 #[test]
-fn a_peer_whose_clock_is_off_those_of_the_others_is_told() {
+fn clock_skew_is_reported() {
     let mut cluster = Cluster::new(3);
     cluster.wait(5_000);
     assert_eq!(cluster.peer(0).clock_trouble(), None);
     let right = cluster.now;
     cluster.now.wall_ms += 120_000;
     cluster.wait(2_000);
-    // All clocks have jumped together; what was measured before says otherwise until the next probes.
+    // All clocks jumped together. Earlier measurements show a skew until the next probes replace them.
     cluster.wait(5_000);
     assert_eq!(cluster.peer(0).clock_trouble(), None);
     cluster.now.wall_ms = right.wall_ms + 7_000;
@@ -194,7 +194,7 @@ fn a_peer_whose_clock_is_off_those_of_the_others_is_told() {
 }
 
 #[test]
-fn an_idle_peer_wants_to_be_woken_no_more_than_a_few_times_a_second() {
+fn idle_peer_wakes_only_a_few_times_per_second() {
     let mut cluster = Cluster::new(3);
     cluster.wait(10_000);
     let mut wakes = 0;

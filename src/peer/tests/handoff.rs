@@ -4,7 +4,7 @@ use crate::message::{Apply, DebtStatus, Naming, OperationId};
 use crate::storage::StoreBounds;
 
 impl Cluster {
-    /// What a peer owes: to whom, and how many hints.
+    /// A peer's pending hints, as (target, count) pairs.
     fn owes(&mut self, at: usize) -> Vec<(usize, u64)> {
         let debts: Vec<DebtStatus> = self.status(at).member.debts;
         debts.iter().map(|debt| (debt.name[1..].parse().expect("a number"), debt.hints)).collect()
@@ -23,7 +23,7 @@ impl Cluster {
         self.connect(at);
     }
 
-    /// Waits until nobody owes anything.
+    /// Waits until all hints are delivered.
     fn drain(&mut self) {
         for _ in 0..200 {
             let up: Vec<usize> = (0..self.machines.len()).filter(|at| self.machines[*at].peer.is_some()).collect();
@@ -35,7 +35,7 @@ impl Cluster {
         panic!("hints are still there after twenty seconds");
     }
 
-    /// The live dots that an owner holds of a key.
+    /// The number of live versions of a key at an owner.
     fn live_dots(&mut self, at: usize, key: &str) -> usize {
         let partition = self.peer(at).partition_of(key.as_bytes());
         let peer = self.machines[at].peer.as_mut().expect("the peer is up");
@@ -52,7 +52,7 @@ fn strict(request: Request) -> Request {
 }
 
 #[test]
-fn with_two_owners_down_writes_go_on_and_reach_them_when_they_are_back() {
+fn writes_succeed_with_two_owners_down_and_hints_reach_them_later() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
@@ -62,7 +62,7 @@ fn with_two_owners_down_writes_go_on_and_reach_them_when_they_are_back() {
     assert_eq!(receipt.stood_in.len(), 1, "with W=2 one of the two was waited for: {receipt:?}");
     assert_eq!((cluster.owes(owners[3]), cluster.owes(owners[4])), (vec![(owners[1], 1)], vec![(owners[2], 1)]));
 
-    // A stand-in keeps it over a restart.
+    // The hint survives a restart of the fallback node.
     cluster.kill(owners[3]);
     cluster.start_again(owners[3]);
     assert_eq!(cluster.owes(owners[3]), [(owners[1], 1)]);
@@ -75,14 +75,14 @@ fn with_two_owners_down_writes_go_on_and_reach_them_when_they_are_back() {
     for owner in &owners[..3] {
         assert_eq!(cluster.live_dots(*owner, "k"), 1, "p{owner}");
     }
-    // What was paid stays paid.
+    // Delivered hints do not reappear after a restart.
     cluster.kill(owners[4]);
     cluster.start_again(owners[4]);
     assert_eq!(cluster.owes(owners[4]), []);
 }
 
 #[test]
-fn nobody_stands_in_for_an_owner_that_is_only_slow() {
+fn slow_owner_gets_no_fallback() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("k");
     let slow = owners[2];
@@ -93,7 +93,7 @@ fn nobody_stands_in_for_an_owner_that_is_only_slow() {
 }
 
 #[test]
-fn an_owner_that_goes_down_during_a_write_gets_a_stand_in_then() {
+fn owner_that_fails_during_a_write_gets_a_fallback_immediately() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("k");
     let first = owners[0];
@@ -106,7 +106,7 @@ fn an_owner_that_goes_down_during_a_write_gets_a_stand_in_then() {
 }
 
 #[test]
-fn one_peer_that_stands_in_for_two_counts_once() {
+fn fallback_for_two_owners_counts_once() {
     let mut cluster = Cluster::new(4);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
@@ -123,7 +123,7 @@ fn one_peer_that_stands_in_for_two_counts_once() {
 }
 
 #[test]
-fn a_stand_in_and_the_owner_that_it_stood_in_for_count_once() {
+fn fallback_and_its_hint_target_count_once() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("k");
     let (first, silent, away) = (owners[0], owners[1], owners[2]);
@@ -131,7 +131,7 @@ fn a_stand_in_and_the_owner_that_it_stood_in_for_count_once() {
     cluster.filter = Box::new(move |to, message| to != silent || !matches!(message, Message::Apply(_)));
     let Request::Put(all) = put("k", "1", &NONE) else { unreachable!() };
     let id = cluster.begin(first, Request::Put(Put { w: Quorum::All, ..all }));
-    // It is back within the write, is sent it, and is given what the stand-in keeps: three have acknowledged, and it lies on two disks.
+    // The owner returns mid-write and receives both the write and the hint. That makes three acks, but only two copies.
     cluster.start_again(away);
     cluster.wait(600);
     assert_eq!((cluster.live_dots(away, "k"), cluster.owes(owners[3])), (1, vec![]));
@@ -143,7 +143,7 @@ fn a_stand_in_and_the_owner_that_it_stood_in_for_count_once() {
 }
 
 #[test]
-fn strict_lets_nobody_stand_in() {
+fn strict_write_uses_no_fallbacks() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
@@ -157,7 +157,7 @@ fn strict_lets_nobody_stand_in() {
 }
 
 #[test]
-fn a_removal_without_a_context_needs_owners_and_one_with_a_context_does_not() {
+fn delete_needs_w_owners_unless_it_has_a_context() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", r#"{"a":1,"b":2}"#, &NONE);
@@ -186,14 +186,14 @@ fn a_removal_without_a_context_needs_owners_and_one_with_a_context_does_not() {
 }
 
 #[test]
-fn a_hint_that_grows_while_it_is_paid_is_not_lost() {
+fn hint_updated_during_delivery_is_not_lost() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("k");
     let away = owners[1];
     cluster.kill(away);
     cluster.put(owners[0], "k", "1", &NONE);
     let stand_in = if cluster.owes(owners[3]).is_empty() { owners[4] } else { owners[3] };
-    // The first payment arrives, and its answer does not: meanwhile the stand-in takes a second version in.
+    // The hint is delivered but its ack is lost. Meanwhile the fallback node adds a second version to it.
     cluster.filter = Box::new(move |to, message| !(to == stand_in && matches!(message, Message::Applied(_))));
     cluster.start_again(away);
     assert_eq!((cluster.live_dots(away, "k"), cluster.owes(stand_in)), (1, vec![(away, 1)]));
@@ -216,7 +216,7 @@ fn a_hint_that_grows_while_it_is_paid_is_not_lost() {
 }
 
 #[test]
-fn over_its_bound_a_stand_in_takes_nothing_new_and_the_next_one_does() {
+fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("k");
     let bound = |cluster: &mut Cluster, at: usize, count| {
@@ -238,7 +238,7 @@ fn over_its_bound_a_stand_in_takes_nothing_new_and_the_next_one_does() {
     assert_eq!((cluster.owes(first), cluster.owes(second)), (vec![], vec![(owners[1], 1)]));
     bound(&mut cluster, second, 1);
     cluster.kill(owners[2]);
-    // What it keeps already may still grow.
+    // Existing hints can still be updated.
     cluster.put(owners[0], "k", "2", &NONE);
     bound(&mut cluster, second, 0);
     let other =
@@ -249,7 +249,7 @@ fn over_its_bound_a_stand_in_takes_nothing_new_and_the_next_one_does() {
 }
 
 #[test]
-fn without_any_owner_a_stand_in_coordinates_what_needs_no_view() {
+fn with_all_owners_down_a_fallback_coordinates_writes_that_need_no_read() {
     let mut cluster = Cluster::new(6);
     let owners = cluster.owners("k");
     let old = cluster.put(owners[0], "k", r#"{"a":1}"#, &NONE).context;
@@ -271,7 +271,7 @@ fn without_any_owner_a_stand_in_coordinates_what_needs_no_view() {
 }
 
 #[test]
-fn a_retry_at_a_stand_in_that_has_handed_the_write_over_is_unknown() {
+fn retry_at_a_fallback_after_hint_delivery_has_an_unknown_outcome() {
     let mut cluster = Cluster::new(6);
     let owners = cluster.owners("k");
     (0..3).for_each(|at| cluster.kill(owners[at]));
@@ -288,7 +288,7 @@ fn a_retry_at_a_stand_in_that_has_handed_the_write_over_is_unknown() {
 }
 
 #[test]
-fn many_hints_are_paid_while_messages_are_lost_and_the_debtor_restarts() {
+fn hints_are_delivered_despite_message_loss_and_a_target_restart() {
     let mut cluster = Cluster::new(5);
     let away = 2;
     cluster.kill(away);
@@ -300,7 +300,7 @@ fn many_hints_are_paid_while_messages_are_lost_and_the_debtor_restarts() {
     let owed: u64 = (0..5).filter(|at| *at != away).map(|at| cluster.owes(at).iter().map(|debt| debt.1).sum::<u64>()).sum();
     let owned: Vec<String> = keys.into_iter().filter(|key| cluster.owners(key)[..3].contains(&away)).collect();
     assert!(owned.len() > 100 && owed == owned.len() as u64, "{owed} {}", owned.len());
-    // Every third payment is lost.
+    // Drop about one delivery in three.
     let count = std::cell::Cell::new(0);
     cluster.filter = Box::new(move |_, message| {
         count.set(count.get() + 1);
@@ -316,7 +316,7 @@ fn many_hints_are_paid_while_messages_are_lost_and_the_debtor_restarts() {
 }
 
 #[test]
-fn what_relieves_somebody_waits_for_the_disk_in_every_mode() {
+fn delivered_hint_is_synced_before_its_ack_even_in_sync_mode_never() {
     let mut cluster = Cluster::with_sync(5, SyncMode::Never);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);

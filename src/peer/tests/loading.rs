@@ -1,4 +1,4 @@
-//! Keys that nobody has asked for are not in memory, and nobody notices.
+//! Idle partitions are unloaded from memory and reloaded transparently.
 
 use super::*;
 use crate::storage::StoreBounds;
@@ -6,7 +6,7 @@ use crate::storage::StoreBounds;
 const KEYS: usize = 40;
 
 impl Cluster {
-    /// One in which keys go from memory after a second without use: some have been written, and all of them have gone.
+    /// A cluster that unloads partitions after one idle second, with `KEYS` keys written and every partition unloaded.
     fn unloaded() -> Cluster {
         let mut cluster = Cluster::new(3);
         let bounds = StoreBounds { unload_after_ms: 1_000, unload_bytes_min: 1, checkpoint_bytes_min: 1, ..StoreBounds::default() };
@@ -29,7 +29,7 @@ impl Cluster {
 }
 
 #[test]
-fn what_is_not_in_memory_is_read_written_removed_and_listed_as_ever() {
+fn unloaded_keys_can_be_read_written_deleted_and_listed() {
     let mut cluster = Cluster::unloaded();
     for number in 0..KEYS {
         assert_eq!(cluster.found(number % 3, &format!("k{number}")).value, json(&number.to_string()));
@@ -46,10 +46,10 @@ fn what_is_not_in_memory_is_read_written_removed_and_listed_as_ever() {
 }
 
 #[test]
-fn who_only_confirms_what_another_one_holds_needs_no_keys_and_neither_does_a_comparison_of_equals() {
+fn digest_reads_and_matching_merkle_hashes_do_not_load_a_partition() {
     let mut cluster = Cluster::unloaded();
     let owner = cluster.owners("k3")[0];
-    // The first read asks them all.
+    // Only the first read fetches the key from other replicas.
     for _ in 0..100 {
         assert_eq!(cluster.found(owner, "k3").value, json("3"));
         cluster.wait(100);
@@ -61,7 +61,7 @@ fn who_only_confirms_what_another_one_holds_needs_no_keys_and_neither_does_a_com
 }
 
 #[test]
-fn what_a_peer_has_missed_is_found_though_no_keys_are_in_memory() {
+fn anti_entropy_repairs_an_unloaded_partition() {
     let mut cluster = Cluster::unloaded();
     cluster.filter = Box::new(|to, message| !(to == 2 && matches!(message, Message::Apply(_))));
     cluster.put(0, "k5", "\"new\"", &NONE);

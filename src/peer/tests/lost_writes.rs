@@ -1,10 +1,10 @@
-//! Retries of writes whose first try this peer has lost since, or could not take in.
+//! Retries of writes whose first attempt the coordinator has lost or failed to apply.
 
 use super::damage::{alarms, damage_value, read_at_one};
 use super::*;
 use crate::message::{Attempt, FailureKind};
 
-/// A put at the first peer alone, of which its client hears nothing good; and the same again.
+/// Runs a put that reaches only the first peer and ends with an unknown outcome. Returns its retry.
 fn first_try_alone(cluster: &mut Cluster, key: &str, json: &str, number: u64) -> Request {
     let Request::Put(one) = put(key, json, &NONE) else { panic!("a put") };
     let retry = Retry { session: 5, number, first: None };
@@ -18,7 +18,7 @@ fn first_try_alone(cluster: &mut Cluster, key: &str, json: &str, number: u64) ->
 }
 
 #[test]
-fn a_retry_of_what_lay_in_a_record_that_was_given_up_is_not_acknowledged() {
+fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
     let mut cluster = Cluster::new(3);
     let lost = first_try_alone(&mut cluster, "key", "\"needle-alone\"", 1);
     let kept = first_try_alone(&mut cluster, "other", "\"sound\"", 2);
@@ -28,7 +28,7 @@ fn a_retry_of_what_lay_in_a_record_that_was_given_up_is_not_acknowledged() {
     read_at_one(&mut cluster, 0, "key");
     cluster.wait(7_000);
     assert_eq!(alarms(&mut cluster, 0).len(), 1, "it has been given up");
-    // Its dot has been seen here, and is not held: as if it had been replaced.
+    // The dot is seen but not stored, which looks the same as superseded.
     let failure = failed(cluster.ask(0, lost));
     assert!(failure.kind == FailureKind::Unknown && failure.message.contains("has lost what it held"), "{failure:?}");
     written(cluster.ask(0, kept));
@@ -36,12 +36,12 @@ fn a_retry_of_what_lay_in_a_record_that_was_given_up_is_not_acknowledged() {
 }
 
 #[test]
-fn a_removal_that_its_own_replica_could_not_take_in_is_done_by_its_retry() {
+fn retry_applies_a_delete_that_the_local_replica_rejected() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "key", "\"needle\"", &NONE);
     let Request::Remove(removal) = remove("key", "", &cluster.found(0, "key").context) else { panic!("a removal") };
     let with = |first| Request::Remove(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..removal.clone() });
-    // What it is to take away cannot be read, and nobody is there to heal it.
+    // The record to delete is corrupt, and no other replica can be reached to repair it.
     cluster.filter = Box::new(|to, _| to == 0);
     damage_value(&mut cluster, 0, "needle");
     assert_eq!(failed(cluster.ask(0, with(None))).kind, FailureKind::Unknown);
@@ -55,11 +55,11 @@ fn a_removal_that_its_own_replica_could_not_take_in_is_done_by_its_retry() {
 }
 
 #[test]
-fn a_retry_of_what_lay_in_a_copy_that_was_dropped_is_not_acknowledged() {
+fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
     for (is_restarted, is_alone) in [(false, true), (true, true), (false, false)] {
         let mut cluster = Cluster::new(3);
         let again = first_try_alone(&mut cluster, "key", "1", 1);
-        // Its start is over, so that its gaps may be closed.
+        // End the generation so that its gaps can be sealed.
         cluster.kill(0);
         cluster.start(0);
         if is_alone {
@@ -69,7 +69,7 @@ fn a_retry_of_what_lay_in_a_copy_that_was_dropped_is_not_acknowledged() {
         }
         cluster.filter = Box::new(|_, _| true);
         cluster.connect(0);
-        // What it writes in this start leaves a gap before it, and that is closed.
+        // A write in the new generation leaves a gap before its dot, which is then sealed.
         cluster.put(0, "{key}beside", "1", &NONE);
         cluster.wait(60_000);
         if is_restarted {
@@ -83,7 +83,7 @@ fn a_retry_of_what_lay_in_a_copy_that_was_dropped_is_not_acknowledged() {
             true => {
                 let failure = failed(reply);
                 assert_eq!(failure.kind, FailureKind::Unknown, "{is_restarted}");
-                // After a start the retry is not known any more.
+                // The dedup entry does not survive the restart.
                 assert_eq!(failure.message.contains("has lost what it held"), !is_restarted, "{}", failure.message);
             }
             false => assert_eq!(written(reply).acks.len(), 2),

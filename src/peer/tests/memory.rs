@@ -3,13 +3,13 @@ use crate::message::FailureKind;
 use crate::storage::StoreBounds;
 
 const MEMORY_BYTES: usize = 128 << 20;
-/// So much taken beside the peer leaves room for repair alone.
+/// Driver overhead that leaves memory only for keys from other replicas.
 const SHORT: usize = MEMORY_BYTES / 32 * 27;
-/// So much leaves none.
+/// Driver overhead that leaves no memory for new keys.
 const USED_UP: usize = MEMORY_BYTES / 32 * 30;
 
 impl Cluster {
-    /// The process of a peer takes so much beside the peer.
+    /// Sets a peer's memory limit and reports `beside` bytes of driver overhead.
     fn take_memory(&mut self, at: usize, beside: usize) {
         let peer = self.machines[at].peer.as_mut().expect("the peer is up");
         peer.replica.store_mut().set_bounds(StoreBounds { memory_bytes: MEMORY_BYTES, ..StoreBounds::default() });
@@ -24,7 +24,7 @@ fn put_with_ttl(key: &str) -> Request {
 }
 
 #[test]
-fn without_memory_new_keys_are_refused_and_all_else_goes_on() {
+fn low_memory_rejects_only_new_keys_and_expiries() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "old", "1", &NONE);
     cluster.put(0, "gone", "1", &NONE);
@@ -44,7 +44,7 @@ fn without_memory_new_keys_are_refused_and_all_else_goes_on() {
 }
 
 #[test]
-fn a_peer_without_memory_takes_nothing_new_from_others_until_it_has_some() {
+fn replica_out_of_memory_rejects_new_keys_until_memory_is_freed() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "old", "1", &NONE);
     cluster.take_memory(2, USED_UP);
@@ -58,7 +58,7 @@ fn a_peer_without_memory_takes_nothing_new_from_others_until_it_has_some() {
 }
 
 #[test]
-fn the_cache_gives_way_to_what_else_takes_memory() {
+fn cache_shrinks_under_memory_pressure() {
     let mut cluster = Cluster::new(3);
     (0..50).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));
     cluster.take_memory(0, 0);

@@ -45,15 +45,15 @@ struct Machine {
 
 type Filter = Box<dyn Fn(usize, &Message) -> bool>;
 
-/// Some peers of one cluster.
+/// An in-process test cluster.
 struct Cluster {
     now: Now,
     machines: Vec<Machine>,
     mail: VecDeque<(usize, (MemberId, Start), Message)>,
     replies: BTreeMap<u64, Reply>,
-    /// What is told of each message before it is delivered; false drops it.
+    /// Called with the recipient of each message sent. Returning false drops the message.
     filter: Filter,
-    /// Every message that was told to the filter, for tests that want to know (set to `Some`).
+    /// If `Some`, records every message passed to the filter.
     offered: Option<Vec<(usize, Message)>>,
     requests: u64,
     /// Peers that have asked for a restart. `None` makes such a request fail the test.
@@ -208,12 +208,12 @@ impl Cluster {
         }
     }
 
-    /// What has been sent since the last look, whether or not the filter let it through.
+    /// The messages sent since the last call, including those that the filter dropped.
     fn take_offered(&mut self) -> Vec<(usize, Message)> {
         self.offered.replace(Vec::new()).unwrap_or_default()
     }
 
-    /// Delivers all mail.
+    /// Delivers all pending messages.
     fn run(&mut self) {
         while let Some((to, (from, start), message)) = self.mail.pop_front() {
             self.step(to, Input::Message { from, start, message });
@@ -237,7 +237,7 @@ impl Cluster {
         id
     }
 
-    /// Asks a peer, and waits up to the deadline for its answer.
+    /// Sends a request to a peer and advances time until it responds.
     fn ask(&mut self, at: usize, request: Request) -> Reply {
         let id = self.begin(at, request);
         for _ in 0..200 {

@@ -1,10 +1,10 @@
-//! Peers that are slow or stand still, and are not down.
+//! Peers that are slow or paused, but not down.
 
 use super::*;
 use crate::limits::STALE_MS;
 use crate::message::{FailureKind, Forward, OperationId};
 
-/// Lets one millisecond after the other pass, with a wake for every peer but those that stand still.
+/// Advances time in 1 ms steps and fires the due timers of all peers except the paused ones in `still`.
 pub(super) fn pass(cluster: &mut Cluster, ms: u64, still: &[usize]) {
     for _ in 0..ms {
         cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 1, wall_ms: cluster.now.wall_ms + 1 };
@@ -17,13 +17,13 @@ pub(super) fn pass(cluster: &mut Cluster, ms: u64, still: &[usize]) {
     }
 }
 
-/// Holds back whatever goes to a member.
+/// Drops all messages to a member.
 fn hold_back(cluster: &mut Cluster, held: usize) {
     cluster.filter = Box::new(move |to, _| to != held);
 }
 
 #[test]
-fn a_read_that_waits_for_a_silent_owner_asks_the_third_one_soon() {
+fn read_is_hedged_when_an_owner_is_unresponsive() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "1", &NONE);
@@ -41,7 +41,7 @@ fn a_read_that_waits_for_a_silent_owner_asks_the_third_one_soon() {
 }
 
 #[test]
-fn without_hedging_it_waits_until_messages_are_sent_again() {
+fn without_hedging_a_read_waits_for_retransmission() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     cluster.machines[owners[0]].peer.as_mut().expect("it is up").paces = super::super::pace::Paces::new(false);
@@ -55,7 +55,7 @@ fn without_hedging_it_waits_until_messages_are_sent_again() {
 }
 
 #[test]
-fn a_silent_owner_is_asked_last_and_again_once_it_answers() {
+fn unresponsive_owner_is_avoided_until_it_recovers() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     hold_back(&mut cluster, owners[1]);
@@ -84,10 +84,10 @@ fn is_fetch(of: usize, to: usize, message: &Message) -> bool {
 }
 
 #[test]
-fn hedges_are_few_when_one_owner_is_late_every_time() {
+fn hedges_stay_within_budget_when_an_owner_is_always_late() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
-    // Never so late that it counts as silent: its answers come one after the other, each 20 ms after its question.
+    // The owner responds to each request after 20 ms, so it never counts as unresponsive.
     let mut late = VecDeque::new();
     hold_back(&mut cluster, owners[1]);
     cluster.take_offered();
@@ -115,7 +115,7 @@ fn hedges_are_few_when_one_owner_is_late_every_time() {
 }
 
 #[test]
-fn a_read_that_is_done_wakes_nobody() {
+fn finished_read_leaves_no_hedge_timer() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     pass(&mut cluster, 1_000, &[]);
@@ -127,14 +127,14 @@ fn a_read_that_is_done_wakes_nobody() {
     }
 }
 
-/// The peers to which requests were handed on since the last look.
+/// The targets of the requests forwarded since the last call.
 fn handed_to(cluster: &mut Cluster) -> Vec<usize> {
     let offered = cluster.take_offered().into_iter();
     offered.filter(|(_, message)| matches!(message, Message::Forward(_))).map(|(to, _)| to).collect()
 }
 
 #[test]
-fn a_read_handed_on_to_a_silent_owner_is_handed_to_another_one_soon_unless_hedging_is_off() {
+fn forwarded_read_is_hedged_unless_hedging_is_off() {
     for hedges in [true, false] {
         let mut cluster = Cluster::new(5);
         let owners = cluster.owners("k");
@@ -149,7 +149,7 @@ fn a_read_handed_on_to_a_silent_owner_is_handed_to_another_one_soon_unless_hedgi
 }
 
 #[test]
-fn requests_are_handed_on_to_an_owner_that_is_not_slow_and_to_the_first_one_again_when_it_answers() {
+fn forwarding_avoids_a_slow_owner_until_it_recovers() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("k");
     hold_back(&mut cluster, owners[0]);
@@ -157,12 +157,12 @@ fn requests_are_handed_on_to_an_owner_that_is_not_slow_and_to_the_first_one_agai
     pass(&mut cluster, 300, &[]);
     handed_to(&mut cluster);
     cluster.put(owners[3], "k", "1", &NONE);
-    // Alone: it does not know yet who is slow, and might ask him.
+    // Use R = 1: the new coordinator has not detected the slow owner yet and might query it.
     let Request::Get(read) = get("k", "") else { unreachable!() };
     assert!(matches!(cluster.ask(owners[3], Request::Get(Get { r: Quorum::Exactly(1), ..read })), Reply::Found(_)));
     assert_eq!(handed_to(&mut cluster), [owners[1], owners[1]]);
     cluster.filter = Box::new(|_, _| true);
-    // The next read tries the slow one, and nobody waits for that.
+    // The next read probes the slow owner in the background.
     pass(&mut cluster, 1_000, &[]);
     cluster.found(owners[3], "k");
     handed_to(&mut cluster);
@@ -171,7 +171,7 @@ fn requests_are_handed_on_to_an_owner_that_is_not_slow_and_to_the_first_one_agai
 }
 
 #[test]
-fn a_write_handed_on_stays_with_one_owner_and_a_read_does_not_need_the_one_that_goes() {
+fn forwarded_read_fails_over_but_a_forwarded_write_does_not() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "1", &NONE);
@@ -189,7 +189,7 @@ fn a_write_handed_on_stays_with_one_owner_and_a_read_does_not_need_the_one_that_
 }
 
 #[test]
-fn who_does_not_acknowledge_writes_is_slow_and_a_repair_is_not_acknowledged_by_anybody() {
+fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let (first, second) = (owners[0], owners[1]);
@@ -214,7 +214,7 @@ fn who_does_not_acknowledge_writes_is_slow_and_a_repair_is_not_acknowledged_by_a
 }
 
 #[test]
-fn what_was_begun_before_a_pause_and_is_over_ends_as_late() {
+fn operation_that_expires_during_a_pause_times_out_despite_queued_acks() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let first = owners[0];
@@ -223,7 +223,7 @@ fn what_was_begun_before_a_pause_and_is_over_ends_as_late() {
     let id = cluster.begin(first, put("k", "1", &NONE));
     assert!(cluster.replies.is_empty());
     cluster.filter = Box::new(|_, _| true);
-    // The coordinator stands still; the acknowledgements wait in its socket.
+    // The coordinator is paused while the acks wait in its socket buffer.
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 10_000, wall_ms: cluster.now.wall_ms + 10_000 };
     let other = cluster.peer(owners[1]).introduction();
     let held = cluster.take_offered().into_iter().filter(|(to, message)| *to == first && matches!(message, Message::Applied(_)));
@@ -236,7 +236,7 @@ fn what_was_begun_before_a_pause_and_is_over_ends_as_late() {
 }
 
 #[test]
-fn a_short_pause_ends_nothing() {
+fn short_pause_fails_no_operation() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Applied(_)));
@@ -247,7 +247,7 @@ fn a_short_pause_ends_nothing() {
     written(cluster.replies.remove(&id).expect("it was sent again, and acknowledged in time"));
 }
 
-/// A put that was handed on to a peer, and lay in its socket while it stood still for so long (milliseconds).
+/// Delivers a forwarded put to a peer after a pause of `still_ms`, and returns the cluster and the peer's outputs.
 fn handed_on_to_one_who_stood_still(still_ms: u64) -> (Cluster, Vec<Output>) {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
@@ -262,7 +262,7 @@ fn handed_on_to_one_who_stood_still(still_ms: u64) -> (Cluster, Vec<Output>) {
 }
 
 #[test]
-fn after_a_very_long_pause_nothing_is_read_that_came_meanwhile_and_all_connections_are_made_anew() {
+fn very_long_pause_drops_the_backlog_and_closes_all_connections() {
     let takes = |outbox: &[Output]| outbox.iter().any(|output| matches!(output, Output::Send { message: Message::Apply(_), .. }));
     let hangs_up = |outbox: &[Output]| outbox.iter().any(|output| matches!(output, Output::HangUp));
     let (_, outbox) = handed_on_to_one_who_stood_still(STALE_MS - 10_000);

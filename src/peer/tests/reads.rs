@@ -2,7 +2,7 @@ use super::*;
 use crate::message::FailureKind;
 
 #[test]
-fn a_read_repairs_whoever_is_behind() {
+fn read_repairs_stale_replicas() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let behind = owners[2];
@@ -29,10 +29,10 @@ fn a_value_that_only_the_other_replica_holds_is_fetched() {
 }
 
 #[test]
-fn whoever_wants_no_context_gets_none_and_all_the_rest() {
+fn omitting_the_context_leaves_the_rest_of_the_response_unchanged() {
     let mut cluster = Cluster::new(5);
     let owners = cluster.owners("k");
-    // By an owner, and by a peer that hands the request on to one.
+    // Through an owner, and through a peer that forwards.
     for at in [owners[0], owners[4]] {
         let (Request::Put(one), Request::Get(all)) = (put("k", "1", &NONE), get("k", "")) else { unreachable!() };
         let Reply::Missing(missing) =
@@ -50,7 +50,7 @@ fn whoever_wants_no_context_gets_none_and_all_the_rest() {
 }
 
 #[test]
-fn a_session_sees_at_least_what_it_has_seen() {
+fn session_reads_its_own_writes() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let behind = owners[0];
@@ -72,7 +72,7 @@ fn a_session_sees_at_least_what_it_has_seen() {
 }
 
 #[test]
-fn a_path_is_read_and_its_context_covers_only_what_it_shows() {
+fn context_of_a_path_read_supersedes_only_that_path() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", r#"{"a":{"x":1,"y":2},"b":3}"#, &NONE);
     let Reply::Found(found) = cluster.ask(1, get("k", "a")) else { panic!("it is there") };
@@ -107,7 +107,7 @@ fn a_scan_lists_live_keys_in_order_and_resumes() {
 }
 
 #[test]
-fn a_scan_finds_what_one_replica_lacks() {
+fn scan_finds_keys_missing_from_one_replica() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let behind = owners[0];
@@ -120,7 +120,7 @@ fn a_scan_finds_what_one_replica_lacks() {
 }
 
 #[test]
-fn last_writer_wins_is_chosen_in_the_answer_alone() {
+fn last_writer_wins_affects_only_the_response() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let context = cluster.found(0, "k").context;

@@ -1,4 +1,4 @@
-//! Sets: every member is there or not for itself; and the expiry of what is there already.
+//! Sets, whose members are added and removed independently, and setting the expiry of existing keys.
 
 use super::*;
 use crate::message::{Expire, FailureKind, Members};
@@ -28,7 +28,7 @@ fn expire(cluster: &mut Cluster, at: usize, key: &str, expiry_ms: u64) -> Reply 
 }
 
 #[test]
-fn members_are_any_bytes_and_each_is_put_in_and_taken_out_for_itself() {
+fn members_are_arbitrary_bytes_added_and_removed_independently() {
     let mut cluster = Cluster::new(3);
     let odd = [&b"a"[..], b"a.b", b"", b"\xff\x00", "\u{10FFFF}".as_bytes(), "größe".as_bytes()];
     written(cluster.ask(0, elements("k", "", &odd, &[])));
@@ -46,7 +46,7 @@ fn members_are_any_bytes_and_each_is_put_in_and_taken_out_for_itself() {
 }
 
 #[test]
-fn a_set_without_members_is_not_there() {
+fn empty_set_is_missing() {
     let mut cluster = Cluster::new(3);
     written(cluster.ask(0, elements("k", "", &[b"a", b"b"], &[])));
     written(cluster.ask(1, elements("k", "", &[], &[b"a"])));
@@ -58,7 +58,7 @@ fn a_set_without_members_is_not_there() {
 }
 
 #[test]
-fn whoever_is_in_both_lists_is_put_in() {
+fn member_added_and_removed_in_one_request_is_added() {
     let mut cluster = Cluster::new(3);
     written(cluster.ask(0, elements("k", "tags", &[b"a"], &[])));
     written(cluster.ask(1, elements("k", "tags", &[b"a"], &[b"a"])));
@@ -68,7 +68,7 @@ fn whoever_is_in_both_lists_is_put_in() {
 }
 
 #[test]
-fn a_member_that_is_put_in_while_it_is_taken_out_elsewhere_stays() {
+fn add_wins_over_a_concurrent_remove() {
     let mut cluster = Cluster::new(3);
     written(cluster.ask(0, elements("k", "", &[b"a", b"b"], &[])));
     let seen = cluster.found(0, "k").context;
@@ -80,7 +80,7 @@ fn a_member_that_is_put_in_while_it_is_taken_out_elsewhere_stays() {
 }
 
 #[test]
-fn a_set_and_a_plain_value_stand_beside_each_other() {
+fn set_and_plain_value_become_siblings() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", "\"text\"", &NONE);
     written(cluster.ask(0, elements("k", "", &[b"a"], &[])));
@@ -89,7 +89,7 @@ fn a_set_and_a_plain_value_stand_beside_each_other() {
 }
 
 #[test]
-fn an_expiry_can_be_set_and_taken_back_and_the_value_keeps_its_time() {
+fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", r#"{"a":1,"b":{"c":[1]}}"#, &NONE);
     cluster.wait(1_000);
@@ -98,7 +98,7 @@ fn an_expiry_can_be_set_and_taken_back_and_the_value_keeps_its_time() {
     assert_eq!((receipt.dots.len(), receipt.covered.len()), (2, 2));
     let found = cluster.found(2, "k");
     assert_eq!((found.value, found.expiry_ms, found.dots), (json(r#"{"a":1,"b":{"c":[1]}}"#), at, receipt.dots));
-    // What is written after that has the later time, though the expiry was set by a later write.
+    // Setting an expiry keeps the versions' timestamps, so values written after the original still sort later.
     let mine = cluster.owners("k")[0];
     let partition = cluster.peer(mine).partition_of(b"k");
     let entry = cluster.machines[mine].peer.as_mut().expect("up").replica.store_mut().read(partition, b"k").expect("it is read").0;
@@ -117,7 +117,7 @@ fn an_expiry_can_be_set_and_taken_back_and_the_value_keeps_its_time() {
 }
 
 #[test]
-fn the_expiry_of_a_missing_key_cannot_be_set_and_a_time_that_is_over_hides_it() {
+fn expire_reports_a_missing_key_and_a_past_time_hides_the_key() {
     let mut cluster = Cluster::new(3);
     let at = cluster.now.wall_ms + 10_000;
     assert!(matches!(expire(&mut cluster, 0, "k", at), Reply::Missing(_)));
@@ -133,7 +133,7 @@ fn the_expiry_of_a_missing_key_cannot_be_set_and_a_time_that_is_over_hides_it() 
 }
 
 #[test]
-fn who_sets_an_expiry_sees_what_others_have_acknowledged() {
+fn expire_at_a_stale_owner_sees_acknowledged_writes() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "1", &NONE);
@@ -148,7 +148,7 @@ fn who_sets_an_expiry_sees_what_others_have_acknowledged() {
 }
 
 #[test]
-fn an_expiry_that_is_tried_again_is_set_once() {
+fn retried_expire_is_applied_once() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let at = cluster.now.wall_ms + 10_000;

@@ -2,21 +2,21 @@ use super::*;
 use crate::message::{FailureKind, Fetched};
 use crate::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Timestamp, Version, pack};
 
-/// A key of five peers, the first of its owners, and its two stand-ins.
+/// A five-peer cluster, and its peers in order: the three owners of "k", then the two fallback nodes.
 fn five() -> (Cluster, Vec<usize>) {
     let cluster = Cluster::new(5);
     let order = cluster.owners("k");
     (cluster, order)
 }
 
-/// What a stand-in holds of a write that its owners have missed: a plain value.
+/// A hint that holds a plain value the owners have missed.
 fn hint() -> Entry {
     let dot = Dot { actor: Actor(77), counter: Start(5).base() + 1 };
     let (kind, value) = (Kind::Scalar, bytes("7"));
     Entry::new(vec![Version { dot, path: Path::ROOT, kind, value, time: Timestamp::from_wall_ms(1), expiry_ms: 0 }], Seen::new())
 }
 
-/// Asks a peer, and answers in the place of every other that is asked for the key and is no owner.
+/// Runs a request, faking a response with `hint` from each remote fallback node that is queried.
 fn ask_with_hints(cluster: &mut Cluster, at: usize, request: Request, hint: &Entry) -> Reply {
     let owners: Vec<usize> = cluster.owners("k")[..3].to_vec();
     cluster.filter = Box::new({
@@ -44,7 +44,7 @@ fn ask_with_hints(cluster: &mut Cluster, at: usize, request: Request, hint: &Ent
 }
 
 #[test]
-fn with_two_owners_down_what_the_third_holds_is_found_and_what_it_lacks_is_unreachable() {
+fn with_two_owners_down_a_hit_succeeds_and_a_miss_is_unavailable() {
     let (mut cluster, order) = five();
     cluster.put(order[0], "k", r#"{"a":1}"#, &NONE);
     cluster.kill(order[1]);
@@ -63,7 +63,7 @@ fn with_two_owners_down_what_the_third_holds_is_found_and_what_it_lacks_is_unrea
 }
 
 #[test]
-fn a_plain_value_that_only_stand_ins_hold_is_found_through_any_peer() {
+fn plain_value_held_only_by_fallbacks_is_found_through_any_peer() {
     let (mut cluster, order) = five();
     (0..3).for_each(|nth| cluster.kill(order[nth]));
     for at in [order[3], order[4]] {
@@ -77,7 +77,7 @@ fn a_plain_value_that_only_stand_ins_hold_is_found_through_any_peer() {
 }
 
 #[test]
-fn what_a_stand_in_holds_reaches_the_owner_that_reads_it() {
+fn hint_is_read_repaired_to_the_coordinating_owner() {
     let (mut cluster, order) = five();
     cluster.kill(order[1]);
     cluster.kill(order[2]);
@@ -89,7 +89,7 @@ fn what_a_stand_in_holds_reaches_the_owner_that_reads_it() {
 }
 
 #[test]
-fn with_all_owners_there_nobody_stands_in() {
+fn fallbacks_are_not_queried_while_r_owners_are_live() {
     let (mut cluster, order) = five();
     cluster.take_offered();
     assert!(matches!(cluster.get(order[0], "k"), Reply::Missing(_)));
@@ -101,13 +101,13 @@ fn with_all_owners_there_nobody_stands_in() {
 }
 
 #[test]
-fn a_session_sees_what_a_stand_in_has_not_handed_over_yet_although_all_owners_are_back() {
+fn session_reads_an_undelivered_hint_after_all_owners_return() {
     let (mut cluster, order) = five();
     let owners = order[..3].to_vec();
     owners.iter().for_each(|owner| cluster.kill(*owner));
     let receipt = cluster.put(order[3], "k", "1", &NONE);
     assert_eq!(receipt.acks.len(), 2, "both stand in");
-    // What they hand over is lost on its way.
+    // Drop the hint deliveries.
     cluster.filter = Box::new(move |to, message| !(owners.contains(&to) && matches!(message, Message::Apply(_))));
     for owner in &order[..3] {
         cluster.start(*owner);
@@ -120,7 +120,7 @@ fn a_session_sees_what_a_stand_in_has_not_handed_over_yet_although_all_owners_ar
     assert!(matches!(cluster.ask(order[0], read(&NONE)), Reply::Missing(_)), "no owner has it yet");
     let Reply::Found(found) = cluster.ask(order[0], read(&receipt.context)) else { panic!("it is found") };
     assert_eq!((found.value, found.dots, found.stood_in), (json("1"), receipt.dots, 0));
-    // Whoever read it has it now.
+    // Read repair gave the coordinator a copy, so kill it too.
     [order[0], order[3], order[4]].iter().for_each(|at| cluster.kill(*at));
     let failure = failed(cluster.ask(order[1], read(&receipt.context)));
     assert!(failure.kind == FailureKind::Unavailable && failure.message.contains("session"), "{failure:?}");

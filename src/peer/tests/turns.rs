@@ -1,11 +1,11 @@
-//! Peers that take several inputs before they settle them.
+//! Batched input handling.
 
 use super::*;
 use crate::limits::STALE_MS;
 use crate::message::Naming;
 use crate::peer::Introduction;
 
-/// Hands requests to a peer in one turn; says under which numbers.
+/// Submits requests to a peer as one batch and returns their ids.
 pub(super) fn turn<const N: usize>(cluster: &mut Cluster, at: usize, requests: [Request; N]) -> [u64; N] {
     let ids = std::array::from_fn(|n| cluster.requests + 1 + n as u64);
     cluster.requests += N as u64;
@@ -18,7 +18,7 @@ pub(super) fn turn<const N: usize>(cluster: &mut Cluster, at: usize, requests: [
     ids
 }
 
-/// Hands inputs to a peer in one turn.
+/// Submits inputs to a peer as one batch.
 fn take_together(cluster: &mut Cluster, at: usize, mut inputs: Vec<Input>) {
     let (now, machine) = (cluster.now, &mut cluster.machines[at]);
     let peer = machine.peer.as_mut().expect("it is up");
@@ -33,7 +33,7 @@ fn take_together(cluster: &mut Cluster, at: usize, mut inputs: Vec<Input>) {
 }
 
 #[test]
-fn a_write_sees_those_that_were_taken_before_it_in_the_same_turn() {
+fn write_sees_earlier_writes_of_the_same_batch() {
     let mut cluster = Cluster::new(3);
     let owner = cluster.owners("k")[0];
     cluster.offered = Some(Vec::new());
@@ -47,16 +47,16 @@ fn a_write_sees_those_that_were_taken_before_it_in_the_same_turn() {
 }
 
 #[test]
-fn whatever_came_while_a_peer_stood_still_for_very_long_is_not_read_in_the_whole_turn() {
+fn whole_batch_is_dropped_after_a_very_long_pause() {
     let mut cluster = Cluster::new(3);
     let owner = cluster.owners("k")[0];
-    // It has something to do that is then long overdue.
+    // Start an operation whose timer will be long overdue.
     cluster.filter = Box::new(|_, _| false);
     cluster.begin(owner, put("k", "0", &NONE));
     cluster.filter = Box::new(|_, _| true);
     let ms = STALE_MS + 60_000;
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + ms, wall_ms: cluster.now.wall_ms + ms };
-    // The others have stood still as well, and notice it first.
+    // The other peers were paused too. Let them detect it first.
     (0..3).filter(|at| *at != owner).for_each(|at| cluster.step(at, Input::Wake));
     let unread = turn(&mut cluster, owner, [put("k", "1", &NONE), put("k", "2", &NONE)]);
     let read = turn(&mut cluster, owner, [put("k", "3", &NONE)]);
@@ -65,7 +65,7 @@ fn whatever_came_while_a_peer_stood_still_for_very_long_is_not_read_in_the_whole
 }
 
 #[test]
-fn the_reads_of_a_turn_ask_one_other_owner_and_those_of_another_turn_perhaps_the_other_one() {
+fn replica_choice_is_shared_within_a_batch_and_varies_between_batches() {
     let mut cluster = Cluster::new(3);
     let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
     keys.iter().for_each(|key| drop(cluster.put(0, key, "1", &NONE)));
@@ -83,14 +83,14 @@ fn the_reads_of_a_turn_ask_one_other_owner_and_those_of_another_turn_perhaps_the
     assert!(asked[1] >= 4 && asked[2] >= 4, "{asked:?}");
 }
 
-/// Bytes for a key, from somebody who wants no context.
+/// A put of raw bytes that requests no context, and so qualifies for the fast path.
 fn put_bytes(key: &str, value: &str) -> Request {
     let Request::Put(usual) = put(key, value, &NONE) else { unreachable!("it is a put") };
     Request::Put(Put { body: Body::Bytes(bytes(value)), wants_context: false, ..usual })
 }
 
 #[test]
-fn the_writes_of_a_turn_leave_in_one_message_and_are_acknowledged_in_one() {
+fn writes_of_a_batch_share_one_message_and_one_ack() {
     let mut cluster = Cluster::new(3);
     cluster.offered = Some(Vec::new());
     cluster.filter = Box::new(|_, message| !matches!(message, Message::ApplyAll(_)));
@@ -114,14 +114,14 @@ fn the_writes_of_a_turn_leave_in_one_message_and_are_acknowledged_in_one() {
 }
 
 #[test]
-fn writes_that_come_together_come_to_what_they_do_one_by_one() {
+fn batched_writes_give_the_same_result_as_sequential_writes() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "held", "0", &NONE);
-    // Siblings of which the coordinator does not know: they cannot be replaced at once.
+    // Siblings that the coordinator has not seen force the replicas off the fast path.
     let Reply::Missing(missing) = cluster.get(1, "siblings") else { panic!("nothing is there") };
     cluster.filter = Box::new(|to, message| !(to == 0 && matches!(message, Message::Apply(_))));
     ["1", "2"].iter().for_each(|value| drop(cluster.put(1, "siblings", value, &missing.context)));
-    // One replica gets the writes in a turn with others, the other one by themselves.
+    // One replica receives the writes in a batch with other inputs, the other on their own.
     cluster.filter = Box::new(|to, message| !(to == 1 && matches!(message, Message::ApplyAll(_))));
     cluster.offered = Some(Vec::new());
     let writes = [("held", "3"), ("siblings", "4"), ("new", "5"), ("held", "6"), ("other", "7")];
@@ -145,7 +145,7 @@ fn writes_that_come_together_come_to_what_they_do_one_by_one() {
 }
 
 #[test]
-fn a_read_finds_its_key_though_others_have_come_to_the_partition_since_it_was_looked_up() {
+fn read_finds_its_key_after_inserts_invalidate_the_prefetched_lookup() {
     let mut cluster = Cluster::new(3);
     let key = |number: usize| format!("{{one partition}} {}", number * 7 % 40);
     (0..10).for_each(|number| drop(cluster.put(0, &key(number), "0", &NONE)));

@@ -9,7 +9,7 @@ fn cluster_that_may_restart() -> Cluster {
 }
 
 #[test]
-fn operation_ids_continue_past_32_bits_and_avoid_those_of_the_next_start() {
+fn operation_ids_continue_past_32_bits_and_avoid_those_of_the_next_generation() {
     let mut cluster = cluster_that_may_restart();
     cluster.put(0, "k", "1", &NONE);
     let first = cluster.peer(0).upcoming_operation().0;

@@ -2,7 +2,7 @@ use super::*;
 use crate::message::{Attempt, FailureKind};
 
 #[test]
-fn a_document_comes_back_from_every_peer() {
+fn document_is_readable_through_every_peer() {
     let mut cluster = Cluster::new(5);
     let receipt = cluster.put(0, "k", r#"{"b":1,"a":{"x":"y"}}"#, &NONE);
     assert_eq!((receipt.dots.len(), receipt.covered.len(), receipt.acks.len()), (2, 0, 2));
@@ -14,7 +14,7 @@ fn a_document_comes_back_from_every_peer() {
 }
 
 #[test]
-fn a_write_without_context_replaces_and_one_with_an_old_context_stands_beside() {
+fn write_without_context_replaces_and_a_stale_context_creates_a_sibling() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let old = cluster.found(0, "k").context;
@@ -30,7 +30,7 @@ fn a_write_without_context_replaces_and_one_with_an_old_context_stands_beside() 
 }
 
 #[test]
-fn a_write_without_context_covers_what_only_another_replica_holds() {
+fn write_without_context_supersedes_versions_the_coordinator_missed() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     // A write that reaches only the second and third owner.
@@ -49,7 +49,7 @@ fn a_write_without_context_covers_what_only_another_replica_holds() {
 }
 
 #[test]
-fn patches_of_different_paths_do_not_conflict_and_of_one_path_conflict_there_alone() {
+fn concurrent_patches_conflict_only_at_the_same_path() {
     let mut cluster = Cluster::new(4);
     cluster.put(0, "k", r#"{"a":1,"b":1,"c":{"d":1}}"#, &NONE);
     let context = cluster.found(0, "k").context;
@@ -88,7 +88,7 @@ fn a_removed_path_leaves_the_rest() {
 }
 
 #[test]
-fn everything_acknowledged_is_there_after_all_peers_lost_their_memory() {
+fn acknowledged_writes_survive_a_crash_of_all_peers() {
     let mut cluster = Cluster::new(3);
     for n in 0..50 {
         cluster.put(n % 3, &format!("k{n}"), &format!(r#"{{"n":{n},"s":"x"}}"#), &NONE);
@@ -105,7 +105,7 @@ fn everything_acknowledged_is_there_after_all_peers_lost_their_memory() {
 }
 
 #[test]
-fn too_few_owners_are_said_before_anything_is_done() {
+fn requests_are_unavailable_with_too_few_owners() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let owners = cluster.owners("k");
@@ -155,11 +155,11 @@ fn a_retry_is_recognised_and_does_not_write_twice() {
     let receipt = written(cluster.ask(first, with(retry)));
     cluster.put(first, "k", "2", &receipt.context);
     let again = Retry { first: Some(receipt.coordinator), ..retry };
-    // By way of a peer that did not take the first try: it is handed to the one that did.
+    // A retry sent to another peer is forwarded to the original coordinator.
     let second = written(cluster.ask((first + 1) % 3, with(again)));
     assert_eq!(second.dots, receipt.dots);
     assert_eq!(cluster.found(0, "k").value, json("2"), "the value that came after is still there");
-    // The coordinator still knows it after a restart, since it stands in the log.
+    // The dedup entry is in the WAL, so it survives a restart.
     cluster.kill(first);
     cluster.now.wall_ms += 2_000;
     cluster.start(first);
@@ -182,7 +182,7 @@ fn a_retry_is_recognised_and_does_not_write_twice() {
 }
 
 #[test]
-fn the_receipt_of_a_retry_covers_what_its_client_had_seen() {
+fn receipt_of_a_retry_includes_the_client_context() {
     let mut cluster = Cluster::new(3);
     cluster.put(0, "k", r#"{"a":1,"b":1}"#, &NONE);
     let seen = cluster.found(0, "k").context;
@@ -199,7 +199,7 @@ fn the_receipt_of_a_retry_covers_what_its_client_had_seen() {
 }
 
 #[test]
-fn a_retry_without_context_takes_away_what_its_receipt_says_is_covered() {
+fn retry_without_context_supersedes_the_versions_in_its_receipt() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let retry = Retry { session: 5, number: 1, first: None };
@@ -207,7 +207,7 @@ fn a_retry_without_context_takes_away_what_its_receipt_says_is_covered() {
         let Request::Update(update) = set("k", "b", "2", &NONE) else { unreachable!() };
         Request::Update(crate::message::Update { retry: Some(retry), ..update })
     };
-    // An earlier write that nobody has but its coordinator, and later the coordinator of the write that is tried again.
+    // An earlier write reaches only its own coordinator at first, and later the coordinator of the retried write.
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
     cluster.begin(owners[1], set("k", "b", "1", &NONE));
     cluster.now.wall_ms += 1_000;
@@ -222,29 +222,29 @@ fn a_retry_without_context_takes_away_what_its_receipt_says_is_covered() {
     assert_eq!(cluster.found(owners[2], "k").value, json(r#"{"b":2}"#));
 }
 
-/// A removal of `k` without a context, under this number.
+/// A delete of `k` without a context, with the given sequence number.
 fn removal(number: u64, first: Option<Attempt>) -> Request {
     let Request::Remove(remove) = remove("k", "", &NONE) else { unreachable!() };
     Request::Remove(Remove { retry: Some(Retry { session: 5, number, first }), ..remove })
 }
 
-/// What a retry names when its first try was taken by this peer.
+/// The `first` field of a retry whose first attempt went to this peer.
 fn attempt(cluster: &Cluster, at: usize) -> Option<Attempt> {
     let introduction = cluster.peer(at).introduction();
     Some(Attempt { member: introduction.member, start: introduction.start })
 }
 
 #[test]
-fn a_removal_without_context_that_is_tried_again_leaves_nothing_of_before_whatever_the_clocks_say() {
+fn retried_delete_without_context_removes_earlier_writes_despite_clock_skew() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let coordinator = owners[0];
-    // A write that the coordinator of the removal has not, by a clock that is far ahead of the coordinator's.
+    // A write that the delete's coordinator misses, timestamped far ahead of that coordinator's clock.
     cluster.filter = Box::new(move |to, _| to != coordinator);
     cluster.now.wall_ms += 120_000;
     cluster.put(owners[1], "k", "1", &NONE);
     cluster.now.wall_ms -= 120_000;
-    // The first try reaches nobody, and the connection that it came by is lost.
+    // The first attempt reaches no other replica, and the client retries as if its connection had failed.
     cluster.filter = Box::new(move |to, message| to == coordinator || !matches!(message, Message::Apply(_)));
     let first = cluster.begin(coordinator, removal(1, None));
     let again = cluster.begin(coordinator, removal(1, attempt(&cluster, coordinator)));
@@ -260,12 +260,12 @@ fn a_removal_without_context_that_is_tried_again_leaves_nothing_of_before_whatev
 }
 
 #[test]
-fn a_retry_of_an_acknowledged_removal_takes_nothing_more_away_whatever_the_clocks_say() {
+fn retry_of_an_acknowledged_delete_keeps_later_writes_despite_clock_skew() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     cluster.put(owners[1], "k", "1", &NONE);
     let receipt = written(cluster.ask(owners[0], removal(1, None)));
-    // By its time this write was there before the removal.
+    // This write's timestamp precedes the delete.
     cluster.now.wall_ms -= 60_000;
     cluster.put(owners[1], "k", "2", &NONE);
     let again = removal(1, Some(receipt.coordinator));
@@ -277,7 +277,7 @@ fn a_retry_of_an_acknowledged_removal_takes_nothing_more_away_whatever_the_clock
     let Request::Remove(more) = again.clone() else { unreachable!() };
     let more = Request::Remove(Remove { w: Quorum::All, ..more });
     assert_eq!(failed(cluster.ask(owners[0], more)).kind, FailureKind::Unknown, "two have acknowledged it, and not three");
-    // What the log says of it does not tell whether it was acknowledged.
+    // The WAL does not record whether the delete was acknowledged.
     cluster.kill(owners[0]);
     cluster.now.wall_ms += 62_000;
     cluster.start(owners[0]);
@@ -289,7 +289,7 @@ fn a_retry_of_an_acknowledged_removal_takes_nothing_more_away_whatever_the_clock
 }
 
 #[test]
-fn a_retry_of_a_removal_that_ended_unknown_takes_nothing_away() {
+fn retry_of_a_delete_with_an_unknown_outcome_deletes_nothing() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let coordinator = owners[0];
@@ -306,7 +306,7 @@ fn a_retry_of_a_removal_that_ended_unknown_takes_nothing_away() {
 }
 
 #[test]
-fn a_patch_that_has_seen_more_than_its_coordinator_lets_it_catch_up_first() {
+fn stale_coordinator_catches_up_with_the_context_before_patching() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let behind = owners[0];
@@ -322,7 +322,7 @@ fn a_patch_that_has_seen_more_than_its_coordinator_lets_it_catch_up_first() {
 }
 
 #[test]
-fn the_receipt_of_a_patch_lists_what_its_client_had_seen_beside_it() {
+fn receipt_of_a_patch_keeps_the_client_context_for_other_paths() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
     let behind = owners[0];
@@ -338,7 +338,7 @@ fn the_receipt_of_a_patch_lists_what_its_client_had_seen_beside_it() {
 }
 
 #[test]
-fn wrong_requests_are_told_what_is_wrong() {
+fn invalid_requests_fail_with_the_matching_error_kind() {
     let mut cluster = Cluster::new(3);
     let receipt = cluster.put(0, "k", "1", &NONE);
     let kind = |cluster: &mut Cluster, request| failed(cluster.ask(0, request)).kind;
@@ -353,7 +353,7 @@ fn wrong_requests_are_told_what_is_wrong() {
 }
 
 #[test]
-fn one_replica_more_does_not_make_a_sibling_too_many() {
+fn chained_writes_through_different_coordinators_create_no_siblings() {
     let mut cluster = Cluster::new(3);
     let mut context = NONE;
     for n in 0..20 {
@@ -363,7 +363,7 @@ fn one_replica_more_does_not_make_a_sibling_too_many() {
 }
 
 #[test]
-fn what_is_sent_again_is_written_down_once() {
+fn retransmitted_write_is_logged_once() {
     let mut cluster = Cluster::new(3);
     let first = cluster.owners("k")[0];
     cluster.filter = Box::new(move |to, message| to == first || !matches!(message, Message::Apply(_)));
@@ -378,10 +378,10 @@ fn what_is_sent_again_is_written_down_once() {
 }
 
 #[test]
-fn two_writes_without_context_that_cross_do_not_wipe_each_other_out() {
+fn concurrent_writes_without_context_do_not_both_get_superseded() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
-    // Each write reaches its own coordinator alone at first, and the other replicas when it is sent again.
+    // Each write reaches only its own coordinator at first, and the other replicas on retransmission.
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
     let first = cluster.begin(owners[0], put("k", "1", &NONE));
     let second = cluster.begin(owners[1], put("k", "2", &NONE));
@@ -409,20 +409,20 @@ fn siblings_that_would_get_too_large_together_are_refused_and_the_key_still_work
 }
 
 #[test]
-fn a_put_in_one_go_comes_to_what_comes_of_one_step_by_step() {
+fn fast_and_general_put_paths_give_the_same_result() {
     let request = |value: &str, wants_context| {
         let Request::Put(usual) = put("k", value, &NONE) else { unreachable!("it is a put") };
         Request::Put(Put { body: Body::Bytes(bytes(value)), wants_context, ..usual })
     };
     for sync in [SyncMode::Always, SyncMode::Interval(1_000)] {
-        // Who wants a context gets the long way.
+        // Requesting a context forces the general path.
         let [at_once, in_steps] = [false, true].map(|wants_context| {
             let mut cluster = Cluster::with_sync(3, sync);
             let receipts = ["1", "2", "3"].map(|value| written(cluster.ask(0, request(value, wants_context))));
             let told = receipts.map(|receipt| (receipt.dots, receipt.covered, receipt.acks.len(), receipt.context.is_empty()));
             let held: Vec<_> = (0..3).flat_map(|at| (0..8).map(move |n| (at, PartitionId(n)))).collect();
             let held: Vec<_> = held.into_iter().map(|(at, partition)| cluster.peer(at).store().summary(partition)).collect();
-            // Before anything is settled, one is there and the other one is not.
+            // Only the fast path appends its record before `settle`.
             let (now, peer) = (cluster.now, cluster.machines[0].peer.as_mut().expect("it is up"));
             let mut input = Input::Request { from: Origin { client: 1, request: 99 }, request: request("4", wants_context) };
             let before = peer.store().appended();
