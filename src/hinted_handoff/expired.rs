@@ -1,13 +1,13 @@
-//! What is left of a hint when its versions expire before its owner is back.
+//! Removes expired versions from a hint before delivery.
 
 use crate::limits::EXPIRY_GRACE_MS;
 use crate::vclock::{Dot, Entry, Seen, pack, unpack};
 use bytes::Bytes;
 
-/// The entry as it is handed over: versions whose expiry has long passed are left out, and their dots are said to be gone. Without the dots
-/// an owner that has the version would keep it, and one that gets it late would take it for new.
+/// Drops the versions that expired at least `EXPIRY_GRACE_MS` before `wall_ms`, and adds their dots to the context. Without the
+/// dots, an owner that has such a version would keep it, and one that receives it late would treat it as new.
 ///
-/// None if nothing has expired: then the entry goes as it is.
+/// Returns `None` if nothing has expired or the entry cannot be decoded. The entry is then delivered unchanged.
 pub fn without_expired(packed: &Bytes, wall_ms: u64) -> Option<Bytes> {
     let is_over = |expiry_ms: u64| expiry_ms != 0 && expiry_ms.saturating_add(EXPIRY_GRACE_MS) <= wall_ms;
     let entry = unpack(packed).ok()?;

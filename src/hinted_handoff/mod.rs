@@ -1,7 +1,8 @@
-//! Who is owed what, and paying it back at the debtor's pace (Dynamo, SOSP 2007, §4.6).
+//! Hinted handoff: delivers hints at a rate that their target can sustain (Dynamo, SOSP 2007, §4.6).
 //!
-//! What is owed stands in the store ([`Store::next_hint_for`](crate::storage::Store::next_hint_for)); this machine says when the next hint may
-//! go to whom, and which one has arrived. A hint is let go only when its owner has it durably, never because it was sent and never by age.
+//! The store holds the hints ([`Store::next_hint_for`](crate::storage::Store::next_hint_for)). This state machine decides when the
+//! next one may be sent to each target, and tracks the acks. A hint is deleted only once its target has stored it durably, never on
+//! sending or by age.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -1,8 +1,7 @@
-//! The machine that pays: so many hints on their way to each debtor as it keeps up with.
+//! Flow control for hint delivery, with one send window per target.
 //!
-//! Its window opens by one with every acknowledgement, and halves, with a rest, when a hint is refused or not answered: as a sender
-//! finds the pace of a link (additive increase, multiplicative decrease). A hint that cannot be paid now does not hold up those behind
-//! it: it has its turn again in the next round.
+//! The window grows by one with each ack. A rejection or timeout halves it and starts a backoff (additive increase, multiplicative
+//! decrease). A failed hint does not block later ones; it is retried in the next round.
 
 use crate::broken::{Rule, is_broken};
 use crate::limits::{HINT_ANSWER_MS, HINT_BYTES_IN_FLIGHT_MAX, HINT_REST_MS_MAX, HINT_REST_MS_MIN, HINTS_IN_FLIGHT_MAX};
@@ -12,7 +11,7 @@ use crate::storage::OwedHint;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Hints on their way to whoever was down and is back.
+/// The state of hint delivery to members that are reachable again.
 #[derive(Debug, Default)]
 pub struct Handoff {
     debtors: BTreeMap<MemberId, Debtor>,
@@ -20,42 +19,42 @@ pub struct Handoff {
     paid: BTreeMap<MemberId, u64>,
 }
 
-/// A hint on its way.
+/// An in-flight hint delivery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Payment {
-    /// To whom.
+    /// The hint target.
     pub member: MemberId,
     /// The partition of its key.
     pub partition: PartitionId,
     /// Its key.
     pub key: Bytes,
-    /// The position that names it.
+    /// The LSN of the hint's record, which identifies the hint.
     pub position: Position,
     bytes: u64,
     sent_ms: u64,
 }
 
-/// How it goes with one of them.
+/// The delivery state of one hint target.
 #[derive(Debug)]
 struct Debtor {
-    /// Up to here this round has come.
+    /// The LSN of the last hint sent in this round.
     cursor: Position,
     window: usize,
     in_flight: usize,
     bytes_in_flight: u64,
-    /// Nothing is sent before then, on the monotonic clock.
+    /// The end of the current backoff (monotonic milliseconds).
     rests_until: u64,
-    /// How long the next rest is.
+    /// The duration of the next backoff.
     rest_ms: u64,
-    /// True if something waits for the end of the rest.
+    /// True if a wake-up is needed when the backoff ends.
     waits: bool,
 }
 
-/// How many hints go first, before the debtor has shown what it can take.
+/// The initial send window, in hints.
 const WINDOW_FIRST: usize = 4;
 
 impl Handoff {
-    /// Whether another hint may go to this member, which can be reached; if so, the position after which to look for it.
+    /// If another hint may be sent to this reachable member, returns the LSN after which to look for it.
     pub fn turn(&mut self, now_ms: u64, member: MemberId) -> Option<Position> {
         let debtor = self.debtors.entry(member).or_insert(Debtor {
             cursor: Position(0),
@@ -72,7 +71,8 @@ impl Handoff {
         (!debtor.waits && has_room).then_some(debtor.cursor)
     }
 
-    /// There is nothing more to send in this round. What is owed all the same has failed: it comes again after a rest.
+    /// Ends a pass over a member's hints, unless some are still in flight. The remaining hints have failed and are retried after a
+    /// backoff.
     pub fn end_round(&mut self, now_ms: u64, member: MemberId) {
         if let Some(debtor) = self.debtors.get_mut(&member)
             && debtor.in_flight == 0
@@ -85,7 +85,7 @@ impl Handoff {
         }
     }
 
-    /// A hint is sent, or being read so that it can be, under this operation.
+    /// Registers a delivery under `id`. It counts as in flight even while the hint is being read from disk.
     pub fn send(&mut self, now_ms: u64, id: OperationId, member: MemberId, hint: OwedHint) {
         let Some(debtor) = self.debtors.get_mut(&member) else { return };
         debtor.cursor = debtor.cursor.max(hint.position);
@@ -95,12 +95,12 @@ impl Handoff {
         self.payments.insert(id, Payment { member, partition, key, position, bytes, sent_ms: now_ms });
     }
 
-    /// The hint on its way under this operation.
+    /// The in-flight delivery with this id.
     pub fn payment(&self, id: OperationId) -> Option<&Payment> {
         self.payments.get(&id)
     }
 
-    /// The member has it durably: it is not owed any more. None if this was not asked of it.
+    /// Completes a delivery that the target has stored durably. Returns `None` if `id` is not in flight to `from`.
     pub fn on_paid(&mut self, id: OperationId, from: MemberId) -> Option<Payment> {
         let payment = self.take(id, Some(from))?;
         let debtor = self.debtors.get_mut(&payment.member)?;
@@ -110,7 +110,7 @@ impl Handoff {
         Some(payment)
     }
 
-    /// It was refused, or could not be read. False if this was not asked of that member.
+    /// Backs off after a hint was rejected or unreadable. Returns false if `id` is not in flight to `from`.
     pub fn on_refused(&mut self, now_ms: u64, id: OperationId, from: MemberId) -> bool {
         let payment = self.take(id, Some(from));
         if let Some(debtor) = payment.as_ref().and_then(|payment| self.debtors.get_mut(&payment.member)) {
@@ -119,23 +119,23 @@ impl Handoff {
         payment.is_some()
     }
 
-    /// It is not to be sent under this operation after all: it has grown, or is gone.
+    /// Cancels a delivery whose hint has been updated or deleted.
     pub fn cancel(&mut self, id: OperationId) {
         self.take(id, None);
     }
 
-    /// The member cannot be reached: what is on its way to it may never arrive. It begins anew when it is back.
+    /// Drops the state of an unreachable member, whose in-flight hints may be lost. Delivery starts over when it returns.
     pub fn forget(&mut self, member: MemberId) {
         if self.debtors.remove(&member).is_some() {
             self.payments.retain(|_, payment| payment.member != member);
         }
     }
 
-    /// Gives up waiting for answers that are overdue, and ends the rests that are over.
+    /// Times out overdue deliveries and ends elapsed backoffs.
     pub fn on_wake(&mut self, now_ms: u64) {
-        // Whatever is owed to one that has rested has its turn at once; if nothing is, nobody is to be woken for it again.
+        // Pending hints are sent in this step. If there are none, the elapsed backoff must not cause another wake-up.
         self.debtors.values_mut().for_each(|debtor| debtor.waits &= now_ms < debtor.rests_until);
-        // In the order in which they were sent: operations are numbered.
+        // Operation ids are sequential, so the first entry is the oldest.
         while let Some((id, payment)) = self.payments.first_key_value()
             && payment.sent_ms + HINT_ANSWER_MS <= now_ms
         {
@@ -144,14 +144,14 @@ impl Handoff {
         }
     }
 
-    /// When there is something to do that nothing else will bring up (monotonic milliseconds).
+    /// The next delivery timeout or end of a backoff (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
         let overdue = self.payments.first_key_value().map(|(_, payment)| payment.sent_ms + HINT_ANSWER_MS);
         let rested = self.debtors.values().filter(|debtor| debtor.waits).map(|debtor| debtor.rests_until);
         rested.chain(overdue).min()
     }
 
-    /// How many hints have been paid to a member since this peer started, and how many are on their way.
+    /// The number of hints delivered to a member since startup, and the number in flight.
     pub fn progress(&self, member: MemberId) -> (u64, u32) {
         let in_flight = self.debtors.get(&member).map_or(0, |debtor| debtor.in_flight as u32);
         (self.paid.get(&member).copied().unwrap_or(0), in_flight)
@@ -171,7 +171,7 @@ impl Handoff {
 }
 
 impl Debtor {
-    /// Once for each rest: a whole window that fails is one failure.
+    /// Takes effect once per backoff, so that a whole window of failures counts as one.
     fn slow_down(&mut self, now_ms: u64) {
         if now_ms >= self.rests_until {
             self.window = (self.window / 2).max(1);

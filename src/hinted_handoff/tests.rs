@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 const ADA: MemberId = MemberId(1);
 
-/// A debtor that is owed hints 1 to `owed`, and the operations under way.
+/// A fixture with one hint target. `owed` holds the LSNs of its pending hints.
 struct Story {
     handoff: Handoff,
     owed: std::collections::BTreeSet<u64>,
@@ -21,7 +21,7 @@ impl Story {
         Story { handoff: Handoff::default(), owed: (1..=owed).collect(), operations: 0, now: 1_000 }
     }
 
-    /// Sends what may go now, and names the operations with their hints.
+    /// Sends as many hints as allowed, and returns their operation ids and LSNs.
     fn send(&mut self) -> Vec<(OperationId, u64)> {
         let mut sent = Vec::new();
         while let Some(after) = self.handoff.turn(self.now, ADA) {
@@ -47,7 +47,7 @@ impl Story {
 }
 
 #[test]
-fn the_window_opens_with_every_acknowledgement_and_has_an_end() {
+fn window_grows_with_each_ack_up_to_the_limit() {
     let mut story = Story::new(5_000);
     let mut widest = 0;
     while !story.owed.is_empty() {
@@ -62,7 +62,7 @@ fn the_window_opens_with_every_acknowledgement_and_has_an_end() {
 }
 
 #[test]
-fn a_hint_is_let_go_only_by_whom_it_is_owed_to_and_once() {
+fn only_the_first_ack_from_the_target_completes_a_delivery() {
     let mut story = Story::new(1);
     let (id, _) = story.send()[0];
     assert_eq!(story.handoff.on_paid(id, MemberId(2)), None);
@@ -72,7 +72,7 @@ fn a_hint_is_let_go_only_by_whom_it_is_owed_to_and_once() {
 }
 
 #[test]
-fn what_is_refused_rests_and_does_not_hold_up_what_is_behind_it() {
+fn rejected_hint_backs_off_without_blocking_later_hints() {
     let mut story = Story::new(6);
     let sent = story.send();
     assert!(story.handoff.on_refused(story.now, sent[0].0, ADA));
@@ -90,19 +90,19 @@ fn what_is_refused_rests_and_does_not_hold_up_what_is_behind_it() {
 }
 
 #[test]
-fn nobody_is_woken_for_a_rest_behind_which_nothing_is_owed() {
+fn elapsed_backoff_without_pending_hints_leaves_no_timer() {
     let mut story = Story::new(1);
     let (id, _) = story.send()[0];
     story.handoff.on_refused(story.now, id, ADA);
     story.now = story.handoff.next_wake().expect("the end of the rest");
-    // Another write has been paid to it by somebody else, or its hint is gone.
+    // The hint is no longer pending, for example because another peer delivered a newer write.
     story.owed.clear();
     story.handoff.on_wake(story.now);
     assert_eq!(story.handoff.next_wake(), None);
 }
 
 #[test]
-fn an_answer_that_does_not_come_is_not_waited_for_for_ever() {
+fn unacknowledged_hints_time_out_and_are_resent() {
     let mut story = Story::new(2);
     story.send();
     assert_eq!(story.handoff.next_wake(), Some(story.now + HINT_ANSWER_MS));
@@ -117,7 +117,7 @@ fn an_answer_that_does_not_come_is_not_waited_for_for_ever() {
 }
 
 #[test]
-fn whoever_goes_down_is_forgotten_and_begins_anew() {
+fn delivery_starts_over_after_the_target_goes_down() {
     let mut story = Story::new(3);
     let (id, _) = story.send()[0];
     story.handoff.forget(ADA);
@@ -127,7 +127,7 @@ fn whoever_goes_down_is_forgotten_and_begins_anew() {
 }
 
 #[test]
-fn a_version_that_expired_is_paid_as_its_dot_alone() {
+fn expired_version_is_delivered_as_its_dot_only() {
     let dot = |counter| Dot { actor: Actor(1), counter };
     let version = |counter, expiry_ms| Version {
         dot: dot(counter),
