@@ -1,24 +1,25 @@
-//! Short names for (actor, start), so that a trie's slot can hold a whole dot in six bytes.
+//! Short aliases for authors, that is (actor, generation) pairs, so that a trie slot can hold a dot in six bytes.
 
 use crate::vclock::{Actor, Dot, Start};
 use std::collections::BTreeMap;
 
-/// The table of authors: 16-bit aliases, given out in order and never taken back while the process runs.
+/// Interns authors as 16-bit aliases, assigned sequentially and never reclaimed while the process runs.
 #[derive(Debug, Default)]
 pub(super) struct Authors {
     aliases: BTreeMap<(Actor, Start), u16>,
     authors: Vec<(Actor, Start)>,
-    /// The one asked for last: writes come in runs of one author.
+    /// Caches the last lookup, because writes come in runs from one author.
     last: Option<((Actor, Start), u16)>,
 }
 
 impl Authors {
-    /// The alias of a dot's author. None if all are given out: then the dot has to be read from its record.
+    /// The alias of a dot's author, assigned on first use. `None` if aliases are exhausted; the dot must then be read from its
+    /// record.
     pub fn alias(&mut self, dot: Dot) -> Option<u16> {
         self.alias_of((dot.actor, dot.start()))
     }
 
-    /// The same for an author by itself.
+    /// Like `alias`, given the author directly.
     pub fn alias_of(&mut self, author: (Actor, Start)) -> Option<u16> {
         if let Some((last, alias)) = self.last
             && last == author
@@ -38,12 +39,12 @@ impl Authors {
         Some(alias)
     }
 
-    /// All of them, in the order of their aliases.
+    /// All authors, indexed by alias.
     pub fn all(&self) -> &[(Actor, Start)] {
         &self.authors
     }
 
-    /// The dot of an alias and a count. Requires: the alias was given out.
+    /// Rebuilds a dot from an assigned alias and the count within its generation.
     pub fn dot(&self, alias: u16, count: u32) -> Dot {
         let (actor, start) = self.authors[usize::from(alias)];
         Dot { actor, counter: start.base() | u64::from(count) }

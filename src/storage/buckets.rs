@@ -1,36 +1,34 @@
-//! Entries by their places in the log.
+//! Hash table of cached entries, keyed by log location (`place`).
 
 use crate::fetch::fetch;
 use bytes::Bytes;
 
-/// A table of entries with open addressing: an entry lies in the bucket that its place says, or in the first free one behind it; whoever is taken out leaves no
-/// gap (Knuth, "The Art of Computer Programming", vol. 3, §6.4, algorithms L and R). What a search will look at can be asked for before, which the tables of
-/// libraries do not offer, and most of the time of a search is waiting for memory.
+/// An open-addressing table with linear probing and backward-shift deletion (Knuth, "The Art of Computer Programming", vol. 3,
+/// §6.4, algorithms L and R). Memory latency dominates lookups, and library hash tables offer no way to prefetch a bucket.
 #[derive(Debug, Default)]
 pub(super) struct Buckets {
-    /// Whose entry it is, with a mark if it has one; 0: nobody's. As many as a power of two, or none at all.
+    /// Each bucket's key and reference bit, or 0 if empty. The length is zero or a power of two.
     places: Vec<u64>,
     entries: Vec<Bytes>,
     count: usize,
 }
 
-/// Says that an entry has its mark. No place has this bit: it would lie 16 GiB behind the beginning of its segment.
+/// The reference bit. No key uses it, since that would mean an offset of 16 GiB into a segment.
 const MARK: u64 = 1 << 31;
-/// So many buckets a table has at least.
 const BUCKETS_MIN: usize = 8;
 
 impl Buckets {
-    /// How many entries there are.
+    /// Number of entries.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// How many buckets.
+    /// Number of buckets.
     pub fn buckets(&self) -> usize {
         self.places.len()
     }
 
-    /// Asks for what a search for a place will look at first.
+    /// Prefetches the first bucket that a lookup of `place` will probe.
     #[inline]
     pub fn fetch(&self, place: u64) {
         if self.count > 0 {
@@ -40,14 +38,14 @@ impl Buckets {
         }
     }
 
-    /// The bucket of a place.
+    /// The index of the bucket holding `place`.
     #[inline]
     pub fn find(&self, place: u64) -> Option<usize> {
         if self.count == 0 {
             return None;
         }
         let mut at = self.home(place);
-        // One is free always.
+        // Terminates because at least one bucket is always empty.
         while self.places[at] != 0 {
             if self.places[at] & !MARK == place {
                 return Some(at);
@@ -57,7 +55,7 @@ impl Buckets {
         None
     }
 
-    /// What lies in a bucket: its place and its entry.
+    /// The key and entry in a bucket.
     #[inline]
     pub fn get(&self, bucket: usize) -> Option<(u64, &Bytes)> {
         match self.places[bucket] {
@@ -66,20 +64,20 @@ impl Buckets {
         }
     }
 
-    /// Marks an entry.
+    /// Sets the reference bit.
     #[inline]
     pub fn mark(&mut self, bucket: usize) {
         self.places[bucket] |= MARK;
     }
 
-    /// Takes its mark from an entry; true if it had one.
+    /// Clears the reference bit and returns its previous value.
     pub fn unmark(&mut self, bucket: usize) -> bool {
         let had_one = self.places[bucket] & MARK != 0;
         self.places[bucket] &= !MARK;
         had_one
     }
 
-    /// Puts an entry in, without a mark. Requires: there is none of this place.
+    /// Inserts an entry with its reference bit clear. `place` must not be present.
     pub fn insert(&mut self, place: u64, entry: Bytes) {
         assert!(place != 0 && place & MARK == 0, "the place {place:#x} is none of a record");
         if 4 * (self.count + 1) > 3 * self.buckets() {
@@ -97,7 +95,7 @@ impl Buckets {
         (self.places[at], self.entries[at]) = (place, entry);
     }
 
-    /// Takes an entry out. Those behind it that it has kept from their buckets move up: there may be another one in this bucket then.
+    /// Removes an entry. Displaced entries shift back, so the bucket may be occupied afterwards.
     pub fn remove(&mut self, bucket: usize) -> Bytes {
         let removed = std::mem::take(&mut self.entries[bucket]);
         self.count -= 1;
@@ -116,7 +114,7 @@ impl Buckets {
         removed
     }
 
-    /// Gives back the room that is not needed for what is there.
+    /// Releases excess capacity.
     pub fn shrink(&mut self) {
         match self.count {
             0 => *self = Buckets::default(),
@@ -141,8 +139,8 @@ impl Buckets {
     }
 }
 
-/// Spreads places over the buckets: Fibonacci hashing, and the upper half folded down, as the table looks at the lower bits. Nobody outside chooses a place, so
-/// nothing stronger is needed.
+/// Fibonacci hashing, with the upper half XORed into the low bits that index the table. Clients cannot choose locations, so a
+/// stronger hash is unnecessary.
 #[inline]
 pub(super) fn spread(place: u64) -> u64 {
     let mixed = place.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -157,11 +155,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn it_says_what_a_map_says() {
+    fn matches_a_btree_map() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let (mut buckets, mut map) = (Buckets::default(), BTreeMap::new());
         for round in 0..200_000u64 {
-            // It grows and empties in turns.
+            // Alternate between growing and draining.
             let grows = round / 20_000 % 2 == 0;
             let place = rng.random_range(1..4_000u64) << 32 | rng.random_range(0..2);
             match buckets.find(place) {

@@ -1,39 +1,40 @@
-//! How much memory a peer may take, what holds it, and what that leaves for records that are read again.
+//! Memory accounting and cache sizing.
 //!
-//! Counted is what is large and stays: keys with their versions and expiries, what is kept for others and for retries, what waits for the disk or a
-//! socket. A share of the whole is for what nobody counts: images and answers in the making, and what the allocator loses between its blocks.
-//! The cache has the rest, and gives way as keys come, and when the system counts more than we do. When next to nothing is left for it, clients' writes that would take memory for good are
-//! refused; repair goes on for a while longer.
+//! Large, long-lived allocations are tracked: keys with their versions and expiries, hints, the dedup table, and data queued for
+//! the disk or a socket. A share of the budget is reserved for untracked memory: checkpoint files and responses under construction,
+//! and allocator fragmentation. The cache gets the rest, and shrinks as keys are added or when resident memory exceeds the
+//! estimate. When almost nothing is left for it, client writes that would permanently add memory are rejected; repair has some
+//! further headroom.
 
 use super::store::Store;
 use crate::limits::{LOG_PENDING_BYTES_MAX, PARTITION_BYTES_MAX};
 use crate::ring::PartitionId;
 
-/// What a store may take, and what it held when it was weighed last. All in bytes.
+/// Memory limits and the usage at the last accounting pass, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Budget {
-    /// All that the process may take.
+    /// Limit for the whole process.
     bytes_max: usize,
-    /// What the cache may take however much is left.
+    /// Cache limit, regardless of free memory.
     cache_bytes_max: usize,
-    /// What is held and cannot be let go.
+    /// Non-evictable memory.
     held: usize,
-    /// What the cache may take so that the process as the system sees it stays within its bounds.
+    /// Cache limit that keeps the process's resident size within the budget.
     cache_bytes_fit: usize,
-    /// When the log has had so many bytes since its start, it is time to weigh again.
+    /// The value of `Log::appended_bytes` at which the next accounting pass is due.
     weigh_at: u64,
     /// Memory of the largest partition.
     largest_partition: usize,
 }
 
-/// Memory of a peer as it was weighed last. All in bytes, about.
+/// A peer's approximate memory usage at the last accounting pass, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Memory {
-    /// What the process may take; `usize::MAX`: whatever it wants.
+    /// Limit for the whole process; `usize::MAX` means unlimited.
     pub bytes_max: usize,
-    /// What it holds and cannot let go: mostly keys with their versions.
+    /// Non-evictable memory, mostly keys and their versions.
     pub held: usize,
-    /// Records that are kept for reads, as long as there is room.
+    /// Cached records, which are evicted under memory pressure.
     pub cached: usize,
 }
 
@@ -42,12 +43,11 @@ impl Budget {
         Budget { bytes_max: usize::MAX, cache_bytes_max, held: 0, cache_bytes_fit: usize::MAX, weigh_at: 0, largest_partition: 0 }
     }
 
-    /// What may be held and cached together.
+    /// Limit for non-evictable and cached memory combined.
     fn room(&self) -> usize {
         self.bytes_max - self.bytes_max / UNCOUNTED_SHARE
     }
 
-    /// What is left for the cache.
     fn cache_bytes(&self) -> usize {
         self.room().saturating_sub(self.held).min(self.cache_bytes_max).min(self.cache_bytes_fit)
     }
@@ -61,35 +61,34 @@ impl Budget {
     }
 }
 
-/// One in so many bytes is for what is not counted.
+/// 1/n of the budget is reserved for untracked memory.
 const UNCOUNTED_SHARE: usize = 8;
-/// One in so many bytes is left free of what the system counts, too: it is looked at once a second only.
+/// Resident size is kept 1/n below the budget, because it is sampled only once a second.
 const FREE_SHARE: usize = 16;
-/// Of what is kept for reads one in so many bytes is for what was written last, read or not.
+/// 1/n of the cache memory goes to the log tail cache.
 const RECENT_SHARE: usize = 4;
-/// But at most so many bytes: what is written again and again passes through them, and the less there are, the more of it stays in the processor's
-/// caches.
+/// Limit for the log tail cache. All writes cycle through its buffers, so a smaller one stays in the CPU cache better.
 const RECENT_BYTES_MAX: usize = 64 << 20;
-/// One in so many bytes may wait for the disk.
+/// Up to 1/n of the budget may be queued for the disk.
 const PENDING_SHARE: usize = 8;
-/// One in so many bytes is for what other peers bring when clients may bring nothing new any more.
+/// 1/n of the budget is headroom for data from other peers once clients' new keys are rejected.
 const REPAIR_SHARE: usize = 16;
-/// It is weighed again when the log has grown by one in so many bytes of the budget, or sooner: a key takes about as much memory as its record does.
+/// Accounting reruns at the latest when the log has grown by 1/n of the budget; a key takes about as much memory as its record.
 const WEIGHED_SHARE: usize = 512;
 
 impl Store {
-    /// From now on the whole process may take so many bytes.
+    /// Sets the memory limit for the whole process.
     pub(super) fn set_memory(&mut self, bytes_max: usize) {
         self.budget.bytes_max = bytes_max;
         self.budget.weigh_at = 0;
     }
 
-    /// True if so much has come since it was weighed that it is to be weighed again.
+    /// True if the log has grown enough that another memory accounting pass is due.
     pub fn is_to_be_weighed(&self) -> bool {
         self.log.appended_bytes() >= self.budget.weigh_at
     }
 
-    /// Counts what is held, and gives the cache the rest. `beside`: what the process holds beside the store (bytes).
+    /// Recomputes memory usage and gives the remainder to the cache. `beside` is the process's usage outside the store, in bytes.
     pub fn weigh(&mut self, beside: usize) {
         let sizes = self.tables.partitions.iter().map(super::partition::Partition::bytes);
         let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
@@ -101,7 +100,7 @@ impl Store {
         self.share_out();
     }
 
-    /// Gives what is left for records to the cache, and a part of it to what was written last.
+    /// Divides the available memory between the record cache and the log tail cache.
     pub(super) fn share_out(&mut self) {
         let bytes = self.budget.cache_bytes();
         let recent = (bytes / RECENT_SHARE).min(RECENT_BYTES_MAX);
@@ -113,25 +112,26 @@ impl Store {
         self.cache.bytes() + self.log.recent.bytes()
     }
 
-    /// The system says that the whole process takes so much (bytes). What is beyond all that is counted, the allocator has between its blocks: after
-    /// values of other sizes that can be a quarter of the cache, and the cache makes up for it. Keys are not refused for it: they fill such gaps.
+    /// Resizes the cache given the process's resident size in bytes. Any excess over tracked usage is allocator fragmentation,
+    /// which can reach a quarter of the cache after value sizes change. The cache shrinks to compensate. New keys are not rejected
+    /// because of it, since they fill the holes.
     pub fn fit_cache(&mut self, resident: usize) {
         let most = self.budget.bytes_max - self.budget.bytes_max / FREE_SHARE;
         self.budget.cache_bytes_fit = self.cached_bytes().saturating_add(most).saturating_sub(resident);
         self.share_out();
     }
 
-    /// Memory as it was weighed last.
+    /// Memory usage at the last accounting pass.
     pub fn memory(&self) -> Memory {
         Memory { bytes_max: self.budget.bytes_max, held: self.budget.held, cached: self.cached_bytes() }
     }
 
-    /// True if so much waits for the disk that no more is to be begun.
+    /// True if the log's write backlog is too large to admit more work.
     pub fn has_much_to_write(&self) -> bool {
         self.pending_bytes() >= LOG_PENDING_BYTES_MAX.min(self.budget.bytes_max / PENDING_SHARE)
     }
 
-    /// True if clients may bring nothing new: what is left is for repair.
+    /// True if clients' new keys must be rejected; the remaining memory is reserved for repair.
     pub fn is_short_of_memory(&self) -> bool {
         self.budget.is_short()
     }
@@ -141,19 +141,19 @@ impl Store {
         self.budget.largest_partition > PARTITION_BYTES_MAX
     }
 
-    /// True if nobody may bring anything new.
+    /// True if new keys must be rejected from every source.
     pub fn is_out_of_memory(&self) -> bool {
         self.budget.is_used_up()
     }
 
-    /// True if there is something of this key, a value or what is kept of it for others: to write it again takes no more memory. True, too, if that
-    /// cannot be told before its partition is loaded.
+    /// True if the key has a value or a hint here, so that overwriting it needs no more memory. Also true if its partition is
+    /// unloaded.
     pub fn knows(&self, partition: PartitionId, key: &bytes::Bytes) -> bool {
         self.tables.partition(partition).loaded().is_none_or(|trie| trie.get(key).is_some())
             || self.tables.hints.get(&(partition, key.clone())).is_some()
     }
 
-    /// True if something of this key expires.
+    /// True if any version of the key has an expiry time.
     pub fn expires(&self, partition: PartitionId, key: &[u8]) -> bool {
         self.tables.partition(partition).expiries.contains_key(key)
     }
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_gives_way_to_keys_and_repair_has_the_last_word() {
+    fn the_cache_shrinks_as_keys_grow_and_repair_keeps_headroom() {
         let held = |held| Budget { bytes_max: 1_600, cache_bytes_max: 500, held, ..Budget::unbounded(0) };
         assert_eq!([0, 900, 1_000, 1_400, 1_500].map(|bytes| held(bytes).cache_bytes()), [500, 500, 400, 0, 0]);
         assert_eq!([1_300, 1_301, 1_400, 1_401].map(|bytes| held(bytes).is_short()), [false, true, true, true]);

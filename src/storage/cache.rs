@@ -1,37 +1,36 @@
-//! Records kept in memory for reads.
+//! The record cache.
 
 use super::Location;
 use super::buckets::{Buckets, spread};
 use super::one_piece::in_one_piece;
 use bytes::Bytes;
 
-/// The packed entries that are read and written, up to a number of bytes.
+/// A cache of packed entries, bounded in bytes.
 ///
-/// What has to go is chosen by the *clock* algorithm (Corbató, "A Paging Experiment with the Multics System", 1968): a hand goes round the table, takes
-/// the mark from what was read since it came by last, and lets go what has none. It keeps about what a list in the order of use would keep, and a read
-/// changes one bit where it has looked anyway; to move a record to the front of a list touches its old neighbours and its new one, each somewhere else
-/// in memory.
+/// Eviction uses the CLOCK algorithm (Corbató, "A Paging Experiment with the Multics System", 1968): a hand sweeps the table,
+/// clears the reference bit of entries read since its last pass, and evicts the others. This approximates LRU, but a hit only sets
+/// a bit in a word it has already loaded, whereas moving an LRU node touches its old and new neighbours in separate cache lines.
 ///
-/// The table is many small ones: a table that grows moves all that is in it, and for that time takes room twice.
+/// The table is sharded because a resize moves every entry and holds both allocations meanwhile.
 #[derive(Debug)]
 pub(super) struct Cache {
     tables: Vec<Buckets>,
-    /// The table and the bucket that the hand comes to next.
+    /// The next shard and bucket to sweep.
     hand: (usize, usize),
-    /// How many records there are.
+    /// Number of entries.
     count: usize,
-    /// Where the record lies that came last.
+    /// Key of the most recently inserted entry.
     newest: u64,
     bytes: usize,
     bytes_max: usize,
 }
 
-/// What an entry costs beside its bytes: a bucket, a free one beside it, what its piece of memory is larger than it.
+/// Per-entry overhead: its bucket, an empty bucket, and allocation slack.
 const OVERHEAD_BYTES: usize = 128;
 
-/// So many tables.
+/// Number of shards.
 const TABLES: usize = 256;
-/// A table with so many buckets or fewer is not made smaller.
+/// Shards with at most this many buckets are not shrunk.
 const BUCKETS_KEPT: usize = 16;
 
 impl Cache {
@@ -40,12 +39,12 @@ impl Cache {
         Cache { tables, hand: (0, 0), count: 0, newest: 0, bytes: 0, bytes_max }
     }
 
-    /// What all of it takes, about.
+    /// Approximate memory usage.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// From now on it takes so many bytes, and lets go what is too much.
+    /// Sets the size limit and evicts any excess.
     pub fn set_bytes_max(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
         self.shrink();
@@ -59,14 +58,14 @@ impl Cache {
         table.get(bucket).map(|(_, entry)| entry.clone())
     }
 
-    /// Asks for what [`Cache::peek`] will look at.
+    /// Prefetches the bucket that [`Cache::peek`] will probe.
     #[inline]
     pub fn fetch(&self, location: Location) {
         let place = place_of(location);
         self.tables[table_of(place)].fetch(place);
     }
 
-    /// The same as `get` without using it.
+    /// Like `get`, but does not set the reference bit.
     #[inline(always)]
     pub fn peek(&self, location: Location) -> Option<&[u8]> {
         let place = place_of(location);
@@ -74,7 +73,7 @@ impl Cache {
         table.get(table.find(place)?).map(|(_, entry)| &entry[..])
     }
 
-    /// Keeps a copy of an entry, and returns it.
+    /// Caches a copy of the entry and returns that copy.
     pub fn insert(&mut self, location: Location, entry: &[u8]) -> Bytes {
         let entry = in_one_piece(entry);
         self.keep(location, entry.clone());
@@ -92,7 +91,7 @@ impl Cache {
     }
 
     fn shrink(&mut self) {
-        // The newest stays, however large: a record that was read for somebody must be there when he comes for it, else he reads for ever.
+        // Never evict the newest entry, however large: the request waiting for it would otherwise reread it forever.
         while self.bytes > self.bytes_max && self.count > 1 {
             let (at, bucket) = self.hand;
             let table = &mut self.tables[at];
@@ -105,7 +104,7 @@ impl Cache {
             }
             match table.get(bucket).map(|(place, _)| place) {
                 Some(place) if place != self.newest && !table.unmark(bucket) => {
-                    // Another one may lie there now.
+                    // The hand stays, since another entry may shift into this bucket.
                     self.bytes -= table.remove(bucket).len() + OVERHEAD_BYTES;
                     self.count -= 1;
                 }
@@ -114,7 +113,7 @@ impl Cache {
         }
     }
 
-    /// A record lies elsewhere now.
+    /// Rekeys an entry whose record has moved.
     pub fn rename(&mut self, from: Location, to: Location) {
         if let Some(entry) = self.remove(from) {
             self.keep(to, entry);
@@ -135,7 +134,7 @@ fn place_of(location: Location) -> u64 {
     u64::from(location.segment) << 32 | u64::from(location.offset)
 }
 
-/// By bits at which the table itself does not look.
+/// Selects the shard using hash bits that the bucket index does not use.
 fn table_of(place: u64) -> usize {
     (spread(place) >> 40) as usize % TABLES
 }
@@ -149,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_keeps_to_its_bytes_and_drops_what_was_not_read() {
+    fn the_cache_respects_its_limit_and_evicts_unread_entries() {
         let mut cache = Cache::new(100 * (100 + OVERHEAD_BYTES));
         (0..100).for_each(|n| drop(cache.insert(at(n), &[n as u8; 100])));
         assert!((0..50).all(|n| cache.get(at(n)).is_some_and(|entry| entry[0] == n as u8)));
@@ -159,7 +158,7 @@ mod tests {
         cache.insert(at(3), &[9; 50]);
         assert!(cache.remove(at(4)).is_some() && cache.remove(at(4)).is_none());
         assert_eq!(cache.bytes, 98 * (100 + OVERHEAD_BYTES) + 50 + OVERHEAD_BYTES);
-        // Its room for others goes with them.
+        // Eviction also releases bucket capacity.
         (0..10_000).for_each(|n| drop(cache.insert(at(n), &[])));
         cache.set_bytes_max(0);
         assert_eq!((cache.count, cache.bytes), (1, OVERHEAD_BYTES));

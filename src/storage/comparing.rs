@@ -1,4 +1,4 @@
-//! What comparisons ask of a store: sums and keys of its tries, its explicit contexts, and taking over another owner's clock.
+//! Storage support for anti-entropy: Merkle hashes, key listings, explicit contexts, and merging another owner's partition clock.
 
 use super::store::{Store, coded};
 use super::trie::{Children, Nibbles, Summary};
@@ -11,30 +11,30 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use twox_hash::XxHash3_64;
 
-/// Live dots that arrive while a pull is under way, and that the clock it is going to take over has seen: whether the other owner still holds
-/// them has to be asked again.
+/// Tracks late arrivals during a pull: live dots contained in the remote clock that the pull will merge. The pull must recheck
+/// whether the remote owner still holds them.
 #[derive(Debug)]
 pub(super) struct Watch {
     partition: PartitionId,
-    /// What that clock has seen and this store has not: a dot that it has seen is not taken in again.
+    /// The remote clock minus the local one. Dots already seen locally are never applied again.
     clock: Seen,
     late: Late,
 }
 
-/// What came late.
+/// Keys that received dots during a pull and must be rechecked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Late {
-    /// These keys; none: nothing.
+    /// The keys; possibly empty.
     Keys(BTreeSet<Bytes>),
-    /// More than are remembered.
+    /// The tracking limit was exceeded.
     TooMany,
 }
 
-/// Watches by the pulls that have set them.
+/// Watches by pull ID.
 pub(super) type Watches = BTreeMap<u64, Watch>;
 
 impl Store {
-    /// Sums of the sub-trees one half byte below a prefix.
+    /// Merkle hashes of the subtrees one nibble below a prefix.
     pub fn children(&self, partition: PartitionId, prefix: &Nibbles) -> Children {
         self.tables.partition(partition).trie().children(prefix)
     }
@@ -49,7 +49,7 @@ impl Store {
         self.tables.partition(partition).trie().common(prefix)
     }
 
-    /// Count and sum of a whole partition.
+    /// Key count and Merkle root hash of a partition.
     pub fn root(&self, partition: PartitionId) -> Summary {
         self.tables.partition(partition).summary()
     }
@@ -59,7 +59,7 @@ impl Store {
         self.tables.partition(partition).trie().get(key).map_or(0, |slot| slot.hash)
     }
 
-    /// Every explicit context of a partition, without what its clock has seen.
+    /// A partition's explicit contexts, stripped of the dots in its clock.
     pub fn explicit_contexts(&mut self, partition: PartitionId) -> &BTreeMap<Bytes, Seen> {
         let place = self.tables.partition_mut(partition);
         place.strip_contexts();
@@ -71,7 +71,7 @@ impl Store {
         self.tables.has(partition)
     }
 
-    /// True if all these dots have been seen here of this key.
+    /// True if the partition clock and the key's explicit context together contain all of `dots`.
     pub fn has_seen_of(&self, partition: PartitionId, key: &[u8], dots: &Seen) -> bool {
         let place = self.tables.partition(partition);
         if dots.is_subset_of(&place.clock) {
@@ -83,8 +83,8 @@ impl Store {
         rest.is_subset_of(context)
     }
 
-    /// What a key holds, its context such that it is complete together with a clock: one that this partition's clock had at the time of that,
-    /// or earlier.
+    /// Reads an entry with its context relative to `beside`: their union is the full causal context. `beside` must be the current
+    /// or an earlier value of this partition's clock.
     pub fn read_beside(&mut self, partition: PartitionId, key: &[u8], beside: &Seen) -> Result<Entry, StoreError> {
         let (mut entry, _) = self.read(partition, key)?;
         entry.fill(self.clock(partition));
@@ -92,8 +92,9 @@ impl Store {
         Ok(entry)
     }
 
-    /// Takes over the clock of another owner, with all of whose entries this store has been compared: what it has seen and this store does not
-    /// hold is gone. Appends a record if that adds anything. Answers with what has to be durable before anybody relies on it.
+    /// Merges another owner's clock, after all of that owner's entries have been compared. Dots in it that this store does not hold
+    /// then count as deleted. Appends a record if the clock grows. Returns the LSN that must be durable before the result is relied
+    /// on.
     pub fn take_clock(&mut self, partition: PartitionId, clock: &Seen) -> Position {
         if !clock.is_subset_of(self.clock(partition)) {
             let place = self.tables.partition_mut(partition);
@@ -106,12 +107,12 @@ impl Store {
         self.appended()
     }
 
-    /// In every sync mode: the log is synced up to this position as soon as may be.
+    /// Requests a prompt sync up to this LSN, regardless of sync mode.
     pub fn want_durable(&mut self, position: Position) {
         self.sync_wanted = self.sync_wanted.max(position);
     }
 
-    /// From now on, live dots that arrive in a partition and that this clock has seen are noted for a pull.
+    /// Starts tracking, for a pull, incoming live dots of the partition that `clock` contains.
     pub fn watch(&mut self, pull: u64, partition: PartitionId, clock: &Seen) {
         let mut clock = clock.clone();
         clock.subtract(self.clock(partition));
@@ -120,31 +121,31 @@ impl Store {
         }
     }
 
-    /// Notes nothing for this pull any more.
+    /// Stops tracking for a pull.
     pub fn unwatch(&mut self, pull: u64) {
         self.watches.remove(&pull);
     }
 
-    /// What came late during a pull, and has not been answered for yet.
+    /// The late arrivals that a pull still has to recheck.
     pub fn late(&self, pull: u64) -> Option<&Late> {
         self.watches.get(&pull).map(|watch| &watch.late)
     }
 
-    /// The pull has taken in what the other owner says of this key: whatever had come late is settled by it.
+    /// Clears a key's late arrivals once the pull has applied the remote owner's state for it.
     pub fn settle_late(&mut self, pull: u64, key: &Bytes) {
         if let Some(Watch { late: Late::Keys(keys), .. }) = self.watches.get_mut(&pull) {
             keys.remove(key);
         }
     }
 
-    /// The pull compares everything once more: what had come late is compared with it.
+    /// Clears all late arrivals because the pull is about to compare everything again.
     pub fn settle_all_late(&mut self, pull: u64) {
         if let Some(watch) = self.watches.get_mut(&pull) {
             watch.late = Late::Keys(BTreeSet::new());
         }
     }
 
-    /// Dots of live versions have arrived.
+    /// Reports incoming live dots to the partition's watches.
     #[cold]
     pub(super) fn note_arrival(&mut self, partition: PartitionId, key: &Bytes, dots: &[Dot]) {
         for watch in self.watches.values_mut().filter(|watch| watch.partition == partition) {
@@ -160,7 +161,7 @@ impl Store {
     }
 }
 
-/// Tells clocks apart; never 0.
+/// A nonzero hash of a clock.
 pub fn clock_digest(clock: &Seen) -> u64 {
     let mut coded = Vec::new();
     encode_seen(clock, &mut coded);

@@ -1,4 +1,4 @@
-//! The store and its disk: which jobs it wants run, what their ends mean, and what is durable.
+//! Scheduling disk jobs, handling their completions, and tracking durability.
 
 use super::store::Store;
 use super::{DiskDone, DiskJob, Location, ReadError, ReadRecord, Record};
@@ -8,54 +8,54 @@ use crate::message::{Position, SyncMode};
 use crate::ring::PartitionId;
 use bytes::Bytes;
 
-/// What the end of a disk job means to the peer.
+/// The outcome of a disk job, as reported to the peer.
 #[derive(Debug)]
 pub enum DiskEvent {
-    /// More may be durable, or a segment is ready.
+    /// The durable LSN may have advanced, or a segment is ready.
     Progress,
-    /// A record that was asked for is in memory, or cannot be read; for people.
+    /// A record read has finished.
     Record {
-        /// Names the question.
+        /// Identifies the read request.
         ticket: u64,
-        /// How it went.
+        /// On `Ok`, the waiting operation can be retried.
         result: Result<(), Unread>,
     },
-    /// The keys of a partition are in memory again.
+    /// An unloaded partition is back in memory.
     Loaded {
-        /// Which.
+        /// The partition.
         partition: PartitionId,
     },
-    /// Bad places of the log have been found: these keys lie in them, and their records are to be written anew.
+    /// The records of these keys are in corrupt ranges of the log and need repair.
     Damage {
         /// Partition and key.
         keys: Vec<(PartitionId, Bytes)>,
     },
-    /// Keys that lay in an image alone cannot be read from it. The next start finds them elsewhere.
+    /// An unloaded partition cannot be read from its checkpoint file. A restart recovers its keys from elsewhere.
     Lost {
-        /// For people.
+        /// The error message.
         reason: String,
     },
-    /// The disk has failed: nothing can be promised any more. The peer stops.
+    /// The disk has failed, so durability cannot be guaranteed. The peer stops.
     Failed {
-        /// For people.
+        /// The error message.
         reason: String,
     },
 }
 
-/// Why a record is not in memory.
+/// A record read error.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unread {
-    /// True if what lies on the disk is not what was written: reading it again is of no use.
+    /// True if the data on disk is corrupt, so that retrying is pointless.
     pub is_damaged: bool,
-    /// For people.
+    /// The error message.
     pub reason: String,
 }
 
 impl Store {
-    /// The next batch for the log. Under `always` each is synced; under `interval` one every so often; a batch that the peer itself
-    /// stands on is synced in any mode.
+    /// The next log batch to write. Mode `always` syncs every batch and `interval` syncs periodically. A batch that the peer's own
+    /// state depends on is synced in every mode.
     pub fn take_log_write(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
-        // It may need a segment that is not there yet.
+        // The batch may need a new segment.
         self.is_at_rest = false;
         let due = match self.sync {
             SyncMode::Always => true,
@@ -81,20 +81,20 @@ impl Store {
         Some(DiskJob::Write(write))
     }
 
-    /// True if nobody waits for what is to be written, and it is little.
+    /// True if the pending batch can be delayed: it is small and no ack waits for it.
     fn is_lazy(&self) -> bool {
         self.sync != SyncMode::Always && self.log.is_running() && self.log.pending_bytes() < LAZY_BATCH_BYTES
     }
 
-    /// When [`Store::take_log_write`] or [`Store::take_background_job`] has something to do that nothing else will bring up (monotonic milliseconds).
+    /// The next timer deadline for [`Store::take_log_write`] or [`Store::take_background_job`], in monotonic milliseconds.
     pub fn next_wake(&self) -> Option<u64> {
-        // While keys are on their way, their coming brings it up.
+        // While partitions are loading, the load's completion wakes compaction instead.
         let compaction = self.compaction.next_wake(self.quiet_from()).filter(|_| self.log.is_running() && !self.is_loading());
         let rest = self.next_measuring().into_iter().chain(compaction).chain(self.next_scrub());
         self.log.next_try().into_iter().chain(self.next_write()).chain(rest).min()
     }
 
-    /// When something is to be written that nothing else will bring up. What waits for room is written when there is some.
+    /// The next timer deadline for a log write. A write blocked on disk space needs none; it resumes when a segment is ready.
     fn next_write(&self) -> Option<u64> {
         if self.log.is_writing() || (self.log.waits_for_segment() && !is_broken(Rule::FullSpins)) {
             return None;
@@ -109,13 +109,14 @@ impl Store {
         batch.into_iter().chain(sync).min()
     }
 
-    /// The time of [`Store::next_wake`] may have come.
+    /// Signals that the [`Store::next_wake`] deadline may have passed.
     pub fn on_wake(&mut self) {
         self.is_at_rest = false;
     }
 
-    /// A job that may run beside all others: a segment to prepare, something to look through, an identity, an image or a manifest to store. Asked at each
-    /// step, and looked for only if something was written or done since there was none, or its time has come.
+    /// The next job that may run concurrently with all others, such as preparing or scanning a segment, or storing the identity, a
+    /// checkpoint file or a manifest. Called on every step, so after finding nothing it searches again only following a write, a
+    /// job completion or a timer.
     pub fn take_background_job(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<DiskJob> {
         if self.is_at_rest {
             return None;
@@ -149,12 +150,12 @@ impl Store {
         }
     }
 
-    /// True if the segment that the record was read from has been dropped meanwhile: then its key, if it is still there, has another place.
+    /// True if the segment has been dropped. A key that still exists then has a new location.
     fn is_dropped(&self, location: Location) -> bool {
         self.log.supply.get(location.segment).or(self.compaction.segment(location.segment)).is_none()
     }
 
-    /// A disk job has ended.
+    /// Handles a completed disk job.
     pub fn on_disk(&mut self, done: DiskDone) -> DiskEvent {
         self.is_at_rest = false;
         let failed = |what: &str, error: &dyn std::fmt::Display| DiskEvent::Failed {
@@ -213,7 +214,7 @@ impl Store {
                 self.on_room_measured(free);
                 DiskEvent::Progress
             }
-            // Whoever waits for it asks again.
+            // The waiting operation retries and finds the new location.
             DiskDone::Read(read) if read.result.is_err() && self.is_dropped(read.location) => {
                 DiskEvent::Record { ticket: read.ticket, result: Ok(()) }
             }
@@ -237,22 +238,22 @@ impl Store {
         }
     }
 
-    /// The position of the record appended last.
+    /// The LSN of the last appended record.
     pub fn appended(&self) -> Position {
         self.log.last()
     }
 
-    /// Everything up to this position is durable.
+    /// The LSN up to which the log is durable.
     pub fn durable(&self) -> Position {
         self.log.progress().durable
     }
 
-    /// What a promise that stands on a position has to wait for: under `always` that position, otherwise nothing.
+    /// The LSN that an ack depending on `position` must wait for: `position` in mode `always`, otherwise 0.
     pub fn promise(&self, position: Position) -> Position {
         if self.sync == SyncMode::Always && !is_broken(Rule::AckEarly) { position } else { Position(0) }
     }
 
-    /// Bytes that wait for the disk.
+    /// Log bytes queued or being written.
     pub fn pending_bytes(&self) -> usize {
         self.log.pending_bytes()
     }
@@ -262,12 +263,12 @@ impl Store {
         self.log.supply.bytes() + self.compaction.bytes()
     }
 
-    /// Begins a clean stop: nothing is appended any more, and the log ends with a mark that names this start.
+    /// Begins a clean shutdown: appends stop, and the log ends with a clean mark carrying this generation.
     pub fn stop(&mut self) {
         self.log.stop();
     }
 
-    /// True when the mark of a clean stop is durable.
+    /// True once the clean-shutdown mark is durable.
     pub fn is_stopped(&self) -> bool {
         self.log.is_stopped()
     }

@@ -1,4 +1,4 @@
-//! What lies behind a bad record: proof that it was durable once, or only what a power cut leaves.
+//! Distinguishes corruption from a torn write by searching past a bad record for proof that it was durable.
 
 use super::disk::{Disk, DiskError};
 use super::frame::{MARK_BYTES, UNIT, read_proof};
@@ -6,19 +6,18 @@ use super::segment::SegmentInfo;
 use super::window::Window;
 use crate::message::Position;
 
-/// What a search has found.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Evidence {
-    /// A mark or seal that says that the position in question was durable: where it lies.
+    /// Offset of a mark or seal proving that the LSN was durable.
     pub proof: Option<u64>,
-    /// The end of the last bytes that are not zero; where the search began, if all are.
+    /// Offset just past the last nonzero byte, or the start of the search if there is none.
     pub end: u64,
 }
 
-/// Looks, from `from` to the end of a segment, for a mark or a seal that says that `position` was durable.
+/// Searches from `from` to the end of the segment for a mark or seal that records `position` as durable.
 ///
-/// Unsynced sectors reach the disk in any order. So a valid record behind a bad one proves nothing by itself; a mark does,
-/// because it was made after the sync that it speaks of.
+/// Unsynced sectors reach the disk in any order, so a valid record after a bad one proves nothing. A mark does, because it was
+/// created after the sync that it records.
 pub(super) fn search<D: Disk>(
     window: &mut Window<'_, D>,
     segment: SegmentInfo,
@@ -28,7 +27,7 @@ pub(super) fn search<D: Disk>(
     let mut evidence = Evidence { proof: None, end: from };
     let mut at = from;
     while at < segment.size {
-        // Each piece overlaps the next by a mark, so that none is missed at a border.
+        // Chunks overlap by one mark so that none is missed at a boundary.
         let piece = window.get(at, PIECE_BYTES + MARK_BYTES)?;
         if piece.is_empty() {
             break;
@@ -48,5 +47,5 @@ pub(super) fn search<D: Disk>(
     Ok(evidence)
 }
 
-/// The search takes this many bytes at a time.
+/// Bytes searched at a time.
 const PIECE_BYTES: usize = 64 << 10;

@@ -1,35 +1,35 @@
-//! When versions expire: what a partition keeps in memory of its keys with an expiry, beside their slots.
+//! Per-key expiry times, kept in memory outside the trie slots.
 
 use crate::vclock::{Entry, Kind, Version};
 
-/// When a key with expiring versions changes. Times are in milliseconds since 1970.
+/// The expiry times of a key, in Unix milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expiry {
-    /// The first of its versions expires.
+    /// When its first version expires.
     pub first_ms: u64,
-    /// The last of its versions expires, and the key with it; 0 if one of them never does.
+    /// When its last version, and thus the key, expires; 0 if some version never does.
     pub hidden_ms: u64,
 }
 
 impl Expiry {
-    /// That of the live versions of a key; none if none of them ever expires.
+    /// The expiry times of an entry's live versions; `None` if none expires.
     #[must_use]
     pub fn of(entry: &Entry) -> Option<Expiry> {
         let first_ms = entry.versions().iter().map(|version| version.expiry_ms).filter(|expiry_ms| *expiry_ms != 0).min()?;
-        // A term alone shows nothing.
+        // A counter TTL version (`Kind::Term`) alone does not keep the key visible.
         let times = || entry.versions().iter().filter(|version| version.kind != Kind::Term).map(|version| entry.expiry_of(version));
         let hidden_ms = if times().any(|expiry_ms| expiry_ms == 0) { 0 } else { times().max().unwrap_or(1) };
         Some(Expiry { first_ms, hidden_ms })
     }
 
-    /// That of a single version.
+    /// The expiry times of a single version; `None` if `expiry_ms` is 0.
     #[must_use]
     pub fn of_plain(expiry_ms: u64) -> Option<Expiry> {
         (expiry_ms != 0).then_some(Expiry { first_ms: expiry_ms, hidden_ms: expiry_ms })
     }
 }
 
-/// True if a live version of an entry has expired by a clock. A reader hides it from then on; a replica drops it a while later.
+/// True if a live version has expired at `wall_ms`. Reads hide it immediately; replicas drop it later.
 #[must_use]
 pub fn has_expired(entry: &Entry, version: &Version, wall_ms: u64) -> bool {
     let expiry_ms = entry.expiry_of(version);
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_changes_with_its_first_version_and_vanishes_with_its_last() {
+    fn expiry_tracks_the_earliest_and_latest_version() {
         assert_eq!(expiry(&[]), None);
         assert_eq!(expiry(&[0, 0]), None);
         assert_eq!(expiry(&[7, 5]), Some(Expiry { first_ms: 5, hidden_ms: 7 }));

@@ -1,7 +1,7 @@
-//! The examples of docs/storage-format.md are what the code writes, and the code reads them back.
+//! Checks that the examples in docs/storage-format.md match the encoders and decode again.
 //!
-//! An example is a block of the page that begins with ```` ```hex NAME ````; in each line the bytes stand before two spaces, and behind
-//! them what they mean. Every example of the page is one of those below, and the other way round.
+//! An example is a block that opens with ```` ```hex NAME ````. Each line has hex bytes, two spaces, and an explanation. The page
+//! and this file must have the same set of examples.
 
 use super::checkpoint::{
     FileKind, HEADER_BYTES as IMAGE_HEADER_BYTES, Header, Manifest, Named, Part, RetryLog, TablesView, encode_partition,
@@ -70,7 +70,7 @@ fn entry_with_context() -> Entry {
     Entry::new(vec![version], [dot(BOB, 2)].into_iter().collect())
 }
 
-/// `{"name": {"first": "Ada", "last": "L"}}`, with two siblings of `name.last`, and something of Bob's that is gone.
+/// `{"name": {"first": "Ada", "last": "L"}}`, with two siblings of `name.last` and a superseded dot of Bob's.
 fn document() -> Entry {
     let versions = vec![
         version(dot(ADA, 3), "name.first", Kind::Scalar, "\"Ada\"", at(0)),
@@ -93,7 +93,7 @@ fn change() -> Change {
     Change::Formed { cluster: CLUSTER, secret, partitions: 256, replicas: 3, placement_rule: 1, founders: vec![founder] }
 }
 
-/// Where the example of a record lies in its segment, and its position.
+/// Segment offset and LSN of the example records.
 const RECORD_AT: (u64, Position) = (HEADER_BYTES, Position(42));
 
 fn placed(record: &Record<'_>) -> Vec<u8> {
@@ -103,7 +103,7 @@ fn placed(record: &Record<'_>) -> Vec<u8> {
     out.to_vec()
 }
 
-/// Writes each record, checks that it is read back as it was, and names it.
+/// Adds an example of each record kind and checks that it round-trips.
 fn records(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let (entry, covered, gone) = (pack(&plain_entry()), coded(&[dot(BOB, 2)].into_iter().collect()), coded(&some_dots()));
     let retry = RetryRecord {
@@ -180,7 +180,7 @@ fn image_header(kind: FileKind, number: u64) -> Header {
     Header { kind, number, salt: IMAGE_SALT, actor: ADA, start: START, position: Position(42) }
 }
 
-/// Names the blocks of a file of a checkpoint, one after the other.
+/// Adds the blocks of a checkpoint file as examples, named in order.
 fn blocks(examples: &mut BTreeMap<&'static str, Vec<u8>>, file: &[u8], names: &[&'static str]) {
     let mut at = IMAGE_HEADER_BYTES;
     for name in names {
@@ -192,7 +192,7 @@ fn blocks(examples: &mut BTreeMap<&'static str, Vec<u8>>, file: &[u8], names: &[
     assert_eq!(at + size(&file[at..], 1 << 20).expect("the last block"), file.len(), "{names:?} are all");
 }
 
-/// Images and the manifest; that they are read back is shown by the tests of `checkpoint`.
+/// Adds the checkpoint file and manifest examples. The `checkpoint` tests cover decoding.
 fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let (partition, key, mut tables) = (PartitionId(PARTITION), Bytes::from_static(b"user7"), Tables::default());
     tables.take_membership(change());
@@ -232,7 +232,7 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     blocks(examples, &manifest, &["manifest-images"]);
 }
 
-/// Writes each structure, checks that it is read back as it was, and names it.
+/// Encodes every example and checks that it round-trips.
 fn examples() -> BTreeMap<&'static str, Vec<u8>> {
     let mut examples = BTreeMap::new();
     let identity = Identity {
@@ -274,7 +274,7 @@ fn examples() -> BTreeMap<&'static str, Vec<u8>> {
     examples
 }
 
-/// The examples of the page by their names.
+/// Parses the page's examples, keyed by name.
 fn examples_of(page: &str) -> BTreeMap<&str, Vec<u8>> {
     let mut found = BTreeMap::new();
     for block in page.split("```hex ").skip(1) {
@@ -293,7 +293,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn the_examples_of_the_storage_format_page_are_what_the_code_writes() {
+fn documented_examples_match_the_encoders() {
     let page = examples_of(include_str!("../../docs/storage-format.md"));
     let code = examples();
     let mut wrong = String::new();

@@ -1,16 +1,16 @@
-//! The frame of a record: what stands around its body.
+//! Record framing.
 //!
 //! ```text
 //!  0  u32  CRC32C, salted, of everything that follows, padding included
 //!  4  u32  length: from the CRC to the end of the body, without the padding
-//!  8  u64  log position: records are numbered from 1, marks and seals too
+//!  8  u64  LSN: records are numbered from 1, marks and seals too
 //! 16  u8   kind
 //! 17  ...  body
 //!     ...  zeros up to a multiple of 8
 //! ```
 //!
-//! The CRC begins with the segment's random salt and the record's place in the segment. So what an earlier use of the
-//! same sectors left behind never validates, nor does a sector that was written to the wrong place.
+//! The CRC is seeded with the segment's random salt and the record's offset, so neither stale data from an earlier use of the
+//! sectors nor a misdirected write validates.
 
 use super::record::{Record, kind, spell_entry};
 use super::varint::Spelled;
@@ -18,19 +18,18 @@ use crate::limits::RECORD_BYTES_MAX;
 use crate::message::Position;
 use bytes::BytesMut;
 
-/// Records begin at multiples of this, in bytes.
+/// Record alignment in bytes.
 pub(super) const UNIT: usize = 8;
-/// The bytes of a record before its body.
+/// Size of the frame header that precedes the body.
 pub(super) const FRAME_BYTES: usize = 17;
-/// A mark or a seal has exactly this many bytes.
+/// Exact size of a mark or seal.
 pub(super) const MARK_BYTES: usize = 40;
 
-/// The bytes that a record of this length takes, with its padding.
 pub(super) fn padded(length: usize) -> usize {
     length.next_multiple_of(UNIT)
 }
 
-/// Appends a record without its CRC and position, which depend on where it will lie; says how many bytes it takes.
+/// Appends a record without its CRC and LSN, which depend on its final location. Returns its padded size.
 pub(super) fn put_unplaced(out: &mut BytesMut, record: &Record<'_>, salt: u64) -> usize {
     if let Record::Entry { partition, epoch, key, entry, gone: [], retry: None } = *record {
         return put_entry(out, (partition, epoch), key, [entry, &[]]);
@@ -44,7 +43,7 @@ pub(super) fn put_unplaced(out: &mut BytesMut, record: &Record<'_>, salt: u64) -
     padded(length)
 }
 
-/// The same for most records, in one go: [`Record::Entry`] with nothing gone and no retry memory. `entry`: in two pieces, one behind the other.
+/// Fast path of `put_unplaced` for a [`Record::Entry`] without `gone` or `retry`. The two slices of `entry` are concatenated.
 #[inline(always)]
 pub(super) fn put_entry(out: &mut BytesMut, place: (u16, u32), key: &[u8], entry: [&[u8]; 2]) -> usize {
     let mut head = Spelled::default();
@@ -64,22 +63,22 @@ pub(super) fn put_entry(out: &mut BytesMut, place: (u16, u32), key: &[u8], entry
     padded(length)
 }
 
-/// A length that does not fit is far above RECORD_BYTES_MAX; the caller refuses by the size that it is told.
+/// Truncation is harmless: such a length far exceeds `RECORD_BYTES_MAX`, and the caller rejects the record by its returned size.
 fn length_field(length: usize) -> [u8; 4] {
     (length as u32).to_le_bytes()
 }
 
-/// Completes a record that [`put_unplaced`] made: `bytes` are exactly its bytes, `offset` is its place in its segment.
+/// Fills in the LSN and CRC of a record from [`put_unplaced`]. `bytes` is exactly the record; `offset` is its segment offset.
 pub(super) fn place(bytes: &mut [u8], salt: u64, offset: u64, position: Position) {
     bytes[8..16].copy_from_slice(&position.0.to_le_bytes());
     let crc = checksum(bytes, salt, offset);
     bytes[..4].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// The same for a record that begins at `begin` in these bytes, behind others, and is the last of them.
+/// Like `place`, for the last record in a buffer, starting at `begin`.
 #[inline(always)]
 pub(super) fn place_last(bytes: &mut [u8], begin: usize, salt: u64, offset: u64, position: Position) {
-    // What the checksum begins with takes the place of what stands before, for a moment: two checksums would cost a third more than this one.
+    // Temporarily overwrite the preceding bytes with the seed so that one CRC call suffices; two cost a third more.
     let Some(from) = (begin + CRC_BYTES).checked_sub(SEED_BYTES) else { return place(&mut bytes[begin..], salt, offset, position) };
     bytes[begin + 8..begin + 16].copy_from_slice(&position.0.to_le_bytes());
     let before: [u8; SEED_BYTES - CRC_BYTES] = bytes[from..begin].try_into().expect("just so many bytes");
@@ -96,7 +95,7 @@ fn checksum(bytes: &[u8], salt: u64, offset: u64) -> u32 {
 const CRC_BYTES: usize = 4;
 const SEED_BYTES: usize = 16;
 
-/// What the checksum of a record begins with.
+/// The prefix of a record's checksum input.
 #[inline]
 fn seed(salt: u64, offset: u64) -> [u8; SEED_BYTES] {
     let mut seed = [0; SEED_BYTES];
@@ -105,43 +104,43 @@ fn seed(salt: u64, offset: u64) -> [u8; SEED_BYTES] {
     seed
 }
 
-/// Why bytes are no record.
+/// Why the bytes are not a valid record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum Bad {
     /// The length is 0 (as in a part of the segment that was never written), or out of range.
     #[error("a record length of {0}")]
     Length(u32),
-    /// The CRC does not fit.
+    /// The CRC does not match.
     #[error("a checksum of {found:08x} where the bytes have {computed:08x}")]
     Checksum {
-        /// As it stands there.
+        /// The stored CRC.
         found: u32,
-        /// As it should be.
+        /// The CRC of the bytes read.
         computed: u32,
     },
-    /// A whole record, but another one.
+    /// An intact record with an unexpected LSN.
     #[error("record {0}")]
     Position(u64),
 }
 
-/// From the first 8 bytes of a record: how many bytes it takes with its padding. `room`: how many there are at most.
+/// A record's padded size, from its first 8 bytes. `room` is the number of bytes available.
 pub(super) fn size(head: &[u8], room: u64) -> Result<usize, Bad> {
     let length = u32::from_le_bytes(head[4..8].try_into().expect("four bytes"));
     let fits = (FRAME_BYTES..=RECORD_BYTES_MAX).contains(&(length as usize)) && padded(length as usize) as u64 <= room;
     if fits { Ok(padded(length as usize)) } else { Err(Bad::Length(length)) }
 }
 
-/// Checks the CRC of a record. `bytes` are exactly its bytes, as [`size`] says.
+/// Checks a record's CRC. `bytes` must have the length returned by [`size`].
 pub(super) fn verify(bytes: &[u8], salt: u64, offset: u64) -> Result<(), Bad> {
     let found = u32::from_le_bytes(bytes[..4].try_into().expect("four bytes"));
     let computed = checksum(bytes, salt, offset);
     if found == computed { Ok(()) } else { Err(Bad::Checksum { found, computed }) }
 }
 
-/// If these bytes are a mark or a seal of the segment with this salt: its position, and the position that it says was durable.
+/// If `bytes` starts with a valid mark or seal for this salt, returns its own LSN and the durable LSN it records.
 pub(super) fn read_proof(bytes: &[u8], salt: u64, offset: u64) -> Option<(Position, Position)> {
     let bytes = bytes.get(..MARK_BYTES)?;
-    // The cheap questions first: this is asked at every place behind a bad record.
+    // Cheap checks first: this runs at every aligned offset after a bad record.
     let likely = matches!(bytes[16], kind::MARK | kind::SEAL)
         && bytes[4..8] == (MARK_BYTES as u32).to_le_bytes()
         && bytes[32..40] == salt.to_le_bytes();

@@ -1,7 +1,7 @@
-//! Gaps: stretches of the log whose bytes are bad, each between two records that can be read; and the survey that finds them while a store runs.
+//! Corrupt ranges of the log (`Gap`), each bounded by readable records, and the online segment scan (`survey`) that finds them.
 //!
-//! A gap says which records lay in it, by their positions, and so where the log goes on behind it. Once all that counted of them has been
-//! written anew, a record of the log says so ([`Record::Healed`](super::Record::Healed)), and the next start passes over just this gap.
+//! A range includes the LSNs of the lost records, and thus where the log resumes. Once their live data has been rewritten, a
+//! [`Record::Healed`](super::Record::Healed) is logged, which lets recovery skip exactly that range.
 
 use super::Location;
 use super::disk::{Disk, DiskError, Mode};
@@ -12,28 +12,28 @@ use super::segment::{HEADER_BYTES, SegmentInfo, header_copies, segment_path};
 use super::window::Window;
 use crate::message::Position;
 
-/// A stretch of a segment that holds no whole record.
+/// A corrupt range of a segment, containing no intact record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Gap {
-    /// The number of the segment.
+    /// The segment ID.
     pub segment: u32,
-    /// The first bad byte: where a record should begin.
+    /// Byte offset of the first bad record.
     pub from: u64,
-    /// Where the next sound record begins; the size of the segment, if that is the first one of a later segment.
+    /// Byte offset of the next intact record, or the segment size if that record starts a later segment.
     pub to: u64,
-    /// The first record that lay in it.
+    /// LSN of the first lost record.
     pub first: Position,
-    /// The next sound record.
+    /// LSN of the next intact record.
     pub next: Position,
 }
 
 impl Gap {
-    /// True if a record lay in it.
+    /// True if `location` is inside the range.
     pub(super) fn holds(&self, location: Location) -> bool {
         location.segment == self.segment && (self.from..self.to).contains(&location.byte())
     }
 
-    /// True if it may be one: it lies behind the first record of its segment, and what it says has been lost found room in it.
+    /// True if the range is aligned, starts after the segment's first record, and is large enough for the records it reports lost.
     pub(super) fn is_plausible(&self) -> bool {
         let is_aligned = self.from.is_multiple_of(UNIT as u64) && self.to.is_multiple_of(UNIT as u64);
         let room = self.to.saturating_sub(self.from) / frame::padded(FRAME_BYTES) as u64;
@@ -42,66 +42,68 @@ impl Gap {
     }
 }
 
-/// A segment to be looked through for gaps, a slice of it at a time.
+/// A job that scans one slice of a segment for corrupt ranges.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SurveySegment {
     /// The segment.
     pub segment: SegmentInfo,
-    /// Those after it, in order: the first of them that has been begun says where it ends.
+    /// The following segments, in order. The first one with records determines where this one ends.
     pub later: Vec<SegmentInfo>,
-    /// The log went on in the first of them. Else there was one between, and what lies behind the last sound record was perhaps never durable.
+    /// True if the log continued in the first of `later`. Otherwise a segment in between is gone, and bytes after the last intact
+    /// record may never have been durable.
     pub is_followed: bool,
-    /// Up to here the log is durable: behind it nothing is looked at, since it may be being written.
+    /// The durable LSN. Later records are ignored, since they may be partly written.
     pub until: Position,
-    /// Where the slice before has ended; none: this is the first one.
+    /// Where the previous slice ended; `None` for the first slice.
     pub from: Option<Reached>,
-    /// The slice has about so many bytes.
+    /// Approximate slice size.
     pub bytes_max: u64,
 }
 
-/// How far a segment has been looked through.
+/// The cursor of a segment scan.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Reached {
-    /// The position of its first record.
+    /// LSN of the segment's first record.
     first: Position,
-    /// The next byte.
+    /// The next byte offset.
     at: u64,
-    /// The next record.
+    /// The next expected LSN.
     expected: Position,
-    /// Where a bad place begins whose end has not been found yet.
+    /// Start of a corrupt range whose end has not been found yet.
     bad_from: Option<u64>,
 }
 
 impl Reached {
-    /// The first byte that has not been looked at.
+    /// Offset of the first unscanned byte.
     pub fn byte(&self) -> u64 {
         self.at
     }
 }
 
-/// A slice of a segment that was looked through.
+/// The completion of a segment scan job.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SegmentSurveyed {
-    /// The number of the segment.
+    /// The segment ID.
     pub segment: u32,
-    /// What was found.
+    /// The findings, or an I/O error.
     pub result: Result<Surveyed, DiskError>,
 }
 
-/// What a slice of a segment has in it.
+/// The findings in one slice of a segment.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Surveyed {
-    /// Bad places whose ends are known, in order.
+    /// Corrupt ranges with known ends, in order.
     pub gaps: Vec<Gap>,
-    /// Where to go on; none: that was all.
+    /// Where to resume; `None` if the segment is finished.
     pub next: Option<Reached>,
-    /// Something is bad, and it is not known where that ends: the first record, so that nothing is known of where the segment stands in the log; or the last ones.
+    /// True if there is corruption of unknown extent: in the first record, which fixes the segment's place in the log, or in the
+    /// last records.
     pub is_open: bool,
-    /// One of the two copies of the segment's header is bad.
+    /// True if a copy of the segment header is corrupt.
     pub is_header_worn: bool,
 }
 
-/// Looks a slice of a segment through.
+/// Scans one slice of a segment.
 pub(super) fn survey<D: Disk>(disk: &D, job: &SurveySegment) -> Result<Surveyed, DiskError> {
     let segment = job.segment;
     let mut found = Surveyed::default();
@@ -115,7 +117,8 @@ pub(super) fn survey<D: Disk>(disk: &D, job: &SurveySegment) -> Result<Surveyed,
             match first_position(disk, segment)? {
                 Some(first) => Reached { first, at: HEADER_BYTES, expected: first, bad_from: None },
                 None => {
-                    // It has not been begun, or what was torn of it by a power cut is written elsewhere. Unless the record behind the first one counts.
+                    // Unless the second record is valid and in range, the segment is unused, or its first write was torn and the
+                    // log continued elsewhere.
                     let (end, _) = end_of(disk, job, Position(0))?;
                     let at = HEADER_BYTES + MARK_BYTES as u64;
                     let mut window = Window::new(disk, &file, segment.size);
@@ -146,7 +149,7 @@ pub(super) fn survey<D: Disk>(disk: &D, job: &SurveySegment) -> Result<Surveyed,
                         break;
                     }
                 }
-                // What lies there was perhaps never durable: the segment in which the log went on has been dropped.
+                // These bytes may never have been durable: the segment in which the log continued has been dropped.
                 Err(_) if !job.is_followed && !job.later.is_empty() => break,
                 Err(_) => {
                     reached.bad_from = Some(reached.at);
@@ -172,7 +175,7 @@ pub(super) fn survey<D: Disk>(disk: &D, job: &SurveySegment) -> Result<Surveyed,
     Ok(found)
 }
 
-/// The position behind the last record that is to be in the segment, and that of the first record of the next one, if that has been begun.
+/// The segment's exclusive end LSN, and the first LSN of the next segment if that has records.
 fn end_of<D: Disk>(disk: &D, job: &SurveySegment, first: Position) -> Result<(Position, Option<Position>), DiskError> {
     let end = Position(job.until.0.saturating_add(1));
     for later in &job.later {
@@ -185,7 +188,7 @@ fn end_of<D: Disk>(disk: &D, job: &SurveySegment, first: Position) -> Result<(Po
     Ok((end, None))
 }
 
-/// The position of the record at this place, if it is whole, and comes after `expected` and before `end`.
+/// The LSN of the record at offset `at`, if it is intact and strictly between `expected` and `end`.
 fn sound_at<D: Disk>(
     window: &mut Window<'_, D>,
     segment: SegmentInfo,
@@ -201,11 +204,11 @@ fn sound_at<D: Disk>(
     Ok((is_likely && read_record(window, segment, at, position)?.is_ok()).then_some(position))
 }
 
-/// The position of the first record of a segment, if that is a whole mark or seal.
+/// The LSN of a segment's first record, if that is an intact mark or seal.
 fn first_position<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<Option<Position>, DiskError> {
     let path = segment_path(segment.id);
     let file = match disk.open(&path, Mode::Read) {
-        // One that has been planned, and is not there yet.
+        // The segment is planned but not yet created.
         Err(error) if error.reason == super::Reason::NotFound => return Ok(None),
         opened => opened?,
     };

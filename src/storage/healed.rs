@@ -1,8 +1,8 @@
-//! What lets a start pass over a gap: the notes in the log that all that counted in it has been written anew.
+//! Repair records (`Record::Healed`), which let recovery skip a corrupt range whose live data has been rewritten.
 //!
-//! A note is a record like any other, behind all that was written anew for it. So a start that reaches it in the order of the log has all of
-//! that; one that is torn, damaged or behind a torn end is never reached, and then the gap is refused as ever. And it carries a digest of
-//! all that the store held when it was written: a start that passed over a gap and has not come to the very same is refused, too.
+//! A repair record follows the rewritten data in the log, so replay that reaches it has applied all of that data. If it is torn,
+//! corrupt or beyond a torn tail, replay never reaches it and rejects the range as usual. It also carries a digest of the store's
+//! state: recovery fails if skipping the range led to a different state.
 
 use super::disk::{Disk, DiskError, Mode};
 use super::frame::{self, FRAME_BYTES, UNIT};
@@ -19,10 +19,10 @@ use siphasher::sip::SipHasher13;
 use std::collections::BTreeMap;
 use std::hash::Hasher;
 
-/// Gaps of which a note says that they have been healed, by segment, first byte, and first position.
+/// Ranges that have a repair record, keyed by segment, start offset and first LSN.
 pub(super) type Notes = BTreeMap<(u32, u64, Position), Gap>;
 
-/// Looks for notes behind a place of the log: in these segments, in the first of them from `from` on.
+/// Searches `segments` for repair records, starting at offset `from` in the first.
 pub(super) fn find_notes<D: Disk>(disk: &D, segments: &[SegmentInfo], from: u64) -> Result<Notes, DiskError> {
     let mut notes = Notes::new();
     for (index, segment) in segments.iter().enumerate() {
@@ -30,7 +30,7 @@ pub(super) fn find_notes<D: Disk>(disk: &D, segments: &[SegmentInfo], from: u64)
         let mut window = Window::new(disk, &file, segment.size);
         let mut at = if index == 0 { from } else { HEADER_BYTES };
         while at < segment.size {
-            // Each piece overlaps the next by a note, so that none is missed at a border.
+            // Chunks overlap by one repair record so that none is missed at a boundary.
             let piece = window.get(at, PIECE_BYTES + HEALED_BYTES)?;
             if piece.is_empty() {
                 break;
@@ -38,7 +38,7 @@ pub(super) fn find_notes<D: Disk>(disk: &D, segments: &[SegmentInfo], from: u64)
             if piece.iter().any(|byte| *byte != 0) {
                 for begin in (0..PIECE_BYTES.min(piece.len())).step_by(UNIT) {
                     if let Some(gap) = read_note(&piece[begin..], segment.salt, at + begin as u64) {
-                        // The last one counts: the gap may have grown.
+                        // The last record wins, since the range may have grown.
                         notes.insert((gap.segment, gap.from, gap.first), gap);
                     }
                 }
@@ -49,10 +49,10 @@ pub(super) fn find_notes<D: Disk>(disk: &D, segments: &[SegmentInfo], from: u64)
     Ok(notes)
 }
 
-/// The search takes this many bytes at a time.
+/// Bytes searched at a time.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// If these bytes are a note in the segment with this salt: of which gap. It proves itself with the salt, as marks do.
+/// If `bytes` starts with a valid repair record, returns its range. Like a mark, the record is authenticated by the segment's salt.
 fn read_note(bytes: &[u8], salt: u64, offset: u64) -> Option<Gap> {
     let length = u32::from_le_bytes(bytes.get(4..8)?.try_into().ok()?);
     let padded = frame::padded(HEALED_BYTES);
@@ -70,9 +70,9 @@ fn read_note(bytes: &[u8], salt: u64, offset: u64) -> Option<Gap> {
     }
 }
 
-/// The digest of all that a store holds and that its log has to bring back: entries, clocks, contexts, hints, promises.
+/// A digest of the state that replay must restore: entries, clocks, contexts, hints and fences.
 ///
-/// Contexts count without what the clock has seen, since that is dropped from them in memory whenever there is time for it.
+/// Dots in the partition clock are excluded from contexts, because in-memory contexts are stripped lazily.
 pub(super) fn digest(tables: &Tables, fences: &BTreeMap<Actor, Fence>) -> u64 {
     let mut hasher = SipHasher13::new_with_key(tables.hash_key());
     let mut text = Vec::new();
@@ -113,13 +113,13 @@ pub(super) fn digest(tables: &Tables, fences: &BTreeMap<Actor, Fence>) -> u64 {
     hasher.finish()
 }
 
-/// Lengths stand before what they measure; the same on every machine.
+/// Length-prefixed, platform-independent hashing.
 trait Feed: Hasher {
     fn write_usize_le(&mut self, value: usize) {
         self.write(&(value as u64).to_le_bytes());
     }
 
-    /// Takes a text, and empties it.
+    /// Hashes the buffer with its length, then clears it.
     fn put(&mut self, text: &mut Vec<u8>) {
         self.write_usize_le(text.len());
         self.write(text);

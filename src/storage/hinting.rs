@@ -1,7 +1,7 @@
-//! A store as a stand-in: it keeps entries of keys that it does not own for owners that are down (Dynamo, SOSP 2007, §4.6).
+//! Hint storage: a fallback node keeps entries for owners that are down (Dynamo, SOSP 2007, §4.6).
 //!
-//! A hint speaks with its explicit context alone. The store forgets what it has handed over, so a clock of what it has had would say
-//! "seen and gone" of versions that live elsewhere (rule `standin_clock`).
+//! A hint carries only its explicit context. Delivered hints are discarded, so a clock over past hints would mark versions as
+//! deleted that are still live elsewhere (mutant `standin_clock`).
 
 use super::hints::{Hint, Place, bytes_of};
 use super::store::{Held, Store, StoreError, Taken};
@@ -13,23 +13,23 @@ use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{Actor, Entry, PackError, Seen, Start, pack, unpack};
 use bytes::Bytes;
 
-/// A hint that is owed to a member.
+/// A hint awaiting delivery to a target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OwedHint {
     /// The partition of its key.
     pub partition: PartitionId,
     /// Its key.
     pub key: Bytes,
-    /// That of its record: when it grows, it gets another one, above all others.
+    /// The LSN of its record. An update gives the hint a new LSN, above all others.
     pub position: Position,
-    /// About how many bytes it has.
+    /// Its approximate size.
     pub bytes: u64,
 }
 
-/// A hint whose record cannot be read, and what is known of it all the same.
+/// The in-memory metadata of a hint whose record is unreadable.
 #[derive(Clone, PartialEq, Debug)]
 pub struct LostHint {
-    /// Where its record lies.
+    /// The record's location.
     pub location: Location,
     /// The dots of its versions.
     pub live: Seen,
@@ -37,25 +37,25 @@ pub struct LostHint {
     pub context: Seen,
 }
 
-/// What is owed to a member.
+/// A summary of the pending hints for one target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Debt {
-    /// The member.
+    /// The hint target.
     pub member: MemberId,
-    /// How many hints.
+    /// Number of hints.
     pub hints: u64,
-    /// About how many bytes.
+    /// Their approximate total size.
     pub bytes: u64,
-    /// Since when the one whose record is the oldest has been owed, in milliseconds since 1970.
+    /// Creation time of the hint with the oldest record, in Unix milliseconds.
     pub since_ms: u64,
 }
 
 impl Store {
-    /// Takes an entry in for owners that are down: merges it with the hint that is there, and adds to those who are owed it. `wall_ms`: when
-    /// that is. The answer names nothing: a stand-in does not know what the key holds.
+    /// Stores an entry as a hint for the targets in `owed`, merging entry and targets with any existing hint. `wall_ms` is the
+    /// current time. The result reports no versions, since a fallback node does not know the key's full state.
     ///
     /// # Errors
-    /// `Cold` and `Unreadable` as with [`Store::take`]; `HintsFull`: nothing was taken.
+    /// `Cold` and `Unreadable` as for [`Store::take`]; `HintsFull` if hint storage is full, in which case nothing is stored.
     pub fn take_hint(
         &mut self,
         partition: PartitionId,
@@ -67,11 +67,11 @@ impl Store {
         let malformed = |error: PackError| StoreError::Unreadable(format!("the entry that arrived makes no sense: {error}"));
         let arrived = unpack(incoming).map_err(malformed)?;
         let newest = arrived.versions().iter().map(|version| version.time).max().unwrap_or_default();
-        // A copy: the key may be a slice of a large buffer.
+        // Copy the key to avoid pinning a large buffer.
         let place = (partition, Bytes::copy_from_slice(key));
         let before = self.tables.hints.get(&place).cloned();
         let (entry, packed) = match &before {
-            // A copy, for it is going to be kept: what arrived may be a slice of a large buffer.
+            // Copy the entry to avoid pinning a large buffer.
             None => (arrived, Bytes::copy_from_slice(incoming)),
             Some(hint) => {
                 let held = self.entry_at(hint.location)?;
@@ -101,8 +101,8 @@ impl Store {
         Ok(Taken { position, held: Held::Absent, newest })
     }
 
-    /// What is kept of a key for its owners, and what has to be durable before it may be told. The context is the explicit one, and is never
-    /// to be filled.
+    /// Reads a key's hint and the LSN that must be durable before responding. The context is explicit and must never be filled from
+    /// a clock.
     ///
     /// # Errors
     /// `Cold` and `Unreadable`.
@@ -112,7 +112,7 @@ impl Store {
             Some(location) => Some((self.entry_at(location)?, self.position_of(location))),
             None => None,
         };
-        // Only ever there while a rule is broken on purpose.
+        // `Some` only under the mutant `standin_clock`.
         match self.tables.hints.ghost(partition) {
             Some(ghost) => {
                 let (mut entry, position) = held.unwrap_or_default();
@@ -123,13 +123,13 @@ impl Store {
         }
     }
 
-    /// To whom this store owes what it keeps of a key.
+    /// The remaining targets of a key's hint.
     pub fn hint_owed(&self, partition: PartitionId, key: &[u8]) -> Vec<MemberId> {
         let place = (partition, Bytes::copy_from_slice(key));
         self.tables.hints.get(&place).map(|hint| hint.owed.to_vec()).unwrap_or_default()
     }
 
-    /// The hint of a key as it is to be handed over, and the position that names it; none if there is none any more.
+    /// A key's packed hint for delivery, and the LSN that identifies it. `None` if the hint no longer exists.
     ///
     /// # Errors
     /// `Cold` and `Unreadable`.
@@ -139,8 +139,8 @@ impl Store {
         Ok(Some((self.packed_at(location)?, position)))
     }
 
-    /// A member has the hint of this position durably: it is not owed to it any more, and goes if it is owed to nobody. Synced in every
-    /// mode. False, and nothing is written, if it was not owed to it, or has grown since.
+    /// Records that `member` has durably stored the hint with this LSN, and drops the hint if no target remains. Synced in every
+    /// mode. Returns false without writing if `member` is not a target or the hint has since been updated.
     pub fn pay_hint(&mut self, partition: PartitionId, key: &Bytes, member: MemberId, position: Position) -> bool {
         let (is_paid, needless) = self.tables.hints.pay(&(partition, key.clone()), member, position);
         if let Some(location) = needless {
@@ -154,15 +154,15 @@ impl Store {
         is_paid
     }
 
-    /// What is known of a hint without reading its record; none if nothing is kept of the key.
+    /// A hint's in-memory metadata; `None` if the key has no hint.
     pub fn lost_hint(&self, partition: PartitionId, key: &Bytes) -> Option<LostHint> {
         let hint = self.tables.hints.get(&(partition, key.clone()))?;
         let (live, context) = hint.dots();
         Some(LostHint { location: hint.location, live, context })
     }
 
-    /// Writes a hint anew in the place of a record that cannot be read, for those to whom it is still owed. None, and nothing is done, if another
-    /// record has taken its place meanwhile, it is owed to nobody any more, or the entry is too large for a record.
+    /// Replaces a hint's unreadable record with `entry`, keeping the remaining targets. Does nothing and returns `None` if the
+    /// record has since been replaced, no target remains, or the entry is too large for a record.
     pub fn mend_hint(&mut self, partition: PartitionId, key: &Bytes, lost: &LostHint, entry: &Entry) -> Option<Position> {
         let place = (partition, Bytes::copy_from_slice(key));
         let hint = self.tables.hints.get(&place).filter(|hint| hint.location == lost.location)?;
@@ -175,14 +175,14 @@ impl Store {
         Some(position)
     }
 
-    /// Writes the same hint down once more, at the end of the log.
+    /// Appends an unchanged hint to the log again.
     pub(super) fn rewrite_hint(&mut self, place: &Place, packed: Bytes, hint: Hint) {
         if let Ok(entry) = unpack(&packed) {
             self.write_hint(place, &entry, packed, hint.owed, hint.since_ms);
         }
     }
 
-    /// Writes down what is kept of a key, for whom, in place of what was kept of it.
+    /// Logs and indexes a hint, replacing the key's previous one.
     fn write_hint(&mut self, place: &Place, entry: &Entry, packed: Bytes, owed: Vec<MemberId>, since_ms: u64) -> Position {
         let (partition, key) = place;
         let hint = Hint::new(key, entry, &packed, owed, since_ms);
@@ -194,13 +194,13 @@ impl Store {
         position
     }
 
-    /// The next hint that is owed to a member, in the order in which they were written down: the first after this position.
+    /// The first pending hint for `member` with an LSN above `after`.
     pub fn next_hint_for(&self, member: MemberId, after: Position) -> Option<OwedHint> {
         let (position, place, hint) = self.tables.hints.owed_to(member, after).next()?;
         Some(OwedHint { partition: place.0, key: place.1.clone(), position, bytes: hint.bytes })
     }
 
-    /// What is owed, to whom, in the order of the members.
+    /// Summaries of pending hints per target, ordered by member ID.
     pub fn debts(&self) -> impl Iterator<Item = Debt> {
         let hints = &self.tables.hints;
         hints.debtors().map(|(member, debts)| {
@@ -209,32 +209,32 @@ impl Store {
         })
     }
 
-    /// Those to whom something is owed, in order.
+    /// Targets with pending hints, ordered by member ID.
     pub fn debtors(&self) -> impl Iterator<Item = MemberId> {
         self.tables.hints.debtors().map(|(member, _)| member)
     }
 
-    /// Hints of all keys.
+    /// Number of stored hints.
     pub fn hints(&self) -> usize {
         self.tables.hints.len()
     }
 
-    /// Bytes of the records of all that is kept for others, about.
+    /// Approximate total size of the hint records.
     pub fn hint_bytes(&self) -> u64 {
         self.tables.hints.bytes()
     }
 
-    /// True if nothing new is taken for others.
+    /// True if hint storage is full or nearly so.
     pub fn hints_full(&self) -> bool {
         self.tables.hints.is_full()
     }
 
-    /// The partitions for which a hint here holds a live dot of this actor with a start below this one, in order.
+    /// The partitions, in order, with a hint that holds a live dot of `actor` from a generation before `below`.
     pub fn hints_hold(&self, actor: Actor, below: Start) -> Vec<PartitionId> {
         self.tables.hints.hold(actor, below)
     }
 
-    /// From now on the log is synced up to this position, whatever the mode: somebody lets something go on the strength of it.
+    /// Requests a sync up to this LSN regardless of sync mode, because data will be discarded in reliance on it.
     pub fn want_sync(&mut self, position: Position) {
         self.sync_wanted = self.sync_wanted.max(position);
     }
@@ -247,12 +247,12 @@ impl Store {
     }
 }
 
-/// Members as a record has them.
+/// Encodes hint targets for a log record.
 pub(super) fn coded_members(members: &[MemberId]) -> Vec<u8> {
     members.iter().flat_map(|member| member.0.to_be_bytes()).collect()
 }
 
-/// Decodes what [`coded_members`] made; they come in order, each once.
+/// Inverse of [`coded_members`]. The list must be nonempty and strictly ascending.
 pub(super) fn decoded_members(bytes: &[u8]) -> Option<Vec<MemberId>> {
     let (members, rest) = bytes.as_chunks();
     let members: Vec<MemberId> = members.iter().map(|member| MemberId(u128::from_be_bytes(*member))).collect();
@@ -260,7 +260,7 @@ pub(super) fn decoded_members(bytes: &[u8]) -> Option<Vec<MemberId>> {
 }
 
 impl super::tables::Tables {
-    /// Takes in the record of a hint at a start.
+    /// Replays a hint record.
     pub(super) fn replay_hint(
         &mut self,
         place: Place,
@@ -277,7 +277,7 @@ impl super::tables::Tables {
         Ok(())
     }
 
-    /// Takes in the record of a hint that was paid, at a start.
+    /// Replays a hint delivery record.
     pub(super) fn replay_hint_paid(&mut self, place: &Place, member: u128, position: Position) {
         self.hints.pay(place, MemberId(member), position);
     }

@@ -1,4 +1,4 @@
-//! The index of hints: which keys are kept for whom, and where their records lie.
+//! The hint index: each hinted key's targets and record location.
 
 use super::Location;
 use super::usage::Usage;
@@ -14,21 +14,21 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A key of a partition.
 pub(super) type Place = (PartitionId, Bytes);
 
-/// All hints of a store. They follow from the log alone.
+/// All hints of a store. Derived entirely from the log.
 #[derive(Debug)]
 pub(super) struct Hints {
     hints: BTreeMap<Place, Hint>,
     debts: BTreeMap<MemberId, Debts>,
-    /// In how many hints of a partition a start of an actor has live dots.
+    /// Per (actor, generation) and partition, the number of hints with live dots from that author.
     authors: BTreeMap<(Actor, Start), BTreeMap<PartitionId, u32>>,
-    /// Where their records lie.
+    /// Live hint bytes per segment.
     usage: Usage,
     bytes: u64,
     /// Bytes of keys, dots and contexts that are in memory.
     memory_bytes: usize,
     bytes_max: u64,
     count_max: usize,
-    /// Every dot that was ever taken in as a hint. Kept only while the rule `standin_clock` is broken.
+    /// Every dot ever stored in a hint. Populated only under the mutant `standin_clock`.
     ghosts: BTreeMap<PartitionId, Seen>,
 }
 
@@ -36,24 +36,24 @@ pub(super) struct Hints {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Hint {
     pub location: Location,
-    /// That of its record: a hint that has grown has another one.
+    /// The LSN of its record, which changes with every update.
     pub position: Position,
-    /// Since when it has been owed, by the wall clock.
+    /// Creation time in Unix milliseconds.
     pub since_ms: u64,
-    /// About what its record takes.
+    /// Approximate record size.
     pub bytes: u64,
-    /// Whom it is owed to, in order.
+    /// The remaining targets, sorted.
     pub owed: Vec<MemberId>,
-    /// Who made its live versions, in which start; in order, each once.
+    /// The (actor, generation) pairs of its live versions, sorted and deduplicated.
     pub authors: Vec<(Actor, Start)>,
-    /// Its live dots and its context, coded: what is known of it if its record cannot be read any more.
+    /// Its encoded live dots and context, needed for repair if the record becomes unreadable.
     pub dots: Box<[u8]>,
 }
 
-/// What is owed to one member.
+/// The pending hints for one target.
 #[derive(Debug, Default)]
 pub(super) struct Debts {
-    /// In the order in which they were written down.
+    /// In log order.
     by_position: BTreeSet<(Position, Place)>,
     pub bytes: u64,
 }
@@ -94,26 +94,26 @@ impl Hint {
     }
 }
 
-/// About what the record of a hint takes.
+/// Approximate size of a hint record.
 pub(super) fn bytes_of(key: &[u8], packed: &[u8], owed: usize) -> u64 {
     const FRAME_BYTES: usize = 32;
     (FRAME_BYTES + key.len() + packed.len() + owed * size_of::<MemberId>()) as u64
 }
 
 impl Hints {
-    /// Bytes of all of them, about.
+    /// Approximate total size of the hint records.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Where their records lie.
+    /// Live hint bytes per segment.
     pub fn usage(&self) -> &Usage {
         &self.usage
     }
 
-    /// Memory taken by all of them (bytes, about): their records are on the disk.
+    /// Approximate memory usage of the index. The records themselves are on disk.
     pub fn memory_bytes(&self) -> usize {
-        // Places in the maps, owners and authors.
+        // Map entries, target list and author list.
         const PLACES_BYTES: usize = 400;
         self.hints.len() * PLACES_BYTES + self.memory_bytes
     }
@@ -122,7 +122,7 @@ impl Hints {
         self.hints.get(place)
     }
 
-    /// Takes a hint in, in place of what was kept of the key. Returns where that lay.
+    /// Inserts or replaces a key's hint. Returns the location of the replaced record.
     pub fn set(&mut self, place: &Place, hint: Hint, dots: impl Iterator<Item = Dot>) -> Option<Location> {
         if is_broken(Rule::StandInClock) {
             let ghost = self.ghosts.entry(place.0).or_default();
@@ -144,14 +144,14 @@ impl Hints {
         old.map(|old| old.location)
     }
 
-    /// Forgets all of them.
+    /// Removes all hints.
     pub fn clear(&mut self) {
         (self.hints, self.debts, self.authors, self.usage) = Default::default();
         (self.bytes, self.memory_bytes) = Default::default();
     }
 
-    /// The member has it: a hint that is owed to nobody any more goes. False if it was not owed to this member, or has grown since. The
-    /// location is that of a record that is not needed any more.
+    /// Marks a hint as delivered to `member`, and removes it if no target remains. Returns false if `member` is not a target or the
+    /// hint has since been updated. The location is that of the removed hint's record.
     pub fn pay(&mut self, place: &Place, member: MemberId, position: Position) -> (bool, Option<Location>) {
         let Some(hint) = self.hints.get_mut(place).filter(|hint| hint.position == position) else { return (false, None) };
         let Some(at) = hint.owed.iter().position(|owed| *owed == member) else { return (false, None) };
@@ -199,19 +199,19 @@ impl Hints {
         }
     }
 
-    /// Those to whom something is owed, in order.
+    /// Targets with pending hints, ordered by member ID.
     pub fn debtors(&self) -> impl Iterator<Item = (MemberId, &Debts)> {
         self.debts.iter().map(|(member, debts)| (*member, debts))
     }
 
-    /// What is owed to a member, written down after a position, oldest record first.
+    /// The pending hints for `member` with an LSN above `after`, in log order.
     pub fn owed_to(&self, member: MemberId, after: Position) -> impl Iterator<Item = (Position, &Place, &Hint)> {
         let from = (Position(after.0.saturating_add(1)), (PartitionId(0), Bytes::new()));
         let debts = self.debts.get(&member).into_iter().flat_map(move |debts| debts.by_position.range(from.clone()..));
         debts.filter_map(|(position, place)| Some((*position, place, self.hints.get(place)?)))
     }
 
-    /// The partitions in which a hint holds a live dot of this actor with a start below this one, in order.
+    /// The partitions, in order, with a hint that holds a live dot of `actor` from a generation before `below`.
     pub fn hold(&self, actor: Actor, below: Start) -> Vec<PartitionId> {
         let starts = self.authors.range((actor, Start(0))..(actor, below));
         let mut partitions: Vec<PartitionId> = starts.flat_map(|(_, partitions)| partitions.keys().copied()).collect();
@@ -220,16 +220,16 @@ impl Hints {
         partitions
     }
 
-    /// True if a hint of so many bytes in place of one of `before` would go over the bound.
+    /// True if storing a hint of `after` bytes, replacing one of `before` bytes if any, would exceed a limit.
     pub fn would_overflow(&self, before: Option<u64>, after: u64) -> bool {
         let grows = after > before.unwrap_or(0);
         (before.is_none() && self.hints.len() >= self.count_max)
             || (grows && self.bytes - before.unwrap_or(0) + after > self.bytes_max)
     }
 
-    /// True if nothing new is taken, or all but nothing.
+    /// True if hint storage is full or nearly so.
     pub fn is_full(&self) -> bool {
-        // The last sixty-fourth: what is left takes small hints and refuses larger ones.
+        // The last 1/64 counts as full: small hints still fit there, but larger ones are rejected.
         self.hints.len() >= self.count_max || self.bytes >= self.bytes_max - self.bytes_max / 64
     }
 
@@ -237,19 +237,19 @@ impl Hints {
         self.hints.len()
     }
 
-    /// All of them, in the order of their keys.
+    /// All hints, ordered by partition and key.
     pub fn iter(&self) -> impl Iterator<Item = (&Place, &Hint)> {
         self.hints.iter()
     }
 
-    /// Those of a partition, in the order of their keys.
+    /// A partition's hints, in key order.
     pub fn of(&self, partition: PartitionId) -> impl Iterator<Item = (&Bytes, &Hint)> {
         let from = (partition, Bytes::new());
         let hints = self.hints.range(from..).take_while(move |((of, _), _)| *of == partition);
         hints.map(|((_, key), hint)| (key, hint))
     }
 
-    /// Forgets those of some partitions.
+    /// Removes the hints of all matching partitions.
     pub fn clear_of(&mut self, is_meant: impl Fn(PartitionId) -> bool) {
         let places: Vec<Place> = self.hints.keys().filter(|place| is_meant(place.0)).cloned().collect();
         places.iter().for_each(|place| drop(self.remove(place)));
@@ -259,7 +259,7 @@ impl Hints {
         (self.bytes_max, self.count_max) = (bytes_max, count_max);
     }
 
-    /// What a stand-in would fill contexts from if the rule `standin_clock` were broken.
+    /// The clock from which the mutant `standin_clock` fills hint contexts.
     pub fn ghost(&self, partition: PartitionId) -> Option<&Seen> {
         if is_broken(Rule::StandInClock) { self.ghosts.get(&partition) } else { None }
     }

@@ -1,11 +1,11 @@
-//! The index of hints against a model, and hints over the restart of a store.
+//! Model-based and limit tests for the hint index.
 
 use super::*;
 use crate::vclock::{Kind, Path, Timestamp, Version};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
-/// What the model knows of a hint: its position, its bytes, whom it is owed to, and who made its versions.
+/// A hint in the model: LSN, size, targets and authors.
 type Row = (u64, u64, Vec<u128>, Vec<(u64, u32)>);
 
 #[derive(Clone, Debug)]
@@ -17,7 +17,7 @@ enum Step {
         authors: Vec<(u64, u32)>,
         bytes: u64,
     },
-    /// Pays a member for a hint; an offset other than 0 names one that has grown since.
+    /// Delivers a hint to `member`. A nonzero `behind` uses a stale LSN, as if the hint had since been updated.
     Pay {
         partition: u16,
         key: u8,
@@ -55,7 +55,7 @@ fn version(dot: Dot) -> Version {
 }
 
 #[test]
-fn the_index_says_what_a_plain_list_of_hints_says() {
+fn the_index_matches_the_model() {
     let config = Config { cases: 300, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let law = |steps: Vec<Step>| {
@@ -122,7 +122,7 @@ fn hold_against(hints: &Hints, model: &BTreeMap<Place, Row>) {
 }
 
 #[test]
-fn the_bounds_stop_what_is_new_and_what_grows_and_let_the_rest_pass() {
+fn limits_reject_only_new_or_growing_hints() {
     let mut hints = Hints::default();
     hints.set_bounds(100, 1);
     assert!(!hints.would_overflow(None, 100) && hints.would_overflow(None, 101) && !hints.is_full());

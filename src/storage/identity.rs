@@ -1,14 +1,14 @@
-//! Who this store is: the two slots `NODE.0` and `NODE.1`.
+//! The store's identity, kept in two redundant slots, `NODE.0` and `NODE.1`.
 //!
-//! They say the same. One is written and synced after the other, so that a write that is cut short never loses both. A slot:
+//! They are written and synced one after the other, so a torn write never destroys both. Slot layout:
 //!
 //! ```text
-//!  0  u64   magic "HENGNODE"        48  u32   start number
-//!  8  u32   format version          52  u32   newest segment at that start; 0: none yet
+//!  0  u64   magic "HENGNODE"        48  u32   generation
+//!  8  u32   format version          52  u32   newest segment at startup; 0: none yet
 //! 12  u32   flags: 1 in a cluster   56  u128  cluster id, if the flag is set
 //! 16  u64   sequence number
-//! 24  u128  member id               72  u32   first segment of the log; 0: the first there is
-//! 40  u64   actor                   76  u32   the starts before, twelve of them, the newest first; 0: none
+//! 24  u128  member id               72  u32   first segment of the log; 0: the oldest on disk
+//! 40  u64   actor                   76  u32   twelve previous generations, newest first; 0: none
 //!                                  124  u32   CRC32C of the 124 bytes before
 //!                                  128  ...   zeros, up to 4,096
 //! ```
@@ -19,39 +19,39 @@ use crate::broken::{Rule, is_broken};
 use crate::ring::{ClusterId, MemberId};
 use crate::vclock::{Actor, Start};
 
-/// Who a store is, and how often it was started.
+/// A store's identity and generation history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// The member.
     pub member: MemberId,
-    /// The actor under which it writes at present.
+    /// The actor for new writes.
     pub actor: Actor,
-    /// The number of the present start. It is durable before anything is written under it.
+    /// The current generation. Durable before anything is written under it.
     pub start: Start,
-    /// The cluster, once it is in one.
+    /// The cluster ID, once the cluster is formed.
     pub cluster: Option<ClusterId>,
-    /// The newest segment of the log when it was last started: if it is missing, the log has been damaged. 0: no log yet.
+    /// The newest log segment at the last startup, or 0 if there is no log yet. If it is missing, the log is corrupt.
     pub segment: u32,
-    /// The first segment of the log: what lies before it is not of this store any more. 0: all of them are.
+    /// The first segment of the log; earlier ones no longer belong to this store. 0 includes all segments.
     pub first_segment: u32,
-    /// The starts before, the newest first; 0 behind the first one. As each start is written down here before it does anything, whoever has met
-    /// one that lies between these and is none of them has met another folder: this one is an old copy.
+    /// Previous generations, newest first, padded with zeros. Every generation is recorded before it does anything else, so if a
+    /// peer has seen one within this range that is not listed, this data directory is a stale copy.
     pub past: [Start; PAST_STARTS],
-    /// Counts the times that this was stored; the slot with the greater number counts.
+    /// Incremented on every slot write; the slot with the higher number wins.
     pub sequence: u64,
 }
 
-/// So many starts before the present one are remembered: what fits the slot.
+/// Number of previous generations kept, limited by the slot size.
 pub const PAST_STARTS: usize = 12;
 
 impl Identity {
-    /// That of a store that was never started and is in no cluster.
+    /// The identity of a store that has never been started and belongs to no cluster.
     pub(super) fn new(member: MemberId, actor: Actor) -> Identity {
         let past = [Start(0); PAST_STARTS];
         Identity { member, actor, start: Start(0), cluster: None, segment: 0, first_segment: 0, past, sequence: 0 }
     }
 
-    /// The same in a start of this number.
+    /// Advances to generation `start`, adding the current one to the history.
     pub(super) fn begin(self, start: Start) -> Identity {
         let mut past = self.past;
         if self.start.0 > 0 {
@@ -61,8 +61,8 @@ impl Identity {
         Identity { start, past, ..self }
     }
 
-    /// Like [`Identity::begin`], but keeps the oldest remembered start. Peers recognise an old copy only while its history reaches back before
-    /// the starts it missed, so a supervisor's restart loop must not push that history out.
+    /// Like [`Identity::begin`], but keeps the oldest recorded generation. Peers detect a stale copy only while its history reaches
+    /// back before the generations it missed, so a supervisor's restart loop must not push that history out.
     pub(super) fn begin_after_refusal(self, start: Start) -> Identity {
         let mut begun = self.begin(start);
         if let [.., oldest @ Start(1..)] = self.past {
@@ -75,10 +75,10 @@ impl Identity {
 /// Why the identity cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The disk refused.
+    /// An I/O error.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Both slots are there, and neither can be read.
+    /// Both slots exist and both are corrupt.
     #[error(
         "NODE.0 and NODE.1 are both damaged, so it is not known which member this folder belongs to; \
          put a copy of one of them back, or move the folder aside and take its place with an empty one: `henge serve --replace MEMBER --from ADDR`"
@@ -89,7 +89,7 @@ pub enum IdentityError {
         "{file} has format version {version}, but this program knows only version {VERSION}; start the folder with a newer henge"
     )]
     Version {
-        /// Which slot.
+        /// The slot's file name.
         file: String,
         /// Its version.
         version: u32,
@@ -101,13 +101,12 @@ const VERSION: u32 = 1;
 const SLOT_BYTES: usize = 4_096;
 const CODED_BYTES: usize = 128;
 const FLAG_CLUSTER: u32 = 1;
-/// The slots.
 const SLOTS: [&str; 2] = ["NODE.0", "NODE.1"];
 
-/// Reads the identity; `None` in a fresh folder.
+/// Reads the identity; `None` in a fresh data directory.
 ///
-/// One slot that cannot be read is what a power cut while it was written leaves: the other counts. That is also so if it is
-/// damaged, and harmless: both say the same, but for a write that was cut short between them.
+/// If one slot is torn or corrupt, the other is used. This is safe because they differ only when an update was interrupted between
+/// the two writes.
 pub fn load_identity<D: Disk>(disk: &D) -> Result<Option<Identity>, IdentityError> {
     let mut found: Option<Identity> = None;
     let mut present = 0;
@@ -126,13 +125,13 @@ pub fn load_identity<D: Disk>(disk: &D) -> Result<Option<Identity>, IdentityErro
         }
     }
     match found {
-        // The second slot is written for the first time when the first one is whole and durable.
+        // Not a torn write: the second slot is created only after the first is durable.
         None if present == 2 => Err(IdentityError::Damaged),
         found => Ok(found),
     }
 }
 
-/// Of each slot: its name, and whether it is whole; none: it is not there.
+/// Each slot's file name and whether it is intact; `None` if the file is missing.
 pub(super) fn slots<D: Disk>(disk: &D) -> Result<Vec<(&'static str, Option<bool>)>, DiskError> {
     let whole = |slot| match disk.open(slot, Mode::Read) {
         Err(error) if error.reason == Reason::NotFound => Ok((slot, None)),
@@ -146,13 +145,13 @@ pub(super) fn slots<D: Disk>(disk: &D) -> Result<Vec<(&'static str, Option<bool>
     SLOTS.into_iter().map(whole).collect()
 }
 
-/// Stores an identity in both slots, durably, with the next sequence numbers; returns it as the second one has it.
+/// Durably writes both slots, with consecutive sequence numbers. Returns the identity as stored in the second.
 pub fn store_identity<D: Disk>(disk: &D, identity: Identity) -> Result<Identity, DiskError> {
     let first = store_slot(disk, identity)?;
     store_slot(disk, first)
 }
 
-/// Stores it in the slot that has the older one.
+/// Overwrites the older slot.
 fn store_slot<D: Disk>(disk: &D, identity: Identity) -> Result<Identity, DiskError> {
     let identity = Identity { sequence: identity.sequence + 1, ..identity };
     let slot = SLOTS[(identity.sequence % 2) as usize];
@@ -170,8 +169,8 @@ fn store_slot<D: Disk>(disk: &D, identity: Identity) -> Result<Identity, DiskErr
     Ok(identity)
 }
 
-/// The number of the next start: above all earlier ones, and at least the wall clock in seconds, so that it is above those
-/// that an old copy of this folder does not know of.
+/// The next generation: above `last`, and at least the wall clock in seconds, so that a stale copy of the data directory also skips
+/// past the generations it missed.
 pub(super) fn next_start(last: Start, wall_ms: u64) -> Option<Start> {
     let wall = u32::try_from(wall_ms / 1_000).unwrap_or(u32::MAX);
     Some(Start(last.0.checked_add(1)?.max(wall)))
@@ -196,7 +195,7 @@ pub(super) fn encode(identity: &Identity) -> Vec<u8> {
     slot
 }
 
-/// `None`: not a whole slot. `Err`: a whole one of another version.
+/// Returns `None` for a truncated or corrupt slot, and `Err` with the format version for an intact but unsupported one.
 pub(super) fn decode(bytes: &[u8]) -> Option<Result<Identity, u32>> {
     let (coded, crc) = bytes.split_at_checked(CODED_BYTES - 4)?;
     if coded[..8] != MAGIC || *crc != crc32c::crc32c(coded).to_le_bytes() {
@@ -234,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_is_above_the_last_one_and_not_below_the_wall_clock() {
+    fn generations_increase_and_are_at_least_the_wall_clock() {
         assert_eq!(next_start(Start(7), 5_000), Some(Start(8)));
         assert_eq!(next_start(Start(7), 9_999_999), Some(Start(9_999)));
         assert_eq!(next_start(Start(7), u64::MAX), Some(Start(u32::MAX)));
@@ -242,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_starts_before_are_remembered_newest_first_and_the_oldest_are_let_go() {
+    fn generation_history_is_bounded_and_newest_first() {
         let mut identity = Identity::new(MemberId(1), Actor(2));
         for start in 1..=20 {
             identity = identity.begin(Start(start * 10));
@@ -253,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_comes_back_as_it_was_and_any_flipped_bit_is_noticed() {
+    fn an_identity_round_trips_and_bit_flips_are_detected() {
         for cluster in [None, Some(ClusterId(0)), Some(ClusterId(u128::MAX - 5))] {
             let identity = Identity {
                 member: MemberId(77),

@@ -1,4 +1,4 @@
-//! Disk jobs: what the core asks of the disk, as data, and the one function that does it.
+//! Disk jobs: the sans-I/O core's I/O requests as plain data, and their executor.
 
 use super::checkpoint::{StoreImage, StoreManifest, store_image, store_manifest};
 use super::compaction::{Copied, CopyRecords, DropSegments, GatherRecords, Gathered, copy, drop_segments, gather};
@@ -17,130 +17,130 @@ use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Something to do with the disk.
+/// An I/O request from the core. A job may run concurrently with any other unless its variant states otherwise.
 #[derive(Clone, PartialEq, Debug)]
 pub enum DiskJob {
-    /// Writes a batch of the log. Never two at a time.
+    /// Writes a log batch. At most one at a time.
     Write(LogWrite),
-    /// Makes a segment ready for use; may run beside anything else.
+    /// Creates or recycles a segment.
     Prepare(PrepareSegment),
-    /// Reads a record; may run beside anything else.
+    /// Reads a record.
     Read(ReadRecord),
-    /// Looks a slice of a segment through for what is bad in it; may run beside anything else.
+    /// Scans a slice of a log segment for corruption.
     Survey(SurveySegment),
-    /// The same of a file beside the log.
+    /// Scans a slice of a file outside the log for corruption.
     Scrub(ScrubFile),
-    /// Stores the identity, durably. Never two at a time.
+    /// Durably stores the identity. At most one at a time.
     StoreIdentity(Identity),
-    /// Stores an image of a checkpoint, durably; may run beside anything but another one and a manifest.
+    /// Durably stores a checkpoint file. Must not overlap with another `StoreImage` or a `StoreManifest`.
     StoreImage(StoreImage),
-    /// Lets the manifest name other images, durably; may run beside anything but an image and another one.
+    /// Durably replaces the checkpoint manifest. Must not overlap with another `StoreManifest` or a `StoreImage`.
     StoreManifest(StoreManifest),
-    /// Reads the keys of a partition from its image; may run beside anything else.
+    /// Loads a partition's keys from its checkpoint file.
     Load(LoadPartition),
-    /// Looks a piece of a segment through for records that are still needed; may run beside anything else.
+    /// Reads part of a segment so that compaction can find its live records.
     Gather(GatherRecords),
-    /// Copies those, durably. Never two at a time.
+    /// Durably copies live records for compaction. At most one at a time.
     Copy(CopyRecords),
-    /// Drops segments that are not needed; may run beside anything else.
+    /// Deletes obsolete segments.
     Drop(DropSegments),
-    /// Asks how many bytes more the disk has room for; may run beside anything else.
+    /// Measures free disk space.
     MeasureRoom,
 }
 
-/// What became of a job.
+/// The result of a disk job.
 #[derive(Debug)]
 pub enum DiskDone {
-    /// Of [`DiskJob::Write`]: for [`Log::on_write_done`](super::Log::on_write_done).
+    /// Result of [`DiskJob::Write`], for [`Log::on_write_done`](super::Log::on_write_done).
     Written(LogDone),
-    /// Of [`DiskJob::Prepare`]: for [`Log::on_prepared`](super::Log::on_prepared).
+    /// Result of [`DiskJob::Prepare`], for [`Log::on_prepared`](super::Log::on_prepared).
     Prepared(SegmentPrepared),
-    /// Of [`DiskJob::Read`].
+    /// Result of [`DiskJob::Read`].
     Read(RecordRead),
-    /// Of [`DiskJob::Survey`].
+    /// Result of [`DiskJob::Survey`].
     Surveyed(SegmentSurveyed),
-    /// Of [`DiskJob::Scrub`].
+    /// Result of [`DiskJob::Scrub`].
     Scrubbed(FileScrubbed),
-    /// Of [`DiskJob::StoreIdentity`].
+    /// Result of [`DiskJob::StoreIdentity`].
     IdentityStored(Result<Identity, DiskError>),
-    /// Of [`DiskJob::StoreImage`].
+    /// Result of [`DiskJob::StoreImage`].
     ImageStored(Result<(), DiskError>),
-    /// Of [`DiskJob::StoreManifest`].
+    /// Result of [`DiskJob::StoreManifest`].
     ManifestStored(Result<(), DiskError>),
-    /// Of [`DiskJob::Load`].
+    /// Result of [`DiskJob::Load`].
     Loaded(PartitionLoaded),
-    /// Of [`DiskJob::Gather`].
+    /// Result of [`DiskJob::Gather`].
     Gathered(Gathered),
-    /// Of [`DiskJob::Copy`].
+    /// Result of [`DiskJob::Copy`].
     Copied(Result<Copied, DiskError>),
-    /// Of [`DiskJob::Drop`].
+    /// Result of [`DiskJob::Drop`].
     Dropped(Result<(), DiskError>),
-    /// Of [`DiskJob::MeasureRoom`]: so many bytes; `u64::MAX` if the disk does not tell.
+    /// Result of [`DiskJob::MeasureRoom`]: free bytes, or `u64::MAX` if unknown.
     RoomMeasured(u64),
 }
 
-/// A batch of the log, for one segment.
+/// A log batch to write to one segment.
 #[derive(Clone, PartialEq, Debug)]
 pub struct LogWrite {
-    /// Where it goes.
+    /// The segment ID.
     pub segment: u32,
-    /// The first byte in the segment.
+    /// Byte offset in the segment.
     pub offset: u64,
     /// The records.
     pub bytes: Bytes,
-    /// The position of the last of them.
+    /// LSN of the last record.
     pub last: Position,
-    /// Whether to sync behind it.
+    /// Whether to sync after writing.
     pub sync: bool,
 }
 
-/// What became of a batch. A failed one is never tried again: nothing is known of the disk any more, and the peer stops.
+/// The result of a log write. A failed write is never retried: the state of the disk is unknown, so the peer stops.
 #[derive(Clone, PartialEq, Debug)]
 pub struct LogDone {
-    /// The position of the last record of the batch.
+    /// LSN of the batch's last record.
     pub last: Position,
     /// Whether the batch was synced.
     pub sync: bool,
-    /// Whether it went well.
+    /// The outcome of the write and sync.
     pub result: Result<(), DiskError>,
 }
 
-/// A segment to be made ready: all of its room, a header, synced, and named.
+/// A job that allocates a segment, writes its header, syncs it and renames it into place.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PrepareSegment {
     /// The segment.
     pub segment: SegmentInfo,
-    /// For people who look at the file: when it was made. Milliseconds since 1970, 0 if not known.
+    /// Creation time in Unix milliseconds, or 0 if unknown. Informational only.
     pub wall_ms: u64,
-    /// The number of one of the same size that is not needed any more, of which it is made: that spares the disk the zeros.
+    /// An obsolete segment of the same size to recycle, which avoids zero-filling.
     pub of: Option<u32>,
-    /// So much room has to be left on the disk behind it (bytes), or it is not made. One that is made of another takes none.
+    /// Bytes that must remain free afterwards, or the job fails. Ignored when recycling, which takes no space.
     pub leaves: u64,
-    /// True: it is written full of zeros. Then a sync of what is put there has nothing to note but those bytes, and is quicker; but all of it is written twice.
+    /// Whether to zero-fill the file. Later syncs then need no metadata update and are faster, but every byte is written twice.
     pub with_zeros: bool,
 }
 
-/// What became of a segment.
+/// The result of preparing a segment.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SegmentPrepared {
-    /// Its number.
+    /// The segment ID.
     pub id: u32,
     /// Whether it is ready.
     pub result: Result<(), DiskError>,
 }
 
-/// A record to be read.
+/// A job that reads one record.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ReadRecord {
-    /// Whatever the asker needs to recognise the answer.
+    /// Caller-chosen ID, echoed in the result.
     pub ticket: u64,
-    /// Where it lies.
+    /// The record's location.
     pub location: Location,
-    /// The segment that it lies in.
+    /// The segment containing it.
     pub segment: SegmentInfo,
 }
 
-/// A record that was read.
+/// The result of a record read.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RecordRead {
     /// As in the job.
@@ -154,25 +154,25 @@ pub struct RecordRead {
 /// Why a record could not be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The disk refused.
+    /// An I/O error.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// What lies there is not the record that was written: the disk has damaged it.
+    /// The record is corrupt.
     #[error("{file} is damaged at byte {offset}: {found}")]
     Damaged {
-        /// The file, relative to the store's folder.
+        /// The file, relative to the data directory.
         file: String,
-        /// The first byte of the record.
+        /// The record's byte offset.
         offset: u64,
-        /// What is wrong with it.
+        /// A description of the corruption.
         found: String,
     },
 }
 
-/// The segment files that a disk thread keeps open. Each thread has its own.
+/// A per-thread LRU cache of open segment files.
 pub struct OpenFiles<D: Disk> {
     files: BTreeMap<u32, (u64, D::File)>,
-    /// Counts the uses, to find the file that was not used for longest.
+    /// Access counter for LRU eviction.
     uses: u64,
 }
 
@@ -204,7 +204,7 @@ impl<D: Disk> OpenFiles<D> {
     }
 }
 
-/// Does a job, and waits for it.
+/// Runs a job, blocking until it completes.
 pub fn execute<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: DiskJob) -> DiskDone {
     match job {
         DiskJob::Write(write) => {
@@ -237,10 +237,10 @@ fn run_write<D: Disk>(disk: &D, files: &mut OpenFiles<D>, write: &LogWrite) -> R
     if write.sync { disk.sync(file) } else { Ok(()) }
 }
 
-/// Zeros are written in pieces of this size (bytes): large enough for the disk, small enough for the memory.
+/// Write size for zero-filling: large enough for disk throughput without using much memory.
 const ZEROS_BYTES: usize = 256 << 10;
 
-/// Makes a segment. Its name is durable when this returns.
+/// Creates or recycles a segment. Its directory entry is durable on return.
 pub(super) fn prepare_segment<D: Disk>(disk: &D, prepare: &PrepareSegment) -> Result<(), DiskError> {
     let id = prepare.segment.id;
     let temporary = temporary_path(id);
@@ -249,7 +249,7 @@ pub(super) fn prepare_segment<D: Disk>(disk: &D, prepare: &PrepareSegment) -> Re
         Some(old) => reuse(disk, &segment_path(old), &temporary, prepare),
     };
     if written.is_err() {
-        // On a full disk what has been written of it is the space that others need most. The error is what counts.
+        // Free the partial file, since the disk may be full. Only the original error is reported.
         let _ = disk.remove(&temporary);
     }
     written?;
@@ -257,7 +257,7 @@ pub(super) fn prepare_segment<D: Disk>(disk: &D, prepare: &PrepareSegment) -> Re
     if is_broken(Rule::DirUnsynced) { Ok(()) } else { disk.sync_dir(LOG_DIR) }
 }
 
-/// Takes a segment's place for a new one. Its old name must be gone, durably, before its header is another.
+/// Recycles a segment file. The removal of its old name must be durable before the header changes.
 fn reuse<D: Disk>(disk: &D, old: &str, path: &str, prepare: &PrepareSegment) -> Result<(), DiskError> {
     disk.rename(old, path)?;
     disk.sync_dir(LOG_DIR)?;
@@ -292,8 +292,8 @@ fn write_zeros<D: Disk>(disk: &D, file: &D::File, range: Range<u64>) -> Result<(
     Ok(())
 }
 
-/// Reads a record without waiting, if it is small and the system has it in memory: to hand it to another thread would take longer. None if not, and if
-/// anything is wrong with it: [`execute`] says what.
+/// Reads a small record from the page cache without blocking, which is faster than a thread handoff. Returns `None` if the record
+/// is large or not cached, or on any error; [`execute`] reports the error.
 pub fn read_at_once<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadRecord) -> Option<DiskDone> {
     if read.location.bytes_max() > AT_ONCE_BYTES_MAX {
         return None;
@@ -302,15 +302,15 @@ pub fn read_at_once<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadReco
     Some(DiskDone::Read(RecordRead { ticket: read.ticket, location: read.location, result: Ok(bytes) }))
 }
 
-/// Lets the disk begin with a record that will be read soon.
+/// Starts readahead for a record.
 pub fn begin_read<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadRecord) {
-    // Whatever is wrong with the file is told when it is read.
+    // Errors are reported by the read itself.
     if let Ok(file) = files.get(disk, read.segment.id) {
         disk.begin_read(file, read.location.byte(), read.location.bytes_max());
     }
 }
 
-/// The largest record that is read without another thread (bytes): to copy more would hold up everybody else.
+/// The largest record read inline. Copying more would stall other requests.
 const AT_ONCE_BYTES_MAX: usize = 64 << 10;
 
 fn read_record<D: Disk>(

@@ -1,32 +1,32 @@
-//! Where a record lies.
+//! Record locations.
 
 use super::frame::UNIT;
 
-/// Where a record lies in the log, in nine bytes: enough to read it with one call.
+/// A record's location in nine bytes, enough to read it with one system call.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Location {
-    /// The number of the segment.
+    /// The segment ID.
     pub segment: u32,
-    /// The first byte of the record in the segment, divided by 8.
+    /// The record's offset in the segment, in units of 8 bytes.
     pub offset: u32,
-    /// An upper bound of its size, at most an eighth too large: see [`bytes_max`](Location::bytes_max).
+    /// Size class: an upper bound on the size, at most an eighth too large. See [`bytes_max`](Location::bytes_max).
     pub class: u8,
 }
 
 impl Location {
-    /// Where a record of this many bytes lies that begins at this byte. Requires: both are multiples of 8.
+    /// The location of a record of size `bytes` at offset `byte`. Both must be multiples of 8.
     pub(super) fn new(segment: u32, byte: u64, bytes: usize) -> Location {
         assert!(byte.is_multiple_of(UNIT as u64) && bytes.is_multiple_of(UNIT), "records are aligned");
         let offset = u32::try_from(byte / UNIT as u64).expect("a segment is smaller than 32 GiB");
         Location { segment, offset, class: class(bytes) }
     }
 
-    /// The first byte of the record in its segment.
+    /// The record's byte offset in its segment.
     pub fn byte(self) -> u64 {
         u64::from(self.offset) * UNIT as u64
     }
 
-    /// The record has at most this many bytes.
+    /// An upper bound on the record's size.
     pub fn bytes_max(self) -> usize {
         class_bytes(self.class)
     }
@@ -36,12 +36,12 @@ impl Location {
 fn class(bytes: usize) -> u8 {
     let units = (bytes.div_ceil(UNIT) as u64).max(8);
     let exponent = units.ilog2() - 3;
-    // A fraction that rounds up to 8 is the next exponent with fraction 0: the sum says just that.
+    // A fraction that rounds up to 8 carries into the exponent.
     let class = u64::from(exponent) * 8 + units.div_ceil(1 << exponent) - 8;
     u8::try_from(class).expect("a record is smaller than the last class")
 }
 
-/// What a class stands for, in bytes: in units of 8, (8 + fraction) << exponent. Saturates at the largest possible record.
+/// The size of a class in bytes: `(8 + fraction) << exponent` units of 8, capped at the maximum record size.
 fn class_bytes(class: u8) -> usize {
     let units = (8 + u64::from(class & 7)) << (class >> 3);
     usize::try_from(units * UNIT as u64).unwrap_or(usize::MAX).min(crate::limits::RECORD_BYTES_MAX)

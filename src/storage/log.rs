@@ -1,8 +1,8 @@
-//! The log as the core sees it: records go in, batches for the disk come out. No I/O happens here.
+//! The sans-I/O write-ahead log (WAL): accepts records and produces batches for the disk.
 //!
-//! There is no timer: while a batch is being written, whatever is appended waits, and is the next batch (group commit). A
-//! batch never crosses the end of a segment: a full one ends with a seal and is synced, whatever the sync mode, before
-//! anything is written to the next. So the first record of a segment is proof that all before it was durable.
+//! Group commit needs no timer: records appended while one batch is being written form the next. A batch never crosses a segment
+//! boundary. In every sync mode, a full segment is sealed and synced before the next is written, so a segment's first record proves
+//! that all earlier records were durable.
 
 use super::disk::DiskError;
 use super::frame::{self, MARK_BYTES};
@@ -20,48 +20,48 @@ use crate::vclock::Start;
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The end of the log: appends to it, and knows how far it is written and durable.
+/// The WAL writer. Appends records and tracks the written and durable LSNs.
 #[derive(Debug)]
 pub struct Log {
     start: Start,
-    /// Its segments, and new ones in time.
+    /// The segment pool.
     pub(super) supply: Supply,
-    /// The segment that takes the next record.
+    /// The active segment.
     current: SegmentInfo,
-    /// Where in it.
+    /// Byte offset of the next record in the active segment.
     offset: u64,
-    /// What waits for the disk, in order: all but the last one end with a seal.
+    /// Unwritten batches, in order. All but the last end with a seal.
     pending: VecDeque<Chunk>,
     pending_bytes: usize,
     in_flight: Option<Flight>,
-    /// Bytes that have been appended since the start.
+    /// Bytes appended since startup.
     appended_bytes: u64,
-    /// The last record that was appended, or was there at the start.
+    /// LSN of the last appended or recovered record.
     last: Position,
     written: Position,
     durable: Position,
-    /// The last record that a mark is known to cover, or that needs none.
+    /// The last LSN that a mark proves durable, or that needs no mark.
     marked: Position,
     stop: Stop,
     failed: bool,
-    /// What was written last, and memory for what comes next.
+    /// The log tail cache, which also provides batch buffers.
     pub(super) recent: Recent,
 }
 
 #[derive(Debug)]
-/// A batch that is being collected. It begins with a mark, or is a seal alone.
+/// A batch under construction. It starts with a mark, or consists of a single seal.
 struct Chunk {
     segment: SegmentInfo,
     offset: u64,
     bytes: BytesMut,
     first: Position,
     last: Position,
-    /// The segment that its seal names, if it ends with one.
+    /// The next segment's ID, if the batch ends with a seal.
     sealed: Option<u32>,
 }
 
 #[derive(Debug)]
-/// A batch on its way.
+/// A batch being written.
 struct Flight {
     segment: u32,
     offset: u64,
@@ -73,34 +73,34 @@ struct Flight {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stop {
     Running,
-    /// No more appends; the clean mark comes when all before it is durable.
+    /// Appends have stopped. The clean mark follows once all earlier records are durable.
     Asked,
-    /// The clean mark is pending, on its way, or done.
+    /// The clean mark is pending, in flight or written.
     Marked,
 }
 
 impl Chunk {
-    /// The segment that must be ready before this is written: a seal names the next one, which must be there by then.
+    /// The segment that must be ready before this batch is written. A seal refers to the next segment, which must already exist.
     fn needs(&self) -> u32 {
         self.sealed.unwrap_or(self.segment.id)
     }
 }
 
-/// Where an appended record will lie.
+/// The LSN and location assigned to an appended record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Appended {
-    /// Its number in the log: what waits for it to be durable waits for this position.
+    /// The record is durable once the durable LSN reaches this value.
     pub position: Position,
-    /// Its place.
+    /// Its location on disk.
     pub location: Location,
 }
 
-/// How far the log has come.
+/// The log's written and durable LSNs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Progress {
-    /// Up to here it has been handed to the operating system.
+    /// The last LSN handed to the operating system.
     pub written: Position,
-    /// Up to here it survives a power cut.
+    /// The last LSN guaranteed to survive a power failure.
     pub durable: Position,
 }
 
@@ -108,22 +108,22 @@ pub struct Progress {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a record of {bytes} bytes is larger than the log takes ({RECORD_BYTES_MAX} bytes); split the value into several keys")]
 pub struct TooLarge {
-    /// What it would have taken.
+    /// The record's encoded size.
     pub bytes: usize,
 }
 
-/// Where a log goes on after recovery.
+/// The state from which the log resumes after recovery.
 pub(super) struct Resume {
     pub start: Start,
-    /// All segments, with the one to go on in and those ahead.
+    /// All segments, including those in `ready`.
     pub segments: Vec<SegmentInfo>,
-    /// The first record of each that has been begun.
+    /// The first LSN of each segment that has records.
     pub firsts: BTreeMap<u32, Position>,
-    /// The number of the newest segment of any kind.
+    /// The highest segment number, log or cold.
     pub newest: u32,
-    /// Ready and never written to: the log goes on in the first of them. Empty if the disk is full.
+    /// Prepared, unused segments; the log resumes in the first. Empty if the disk is full.
     pub ready: Vec<SegmentInfo>,
-    /// The last record that was recovered.
+    /// The last recovered LSN.
     pub last: Position,
     pub segment_bytes_min: u64,
     pub segment_bytes_max: u64,
@@ -146,7 +146,7 @@ impl Log {
             last,
             written: last,
             durable: last,
-            // A mark in the new segment says that all in the old ones was durable.
+            // Forces a mark in the new segment, which proves that the old segments were durable.
             marked: Position(0),
             stop: Stop::Running,
             failed: false,
@@ -154,20 +154,20 @@ impl Log {
         }
     }
 
-    /// Appends a record. It is on its way with the next batch; until then, and as long as that is under way,
-    /// [`peek`](Log::peek) shows it. Requires: no mark or seal (the log writes them), and not after [`stop`](Log::stop).
+    /// Adds a record to the next batch. [`peek`](Log::peek) can read it while it is pending or in flight. Panics for a mark or
+    /// seal, which the log writes itself, and after [`stop`](Log::stop).
     pub fn append(&mut self, record: &Record<'_>) -> Result<Appended, TooLarge> {
         assert!(!matches!(record, Record::Mark { .. } | Record::Seal { .. }), "the log writes marks and seals itself");
         self.append_by(|chunk, salt| frame::put_unplaced(chunk, record, salt))
     }
 
-    /// The same for most records: [`Record::Entry`] with nothing gone and no retry memory. `entry`: in two pieces.
+    /// Fast path of `append` for a [`Record::Entry`] without `gone` or `retry`. The two slices of `entry` are concatenated.
     #[inline]
     pub(super) fn append_entry(&mut self, partition: u16, key: &[u8], entry: [&[u8]; 2]) -> Result<Appended, TooLarge> {
         self.append_by(|chunk, _| frame::put_entry(chunk, (partition, 0), key, entry))
     }
 
-    /// Appends what `put` writes, and says how long it is.
+    /// Appends the record encoded by `put`, which returns its size.
     #[inline]
     fn append_by(&mut self, put: impl FnOnce(&mut BytesMut, u64) -> usize) -> Result<Appended, TooLarge> {
         assert!(self.stop == Stop::Running, "nothing is appended after a stop");
@@ -180,7 +180,7 @@ impl Log {
         self.place_elsewhere(begin, bytes)
     }
 
-    /// A record at the end of the last chunk is too large, or has no room in this segment: it goes into the next one.
+    /// Handles a just-encoded record that does not fit: rejects it if it is too large, and otherwise moves it to the next segment.
     #[cold]
     fn place_elsewhere(&mut self, begin: usize, bytes: usize) -> Result<Appended, TooLarge> {
         let chunk = self.open_chunk();
@@ -198,8 +198,8 @@ impl Log {
         Ok(self.place(begin, bytes))
     }
 
-    /// The next batch, if there is one and none is under way. `sync`: whether it is to be synced, and with it everything
-    /// before; with nothing to write, a mark alone is synced if anything before it is not durable yet.
+    /// The next batch, unless one is in flight. `sync` makes it and all earlier batches durable; if nothing is pending but earlier
+    /// records are unsynced, the batch is a single mark.
     pub fn take_write(&mut self, sync: bool) -> Option<LogWrite> {
         if self.in_flight.is_some() || self.failed {
             return None;
@@ -220,8 +220,8 @@ impl Log {
         Some(self.send(chunk, sync))
     }
 
-    /// A synced mark, if the last batch was synced and nothing was appended since. To be asked for when nothing has happened
-    /// for `limits::IDLE_MARK_MS`: without it a start could not tell damage of the last batch from a torn write.
+    /// A synced mark, if the last batch was synced and nothing has been appended since. Call after `limits::IDLE_MARK_MS` of
+    /// inactivity: without the mark, recovery cannot distinguish corruption of the last batch from a torn write.
     pub fn take_idle_mark(&mut self) -> Option<LogWrite> {
         if !self.needs_idle_mark() {
             return None;
@@ -230,14 +230,14 @@ impl Log {
         self.take_write(true)
     }
 
-    /// True if [`take_idle_mark`](Log::take_idle_mark) would have something to do.
+    /// True if [`take_idle_mark`](Log::take_idle_mark) has a mark to write.
     pub fn needs_idle_mark(&self) -> bool {
         let idle = self.in_flight.is_none() && self.pending.is_empty() && self.stop == Stop::Running && !self.failed;
         idle && self.durable == self.last && self.marked < self.last && self.current.id <= self.supply.ready()
     }
 
-    /// Takes in what became of a batch. After an error the log gives out nothing any more: the peer has to stop, since it cannot
-    /// know what the disk holds. Requires: `done` belongs to the batch under way.
+    /// Handles the completion of the in-flight batch, which `done` must match. After an error the log issues no more jobs and the
+    /// peer must stop, since the state of the disk is unknown.
     pub fn on_write_done(&mut self, done: LogDone) -> Result<Progress, DiskError> {
         let flight = self.in_flight.take().expect("a batch is under way");
         assert!(flight.last == done.last && flight.sync == done.sync, "the batch under way is the one that is done");
@@ -256,7 +256,7 @@ impl Log {
         Ok(self.progress())
     }
 
-    /// A segment that has to be prepared in the background, if there is one. One at a time; on a full disk, one a second.
+    /// The next segment to prepare in the background. One at a time, and once a second on a full disk.
     pub fn take_prepare(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<PrepareSegment> {
         if self.failed {
             return None;
@@ -265,101 +265,101 @@ impl Log {
         self.supply.take_prepare(monotonic_ms, wall_ms, is_half_full)
     }
 
-    /// The segments that are full, in order, each with the last record that may lie in it. So too one that has never been begun: the one before it may name it as
-    /// that in which the log goes on.
+    /// The segments before the active one, in order, each with the last LSN it may contain. Includes never-used segments, since the
+    /// preceding seal may refer to them.
     pub(super) fn full_segments(&self) -> impl Iterator<Item = (SegmentInfo, Position)> {
         self.supply.before(self.current.id)
     }
 
-    /// The segment that takes the next record.
+    /// The ID of the active segment.
     pub(super) fn current_segment(&self) -> u32 {
         self.current.id
     }
 
-    /// True if a record of the current segment is durable: without one nothing but the segment before it says how far the log has come.
+    /// True if the active segment has a durable record. Until then, only the previous segment shows where the log ends.
     pub(super) fn is_begun(&self) -> bool {
         self.supply.first_of(self.current.id).is_some_and(|first| first <= self.durable)
     }
 
-    /// The newest segment that is there, durably.
+    /// The newest segment, up to the active one, whose file is durable.
     pub(super) fn newest_ready(&self) -> u32 {
         self.current.id.min(self.supply.ready())
     }
 
-    /// Takes in that a segment is ready. A full disk is no error, since nothing is lost: see [`is_full`](Log::is_full). After any
-    /// other the peer has to stop.
+    /// Handles the result of preparing a segment. A full disk loses nothing and is not an error; see [`is_full`](Log::is_full).
+    /// After any other failure the peer must stop.
     pub fn on_prepared(&mut self, done: SegmentPrepared) -> Result<(), DiskError> {
         let result = self.supply.on_prepared(done);
         self.failed |= result.is_err();
         result
     }
 
-    /// True while the next segment cannot be prepared because the disk is full. What still fits is written; the owner refuses
-    /// new writes, and goes on asking [`take_prepare`](Log::take_prepare).
+    /// True while a full disk prevents preparing the next segment. Records that still fit are written; the caller rejects new
+    /// writes and keeps polling [`take_prepare`](Log::take_prepare).
     pub fn is_full(&self) -> bool {
         self.supply.is_full()
     }
 
-    /// When [`take_prepare`](Log::take_prepare) tries a full disk again, in monotonic milliseconds.
+    /// When [`take_prepare`](Log::take_prepare) retries on a full disk, in monotonic milliseconds.
     pub fn next_try(&self) -> Option<u64> {
         self.supply.next_try().filter(|_| !self.failed)
     }
 
-    /// Begins a clean stop: no more appends. What is pending is written and synced, then a mark that says that this start
-    /// stopped cleanly; [`is_stopped`](Log::is_stopped) tells when that is durable.
+    /// Begins a clean shutdown and forbids further appends. Pending records are written and synced, followed by a clean mark;
+    /// [`is_stopped`](Log::is_stopped) reports when that is durable.
     pub fn stop(&mut self) {
         if self.stop == Stop::Running {
             self.stop = Stop::Asked;
         }
     }
 
-    /// True when the mark of a clean stop is durable.
+    /// True once the clean-shutdown mark is durable.
     pub fn is_stopped(&self) -> bool {
         self.stop == Stop::Marked && self.durable == self.last
     }
 
-    /// How far the log has come.
+    /// The written and durable LSNs.
     pub fn progress(&self) -> Progress {
         Progress { written: self.written, durable: self.durable }
     }
 
-    /// The last record that was appended.
+    /// The LSN of the last appended record.
     pub fn last(&self) -> Position {
         self.last
     }
 
-    /// Bytes that wait for the disk or are on their way to it; the owner refuses work above `limits::LOG_PENDING_BYTES_MAX`.
+    /// Bytes pending or in flight. The caller rejects work above `limits::LOG_PENDING_BYTES_MAX`.
     pub fn pending_bytes(&self) -> usize {
         self.pending_bytes + self.in_flight.as_ref().map_or(0, |flight| flight.bytes.len())
     }
 
-    /// Memory taken by what waits for the disk or is on its way to it, and by the buffer for what comes next (bytes).
+    /// Memory used by pending and in-flight batches and spare buffers.
     pub(super) fn buffer_bytes(&self) -> usize {
         let pending: usize = self.pending.iter().map(|chunk| chunk.bytes.capacity()).sum();
         pending + self.in_flight.as_ref().map_or(0, |flight| flight.bytes.len()) + self.recent.free_bytes()
     }
 
-    /// True while what is to be written next waits for a segment that is not ready.
+    /// True while the next batch is blocked on a segment that is not ready.
     pub fn waits_for_segment(&self) -> bool {
         self.pending.front().is_some_and(|front| front.needs() > self.supply.ready())
     }
 
-    /// True if a record of so many bytes can be written into the segments that are ready.
+    /// True if the ready segments have space for a record of this size.
     pub fn has_room_for(&self, bytes: u64) -> bool {
         self.current.id <= self.supply.ready() && (self.room() >= bytes || self.supply.is_next_ready())
     }
 
-    /// True while a batch is under way.
+    /// True while a batch is in flight.
     pub fn is_writing(&self) -> bool {
         self.in_flight.is_some()
     }
 
-    /// Bytes of records that have been appended since the start.
+    /// Record bytes appended since startup.
     pub(super) fn appended_bytes(&self) -> u64 {
         self.appended_bytes
     }
 
-    /// The bytes of a record that has not been written yet, or not long ago, for [`Record::read`]; `None`: ask the disk.
+    /// The bytes of an unwritten or recently written record, for [`Record::read`]. `None` if it must be read from disk.
     pub fn peek(&self, location: Location) -> Option<&[u8]> {
         let rest = self.recent.at(location).or_else(|| self.unwritten(location))?;
         let size = frame::size(rest, rest.len() as u64).expect("a location is that of a record");
@@ -378,13 +378,14 @@ impl Log {
         })
     }
 
-    /// The job that reads a record. Requires: the location came from this log.
+    /// The job that reads a record. `location` must belong to this log.
     pub fn read_job(&self, ticket: u64, location: Location) -> ReadRecord {
         let segment = self.supply.get(location.segment).expect("a location names a segment of this store");
         ReadRecord { ticket, location, segment }
     }
 
-    /// The job that looks a segment through, as far as it is durable. None if there is no such segment, or the log is being stopped.
+    /// The job that scans the durable part of a segment for corruption. `None` if the segment does not exist or the log is
+    /// stopping.
     pub fn survey_job(&self, segment: u32) -> Option<SurveySegment> {
         let later: Vec<_> = self.supply.from(segment + 1).collect();
         let is_followed = later.first().is_some_and(|later| later.id == segment + 1);
@@ -400,12 +401,12 @@ impl Log {
         })
     }
 
-    /// True if it takes records.
+    /// True if the log accepts appends.
     pub fn is_running(&self) -> bool {
         self.stop == Stop::Running
     }
 
-    /// The chunk that takes the next record; a new one begins with a mark.
+    /// The chunk for the next record. A new chunk starts with a mark.
     #[inline]
     fn open_chunk(&mut self) -> &mut Chunk {
         if self.pending.back().is_none_or(|chunk| chunk.sealed.is_some()) {
@@ -438,7 +439,7 @@ impl Log {
         self.place(begin, bytes);
     }
 
-    /// Gives the record at the end of the last chunk its position, its place and its checksum.
+    /// Assigns an LSN, location and checksum to the last record of the last chunk.
     #[inline(always)]
     fn place(&mut self, begin: usize, bytes: usize) -> Appended {
         let chunk = self.pending.back_mut().expect("the record is in it");
@@ -458,12 +459,12 @@ impl Log {
         self.current.size - self.offset
     }
 
-    /// Ends the current segment, and goes on in the next, which is made for a record of this many bytes if it is not made yet.
+    /// Seals the active segment and switches to the next. If that is not planned yet, it is sized to fit a record of `bytes`.
     fn seal(&mut self, bytes: usize) {
         if self.pending.back().is_none_or(|chunk| chunk.sealed.is_some()) {
             self.begin_chunk();
         }
-        // The seal is a record, too.
+        // The seal consumes an LSN too.
         let next = self.supply.go_on(Position(self.last.0 + 2), bytes);
         self.append_own(&Record::Seal { durable: self.durable, next: next.id });
         self.pending.back_mut().expect("the seal is in it").sealed = Some(next.id);
@@ -471,7 +472,7 @@ impl Log {
         self.offset = HEADER_BYTES;
     }
 
-    /// Sets off a chunk: now it is known what is durable before it.
+    /// Puts a chunk in flight, filling in its leading mark now that the durable LSN is known.
     fn send(&mut self, mut chunk: Chunk, sync: bool) -> LogWrite {
         let sync = sync || chunk.sealed.is_some();
         let clean = self.stop == Stop::Marked && self.pending.is_empty() && chunk.sealed.is_none();
@@ -484,7 +485,7 @@ impl Log {
             chunk.bytes[..MARK_BYTES].copy_from_slice(&bytes);
         }
         if alone {
-            // Nobody waits for a mark or a seal, so that it needs no further mark.
+            // No ack depends on a lone mark or seal, so it needs no further mark.
             self.marked = chunk.last;
         }
         self.pending_bytes -= chunk.bytes.len();

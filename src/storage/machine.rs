@@ -1,4 +1,4 @@
-//! A store with its disk, for tests: what a driver does for a store, one job after the other; and steps that try all that can be done to one.
+//! Test harness: a store on an in-memory disk with a synchronous driver, and generated steps that exercise its operations.
 
 use crate::message::{MemberRecord, SyncMode};
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
@@ -21,9 +21,9 @@ pub const WALL_MS: u64 = 1_700_000_000_000;
 pub struct Machine {
     pub disk: MemoryDisk,
     pub files: OpenFiles<MemoryDisk>,
-    /// Background jobs that the store waits for.
+    /// Background jobs issued but not yet executed.
     under_way: Vec<DiskJob>,
-    /// There may be so many of them.
+    /// Maximum number of outstanding background jobs.
     pub side_by_side: usize,
     pub store: Store,
     pub ms: u64,
@@ -72,25 +72,25 @@ impl Machine {
         machine
     }
 
-    /// From now on compaction begins when so many bytes are garbage, and looks at a small part of a segment at a time.
+    /// Sets the garbage threshold for compaction, and makes compaction work in small pieces.
     pub fn compact_from(&mut self, bytes: u64) {
         (self.bounds.compaction_bytes_min, self.bounds.compaction_piece_bytes) = (bytes, 1_000);
         self.store.set_bounds(self.bounds);
     }
 
-    /// From now on a round of images is made in so many bytes of log.
+    /// Sets the log bytes per checkpoint round.
     pub fn checkpoint_from(&mut self, bytes: u64) {
         self.bounds.checkpoint_bytes_min = bytes;
         self.store.set_bounds(self.bounds);
     }
 
-    /// From now on keys go from memory when nobody has asked for any of their partition for a second.
+    /// Enables unloading of partitions after one idle second.
     pub fn unload(&mut self) {
         (self.bounds.unload_after_ms, self.bounds.unload_bytes_min) = (1_000, 1);
         self.store.set_bounds(self.bounds);
     }
 
-    /// Nobody asks for anything for a while. Says how many partitions have no keys in memory then.
+    /// Idles for a while and returns the number of unloaded partitions.
     pub fn rest(&mut self) -> usize {
         for _ in 0..20 {
             self.settle();
@@ -100,20 +100,20 @@ impl Machine {
         self.store.tables.partitions.iter().filter(|partition| !partition.is_loaded()).count()
     }
 
-    /// All keys are in memory again.
+    /// Loads all partitions.
     pub fn load(&mut self) {
         while !self.store.ensure_all_loaded() {
             self.work(1);
         }
     }
 
-    /// Time passes.
+    /// Advances the clock.
     pub fn sleep(&mut self, ms: u64) {
         self.ms += ms;
         self.store.on_wake();
     }
 
-    /// One that comes up on this disk.
+    /// Opens a store on the given disk.
     pub fn on(disk: MemoryDisk, seed: u64) -> (Machine, Found) {
         let (store, found) = open(&disk, seed);
         (
@@ -131,14 +131,14 @@ impl Machine {
         )
     }
 
-    /// Writes the log, and does nothing else.
+    /// Flushes the log without running background jobs.
     pub fn write(&mut self) {
         while let Some(job) = self.store.take_log_write(self.ms) {
             self.store.on_disk(execute(&self.disk, &mut self.files, job));
         }
     }
 
-    /// Does at most so many jobs; all there are, if it may.
+    /// Runs up to `jobs` disk jobs.
     pub fn work(&mut self, jobs: usize) {
         for _ in 0..jobs {
             self.ms += 1_000;
@@ -147,7 +147,7 @@ impl Machine {
             let job = match self.store.take_log_write(self.ms) {
                 Some(write) => write,
                 None if self.under_way.is_empty() => return,
-                // The oldest is not always done first, and does not wait for long, whatever the rhythm of the others.
+                // Complete jobs out of order, in an aperiodic pattern that cannot starve the oldest.
                 None => self.under_way.remove((self.ms / 1_000).count_ones() as usize % 2 % self.under_way.len()),
             };
             self.store.on_disk(execute(&self.disk, &mut self.files, job));
@@ -165,7 +165,7 @@ impl Machine {
         self.store.on_disk(done);
     }
 
-    /// Does something to the store, and reads what it takes for that.
+    /// Runs `act`, reading uncached records and retrying as needed.
     pub fn again<T>(&mut self, mut act: impl FnMut(&mut Store) -> Result<T, StoreError>) -> Option<T> {
         loop {
             match act(&mut self.store) {
@@ -224,7 +224,7 @@ impl Machine {
                 self.again(|store| store.take(partition, &key, &entry, (kind < 3).then_some(&retry)));
             }
             6 => {
-                // What it has seen beside that, the clock has not.
+                // A context dot that is not in the partition clock.
                 let unseen: Seen = [Dot { counter: foreign.counter + 70_000, ..foreign }].into_iter().collect();
                 let dot = self.store.mint(partition, 2);
                 let second = Dot { counter: dot.counter + 1, ..dot };
@@ -274,7 +274,7 @@ impl Machine {
     }
 }
 
-/// All that a store holds, whatever of it came from images.
+/// A dump of the store's state that does not depend on which parts were loaded from a checkpoint.
 pub fn state(store: &Store) -> String {
     let mut text = format!("{:?}\n", store.tables.membership);
     for (index, place) in store.tables.partitions.iter().enumerate() {
@@ -318,7 +318,7 @@ pub fn steps(count: usize) -> impl Strategy<Value = Vec<(u8, u8, u16)>> {
     vec((0..24u8, any::<u8>(), 0..2_000u16), count / 2..count)
 }
 
-/// A store with images of everything, and something behind them.
+/// A store with a complete checkpoint and further records after it.
 pub fn with_images() -> Machine {
     let mut machine = Machine::new(3);
     for number in 0..400u16 {

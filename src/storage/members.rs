@@ -1,7 +1,7 @@
-//! What this store remembers of the members: what each has said of itself last, as far as it matters after a restart.
+//! Persists the parts of each member's latest gossip record that are needed after a restart.
 //!
-//! Of each member the newest record counts, and it only moves forward. One that makes no sense is passed over: its member is looked for where
-//! it was when the cluster was formed, and says anew who it is.
+//! A record is only ever replaced by a newer one. Invalid records are skipped: the member is then dialled at its bootstrap address
+//! and announces itself again.
 
 use super::record::{ENDED_BYTES, MemberNote, Record};
 use super::store::Store;
@@ -18,7 +18,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Takes in what stands in the log. The error says for people what is wrong with it.
+    /// Replays a member record. The error describes the invalid field.
     pub(super) fn replay(&mut self, note: &MemberNote<'_>) -> Result<(), String> {
         let record = decoded(note)?;
         if self.records.get(&record.member).is_none_or(|known| record.supersedes(known)) {
@@ -27,7 +27,7 @@ impl Members {
         Ok(())
     }
 
-    /// The same, and people are told of what makes no sense.
+    /// Like `replay`, but logs a warning for an invalid record.
     pub(super) fn replay_or_tell(&mut self, note: &MemberNote<'_>) {
         if let Err(reason) = self.replay(note) {
             tracing::warn!(
@@ -44,13 +44,13 @@ impl Members {
 }
 
 impl Store {
-    /// What is remembered of the members, this store's own among them.
+    /// The stored member records, including the local member's.
     pub fn members(&self) -> impl Iterator<Item = &MemberRecord> {
         self.members.iter()
     }
 
-    /// Remembers what a member says of itself, if it is news that matters after a restart: where it is, which start it is in, under which actor
-    /// it writes and wrote. The store's own start stands in its identity. Nothing stands on the record, so nobody waits for it.
+    /// Stores a newer member record if it changes the address, generation, actor or ended actors. The local generation is already
+    /// in the identity. Nothing depends on this record's durability, so no sync is requested.
     pub fn remember_member(&mut self, record: &MemberRecord) {
         let own = record.member == self.identity.member;
         let matters = |record: &MemberRecord| {
@@ -69,7 +69,7 @@ impl Store {
     }
 }
 
-/// Hands over a record in the form of the log.
+/// Calls `take` with the log representation of `record`.
 pub(super) fn with_note(record: &MemberRecord, take: impl FnOnce(MemberNote<'_>)) {
     let ended = |ended: &EndedActor| ended.actor.0.to_le_bytes().into_iter().chain(ended.last.0.to_le_bytes()).collect::<Vec<u8>>();
     let ended: Vec<u8> = record.ended.iter().flat_map(ended).collect();
@@ -78,7 +78,7 @@ pub(super) fn with_note(record: &MemberRecord, take: impl FnOnce(MemberNote<'_>)
     take(MemberNote { member, actor, start, nonce, incarnation, name, address, ended: &ended });
 }
 
-/// Reads what [`with_note`] made. The error says for people what is wrong.
+/// Inverse of [`with_note`]. The error describes the invalid field.
 pub(super) fn decoded(note: &MemberNote<'_>) -> Result<MemberRecord, String> {
     let text = |what: &str, bytes: &[u8], max: usize| match std::str::from_utf8(bytes) {
         Ok(text) if text.len() <= max => Ok(text.to_string()),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_comes_back_as_it_was_and_only_moves_forward() {
+    fn the_newest_record_wins_in_any_replay_order() {
         let records = [record(9, 0, "10.0.0.4:7400"), record(9, 1, "10.0.0.5:7400"), record(10, 0, "10.0.0.6:7400")];
         let newest = records[2].clone();
         for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0], [2, 0, 1]] {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_passed_over_and_what_was_known_stays() {
+    fn an_invalid_record_is_skipped_and_the_previous_one_kept() {
         let known = record(9, 0, "10.0.0.4:7400");
         let mut members = Members::default();
         replay(&mut members, &known);

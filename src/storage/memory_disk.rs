@@ -1,4 +1,4 @@
-//! A disk in memory that never fails, but that it may be full. What a crash does to a disk is the simulator's subject.
+//! An in-memory disk whose only fault is running out of space. The simulator models crashes.
 
 use crate::storage::{Call, Disk, DiskError, Mode, Reason};
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 #[derive(Clone, Default, Debug)]
 pub(crate) struct MemoryDisk {
     files: Arc<RwLock<BTreeMap<String, Vec<u8>>>>,
-    /// All files together have room for so many bytes; 0: for any number.
+    /// Total capacity in bytes; 0 means unlimited.
     capacity: Arc<AtomicU64>,
 }
 
@@ -19,12 +19,12 @@ impl MemoryDisk {
 }
 
 impl MemoryDisk {
-    /// From now on there is no room for anything more, or there is.
+    /// Switches between no free space and unlimited capacity.
     pub(crate) fn set_full(&self, is_full: bool) {
         self.set_capacity(u64::from(is_full));
     }
 
-    /// From now on all files together have room for so many bytes; 0: for any number.
+    /// Sets the total capacity; 0 means unlimited.
     pub(crate) fn set_capacity(&self, bytes: u64) {
         self.capacity.store(bytes, Ordering::Relaxed);
     }
@@ -43,32 +43,32 @@ impl MemoryDisk {
         self.with(|files| files.get_mut(path).expect("a file")[at] ^= 0x10);
     }
 
-    /// The names of all files that begin so, and their bytes.
+    /// The paths and contents of all files with this path prefix.
     pub(crate) fn files(&self, begin: &str) -> Vec<(String, Vec<u8>)> {
         self.with(|files| files.iter().filter(|(name, _)| name.starts_with(begin)).map(|(n, b)| (n.clone(), b.clone())).collect())
     }
 
-    /// Removes all files that begin so.
+    /// Removes all files with this path prefix.
     pub(crate) fn forget(&self, begin: &str) {
         self.with(|files| files.retain(|name, _| !name.starts_with(begin)));
     }
 
-    /// Puts a file there.
+    /// Creates or replaces a file.
     pub(crate) fn put(&self, path: &str, bytes: Vec<u8>) {
         self.with(|files| drop(files.insert(path.into(), bytes)));
     }
 
-    /// All that there is.
+    /// A snapshot of all files.
     pub(crate) fn clone_files(&self) -> BTreeMap<String, Vec<u8>> {
         self.with(|files| files.clone())
     }
 
-    /// Puts that back.
+    /// Restores a snapshot.
     pub(crate) fn restore(&self, sound: &BTreeMap<String, Vec<u8>>) {
         self.with(|files| files.clone_from(sound));
     }
 
-    /// Forgets everything.
+    /// Removes all files.
     pub(crate) fn wipe(&self) {
         self.with(BTreeMap::clear);
     }
@@ -98,7 +98,7 @@ impl Disk for MemoryDisk {
 
     fn read_at(&self, file: &String, offset: u64, into: &mut [u8]) -> Result<usize, DiskError> {
         Ok(self.with(|files| {
-            // One that has been removed since it was opened has no bytes any more.
+            // A file removed after it was opened reads as empty.
             let rest = files.get(file).and_then(|bytes| bytes.get(offset as usize..)).unwrap_or_default();
             let count = rest.len().min(into.len());
             into[..count].copy_from_slice(&rest[..count]);

@@ -1,8 +1,8 @@
-//! Known damage: a key's record that cannot be read any more. Its place in the trie still says which state it was, by its hash, and of a
-//! plain value which dot; the other owners are asked for it, and what they have is written down anew.
+//! Online corruption repair. When a key's record is unreadable, its trie slot still has the state's hash and, for a plain value,
+//! the dot. The state is fetched from the other owners and rewritten.
 //!
-//! So that the next start can pass over the bad bytes, the segment is then looked through: other keys that lie in them are healed too, whatever
-//! else may lie there and is known in memory is written anew, and last a note of it.
+//! So that recovery can skip the corrupt range, the segment is then scanned and the other affected keys are repaired. Any metadata
+//! the range may have held is rewritten from memory, and finally a repair record (`Record::Healed`) is appended.
 
 use super::gap::{Gap, Reached, SegmentSurveyed, SurveySegment};
 use super::healed::digest;
@@ -17,99 +17,99 @@ use crate::vclock::{Dot, Entry, Seen, Version};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A record that cannot be read, and what is known of it all the same.
+/// The in-memory metadata of an unreadable record.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Lost {
-    /// Where it lies.
+    /// The record's location.
     pub location: Location,
     /// The hash of the state that it holds.
     pub hash: u64,
     /// Its dot, if it is a plain value.
     pub dot: Option<Dot>,
-    /// What had been seen of the partition when it was found to be lost.
+    /// The partition clock when the corruption was detected.
     pub clock: Seen,
 }
 
-/// Damage on its way to being healed.
+/// Corruption repair state.
 #[derive(Debug, Default)]
 pub(super) struct Mending {
-    /// Segments to be looked through, once what has been written anew is durable up to there.
+    /// Segments to scan, each once the rewritten data is durable up to the given LSN.
     due: BTreeMap<u32, Position>,
-    /// A slice of one is being looked through.
+    /// True while a scan job is in flight.
     pub is_surveying: bool,
-    /// The one of which there is more to look at, how far that has come, and what is bad in it.
+    /// The unfinished scan: segment, cursor and corrupt ranges so far.
     survey: Option<(u32, Reached, Vec<Gap>)>,
-    /// How what nobody has met yet is found.
+    /// The background scrub, which finds corruption that no read has hit.
     pub scrub: Scrub,
-    /// Bad places of which no note has been written yet.
+    /// Corrupt ranges without a repair record yet.
     open: BTreeSet<Gap>,
-    /// Keys that lay in them when they were found.
+    /// Keys that were in the `open` ranges when those were found.
     keys: Vec<(PartitionId, Bytes)>,
-    /// Those of which one has been written.
+    /// Corrupt ranges with a repair record.
     healed: BTreeSet<Gap>,
-    /// The last note of them, or a record behind it.
+    /// An LSN at or after the last repair record.
     noted: Position,
-    /// Records of which nobody else had all: what they lie in is never said to be healed.
+    /// Records that other owners could not fully restore. Their ranges are never marked repaired.
     given_up: Vec<Location>,
 }
 
 impl Mending {
-    /// With the bad places of which the log says that they have been healed, up to this record.
+    /// Starts with the ranges that the log marks as repaired up to LSN `noted`.
     pub(super) fn new(healed: BTreeSet<Gap>, noted: Position) -> Mending {
         Mending { healed, noted, ..Mending::default() }
     }
 
-    /// True if no damage is being looked for that a read or a scrub has met, or healed.
+    /// True if no repair or repair scan is pending or running.
     pub(super) fn is_idle(&self) -> bool {
         self.due.is_empty() && !self.is_surveying && self.survey.is_none() && self.open.is_empty()
     }
 
-    /// True if no bad place of the log is being looked at, and a start that knows what the log says up to this record meets none.
+    /// True if no corrupt range is being handled, and replay from after `reflected` would encounter none.
     pub(super) fn is_settled(&self, reflected: Position) -> bool {
         self.due.is_empty() && !self.is_surveying && self.open.is_empty() && self.noted <= reflected
     }
 
-    /// A segment is not there any more.
+    /// Discards the state of a dropped segment.
     pub(super) fn forget(&mut self, segment: u32) {
         self.due.remove(&segment);
         self.healed.retain(|gap| gap.segment != segment);
         self.given_up.retain(|location| location.segment != segment);
     }
 
-    /// True if a bad place is being healed, or has been.
+    /// True if the range is repaired or under repair.
     pub(super) fn knows(&self, gap: &Gap) -> bool {
         self.open.contains(gap) || self.healed.contains(gap)
     }
 
-    /// A segment is to be looked through, once the log is durable up to this position.
+    /// Schedules a segment scan for when the log is durable up to `position`.
     pub(super) fn want_survey(&mut self, segment: u32, position: Position) {
         self.due.insert(segment, position);
     }
 
-    /// The bad places of which a note has been written.
+    /// The corrupt ranges that have a repair record.
     pub(super) fn healed(&self) -> &BTreeSet<Gap> {
         &self.healed
     }
 }
 
 impl Store {
-    /// What is known of a key's record without reading it; none if the key is not live here.
+    /// The in-memory metadata of a key's record; `None` if the key is not live here.
     pub fn lost(&self, partition: PartitionId, key: &[u8]) -> Option<Lost> {
         let (location, dot) = self.tables.glance(partition, key)?;
         let hash = self.tables.partition(partition).trie().get(key)?.hash;
         Some(Lost { location, hash, dot, clock: self.clock(partition).clone() })
     }
 
-    /// True if these versions are just what the lost record holds, byte for byte.
+    /// True if these versions hash to exactly the state of the unreadable record.
     pub fn is_lost_state(&self, key: &[u8], lost: &Lost, versions: &[Version]) -> bool {
         let entry = Entry::new(versions.to_vec(), Seen::new());
         !versions.is_empty() && self.tables.leaf_hash(key, &entry) == lost.hash
     }
 
-    /// Writes the state of a key anew in the place of a record that cannot be read; its explicit context is known without that record.
-    /// None, and nothing is done, if another record has taken its place meanwhile.
+    /// Replaces a key's unreadable record with `versions` and the in-memory explicit context. Does nothing and returns `None` if
+    /// the record has since been replaced.
     ///
-    /// Requires: the clock has seen the dots of the versions.
+    /// The partition clock must already contain the versions' dots.
     pub fn mend(&mut self, partition: PartitionId, key: &Bytes, lost: &Lost, versions: Vec<Version>) -> Option<Position> {
         if self.tables.location(partition, key) != Some(lost.location) {
             return None;
@@ -120,24 +120,25 @@ impl Store {
         Some(position)
     }
 
-    /// What lay in a bad place has been written anew at this position: once that is durable, its segment is looked through.
+    /// Schedules a scan of a corrupt record's segment for when its replacement at `position` is durable.
     pub(super) fn look_through(&mut self, lost: Location, position: Position) {
         if is_cold(lost.segment) {
             return self.compaction.suspect(lost.segment);
         }
-        // Of one in a place that is known to be bad there is nothing to find out.
+        // A known corrupt range needs no second scan.
         if !self.mending.open.iter().any(|gap| gap.holds(lost)) {
             self.mending.want_survey(lost.segment, position);
             self.want_sync(position);
         }
     }
 
-    /// What a lost record held may be nowhere else: the next start is to refuse the place, so that somebody looks at it.
+    /// Marks a record as unrepairable. Its data may exist nowhere else, so recovery must reject the range and bring it to the
+    /// operator's attention.
     pub fn give_up(&mut self, lost: Location) {
         self.mending.given_up.push(lost);
     }
 
-    /// The next slice of a segment to be looked through.
+    /// The next repair scan job.
     pub(super) fn take_survey(&mut self) -> Option<SurveySegment> {
         if self.mending.is_surveying || self.mending.scrub.is_under_way {
             return None;
@@ -160,12 +161,12 @@ impl Store {
         Some(job)
     }
 
-    /// A slice of a segment has been looked through. When that was the last one: the keys whose records are bad.
+    /// Handles a scanned slice. After the last slice, returns the keys with corrupt records.
     pub(super) fn on_surveyed(&mut self, done: SegmentSurveyed) -> Vec<(PartitionId, Bytes)> {
         self.mending.is_surveying = false;
         let (.., mut gaps) = self.mending.survey.take().unwrap_or((0, Reached::default(), Vec::new()));
         match done.result {
-            // It has gone meanwhile, and so have the records that lay in it.
+            // The segment has since been dropped, along with its records.
             _ if self.log.survey_job(done.segment).is_none() => return Vec::new(),
             Ok(found) => {
                 gaps.extend(found.gaps);
@@ -186,7 +187,7 @@ impl Store {
         self.mending.keys.clone()
     }
 
-    /// True if the record of a key, or of what is kept of it for its owners, lies in a bad place.
+    /// True if the key's entry or hint record is in a corrupt range.
     pub fn is_in_gap(&self, place: &(PartitionId, Bytes)) -> bool {
         let of_hint = self.tables.hints.get(place).map(|hint| hint.location);
         let mut lies = self.tables.location(place.0, &place.1).into_iter().chain(of_hint);
@@ -197,7 +198,7 @@ impl Store {
         self.compaction.is_damaged(location.segment) || self.mending.open.iter().any(|gap| gap.holds(location))
     }
 
-    /// The keys and hints whose records lie in such places. Looks at all of them: rare enough.
+    /// The keys whose entry or hint location matches. Scans the whole index, which is acceptable because it is rare.
     pub(super) fn keys_at(&self, is_meant: impl Fn(Location) -> bool) -> Vec<(PartitionId, Bytes)> {
         let hints = self.tables.hints.iter().filter(|(_, hint)| is_meant(hint.location));
         let mut found: Vec<(PartitionId, Bytes)> = hints.map(|(place, _)| place.clone()).collect();
@@ -213,10 +214,10 @@ impl Store {
         found
     }
 
-    /// Writes a note of each bad place in which nothing lies any more that counts. True if it has written one.
+    /// Appends a repair record for each corrupt range that no longer holds live data. Returns true if it appended any.
     ///
-    /// What the place may have held beside keys and hints is known whole, and is written anew before the note. A start that passes over the place comes
-    /// to what the store holds now, or refuses.
+    /// Everything other than entries and hints is fully in memory and is rewritten first. Recovery that skips the range either
+    /// reaches the current state or fails.
     pub fn close_gaps(&mut self) -> bool {
         if self.mending.open.is_empty() || !self.log.is_running() {
             return false;
@@ -249,12 +250,12 @@ impl Store {
         true
     }
 
-    /// The digest of all that the store holds and that its log has to bring back.
+    /// A digest of the state that replay must restore.
     pub fn digest(&self) -> u64 {
         digest(&self.tables, &self.fences)
     }
 
-    /// Clocks, standings, promises, and what the members have said of themselves: as they are now.
+    /// Logs the current clocks, completeness states, fences and member records.
     fn append_all_but_entries(&mut self) {
         for partition in (0..self.tables.partitions.len()).map(|index| PartitionId(index as u16)) {
             let place = self.tables.partition(partition);

@@ -1,4 +1,4 @@
-//! What a peer keeps: the log, its segments and records, recovery, and the disk underneath.
+//! The storage engine: the write-ahead log, its segments and records, recovery, and the disk interface.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 

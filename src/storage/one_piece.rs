@@ -1,12 +1,12 @@
-//! Bytes that are shared and lie beside the count of those who share them.
+//! `Bytes` with data and refcount in one allocation.
 
 use bytes::Bytes;
 
-/// More bytes than these lie elsewhere than the count.
+/// Larger data is allocated separately from its refcount.
 pub(super) const ONE_PIECE_BYTES_MAX: usize = 1_008;
 
-/// A copy of some bytes. Up to a KiB they lie in one piece of memory with the count of those who hold them: who reads them counts himself first, and
-/// would else wait for memory twice.
+/// Copies `bytes`. Up to about 1 KiB, data and refcount share an allocation: a reader increments the refcount first and would
+/// otherwise take two cache misses.
 pub(super) fn in_one_piece(bytes: &[u8]) -> Bytes {
     fn piece<const N: usize>(bytes: &[u8]) -> Bytes {
         let mut piece = [0; N];
@@ -15,8 +15,8 @@ pub(super) fn in_one_piece(bytes: &[u8]) -> Bytes {
         whole.truncate(bytes.len());
         whole
     }
-    // With the count each takes so many lines of the processor's caches, 64 bytes each: sizes that an allocator has. Eight bytes less, since it may ask for
-    // up to seven more than it was asked for, to align what it gives.
+    // With the refcount, each size fills a number of 64-byte cache lines that matches an allocator size class. Eight bytes are left
+    // spare because the allocator may add up to seven for alignment.
     match (bytes.len() + 2 * size_of::<usize>()).div_ceil(64) {
         1 => piece::<48>(bytes),
         2 => piece::<112>(bytes),
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_is_what_came_at_every_length() {
+    fn the_copy_equals_the_input_at_every_length() {
         let bytes: Vec<u8> = (0..2_000u32).map(|n| (n * 7 + n / 256) as u8).collect();
         for length in 0..bytes.len() {
             assert_eq!(in_one_piece(&bytes[..length]), bytes[..length]);

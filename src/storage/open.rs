@@ -1,4 +1,4 @@
-//! Opening a store's log: the same sequence under the server and under the simulator.
+//! The log's startup sequence, shared by the server and the simulator.
 
 use super::checkpoint::IMAGE_DIR;
 use super::disk::{Disk, DiskError, Reason};
@@ -18,76 +18,76 @@ use crate::vclock::{Actor, Start};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 
-/// Where a person finds what was moved aside.
+/// Directory where discarded files are kept for inspection.
 pub(super) const QUARANTINE_DIR: &str = "quarantine";
 
-/// What opening needs to be told.
+/// Options for opening a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OpenOptions {
-    /// The wall clock, in milliseconds since 1970.
+    /// The current time in Unix milliseconds.
     pub wall_ms: u64,
-    /// From which ids and salts are drawn. Requires: another one at each start.
+    /// Seed for IDs and salts. Must differ on every startup.
     pub seed: u64,
-    /// The size of the first segment after a start (bytes).
+    /// Size of the first segment after startup.
     pub segment_bytes_min: u64,
-    /// The size up to which segments double (bytes).
+    /// Segment sizes double up to this limit.
     pub segment_bytes_max: u64,
-    /// A log that is damaged, or that other peers have refused as an old copy, is moved aside, and the store goes on with a new actor and
-    /// what could be read. Without it such a log is an error.
+    /// Quarantines a log that is corrupt or that peers rejected as a stale copy, and continues with a new actor and the salvaged
+    /// data. Without this option such a log is an error.
     pub quarantine: bool,
 }
 
 impl OpenOptions {
-    /// With the usual sizes of segments.
+    /// Options with the default segment sizes.
     pub fn new(wall_ms: u64, seed: u64) -> OpenOptions {
         OpenOptions { wall_ms, seed, segment_bytes_min: SEGMENT_BYTES_MIN, segment_bytes_max: SEGMENT_BYTES_MAX, quarantine: false }
     }
 }
 
-/// A log that is ready.
+/// A recovered log, ready for appends.
 pub struct Opened {
-    /// To append to.
+    /// The log writer.
     pub log: Log,
-    /// Who the store is; its start number is that of this start.
+    /// The store's identity, with the new generation.
     pub identity: Identity,
-    /// The start before this one; `None` if this is the first.
+    /// The previous generation; `None` on first startup.
     pub previous: Option<Start>,
-    /// True if that start stopped cleanly as the last thing that it did: then it has used no dot that is not in the log.
+    /// True if the previous generation shut down cleanly, so that every dot it used is in the log.
     pub stopped_cleanly: bool,
-    /// What was found.
+    /// The recovery report.
     pub recovered: Recovered,
 }
 
 /// Why a log could not be opened.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The disk refused.
+    /// An I/O error.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// It is not known who the store is.
+    /// The identity cannot be read.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// There is a log, and no identity.
+    /// A log exists without an identity.
     #[error(
         "NODE.0 and NODE.1 are missing or damaged, but there is a log ({0}); put a copy of NODE.0 or NODE.1 back, or move the folder aside and take its place with an empty one: `henge serve --replace MEMBER --from ADDR`"
     )]
     Nameless(String),
-    /// All start numbers are used up.
+    /// Generation numbers are exhausted.
     #[error("the start number of this store cannot grow any more; move the folder aside and start the peer empty")]
     Starts,
-    /// No readable record of a damaged log says who the members are.
+    /// A corrupt log has no readable membership record.
     #[error(
         "what can be read of the log does not say who the members of the cluster are; move the folder aside and take its place with an \
          empty one: `henge serve --replace {0} --from ADDR`, with the address of a running peer"
     )]
     MembersLost(MemberId),
-    /// The list of members makes no sense.
+    /// The membership list is invalid.
     #[error("the list of members makes no sense: {0}")]
     Members(String),
-    /// Who is to be replaced is no member.
+    /// The member to replace is not in the cluster.
     #[error("member {0} cannot be replaced: {1}")]
     NoMember(MemberId, String),
-    /// The folder that is to take a member's place has a member of its own.
+    /// The replacement's data directory already belongs to another member.
     #[error("the folder is that of member {0}, so it cannot take the place of member {1}: give an empty one with --dir")]
     Occupied(MemberId, MemberId),
     /// The log cannot be recovered.
@@ -95,10 +95,10 @@ pub enum OpenError {
     Recovery(#[from] RecoveryError),
 }
 
-/// Opens the log in a folder: who am I, one more start, what is there, and a segment to go on in.
+/// Loads the identity, starts a new generation, recovers the log and prepares a segment for appends.
 ///
-/// All of the log is read, whatever a checkpoint says. Requires: nobody else uses the folder (the file disk holds a lock). The visitor is told every record, in order; if an error is
-/// returned, whatever it has gathered is worth nothing.
+/// Reads the whole log, ignoring checkpoints, and passes every record to `visitor` in order. On error, discard anything the visitor
+/// collected. Requires exclusive use of the data directory (the file-backed disk holds a lock).
 pub fn open<D: Disk>(
     disk: &D,
     options: &OpenOptions,
@@ -111,20 +111,21 @@ pub fn open<D: Disk>(
     complete(disk, options, begun, recovered)
 }
 
-/// A start that has begun: it has its number, and the log is not read yet.
+/// Startup state after the generation is assigned and before the log is read.
 pub(super) struct Begun {
     pub identity: Identity,
     previous: Option<Start>,
     random: ChaCha8Rng,
 }
 
-/// Begins a start: the folders, the identity, what is left of earlier starts, and a log begun anew if it is to be.
+/// The first phase of startup: creates directories, advances the generation, clears leftover files, and rebuilds the log if
+/// requested.
 pub(super) fn begin<D: Disk>(disk: &D, options: &OpenOptions) -> Result<Begun, OpenError> {
     let mut random = ChaCha8Rng::seed_from_u64(options.seed);
     for dir in [LOG_DIR, COLD_DIR, IMAGE_DIR, TMP_DIR, QUARANTINE_DIR] {
         disk.make_dir(dir)?;
     }
-    // A name may be there and not be durable: that of a segment or a slot whose maker died before it synced the folder.
+    // A crash before a directory sync can leave a segment or identity slot visible but not durable.
     disk.sync_dir("")?;
     disk.sync_dir(LOG_DIR)?;
     let (previous, identity) = begin_start(disk, options, &mut random)?;
@@ -137,11 +138,11 @@ pub(super) fn begin<D: Disk>(disk: &D, options: &OpenOptions) -> Result<Begun, O
     Ok(Begun { identity, previous, random })
 }
 
-/// Ends a start, once the log has been read: a segment to go on in, and both slots of the identity.
+/// The last phase of startup, after replay: prepares the active segment and updates both identity slots.
 pub(super) fn complete<D: Disk>(disk: &D, options: &OpenOptions, begun: Begun, recovered: Recovered) -> Result<Opened, OpenError> {
     let Begun { identity, previous, mut random } = begun;
     let (segments, ready) = segments_to_go_on(disk, &recovered, options, &mut random)?;
-    // The second slot takes the start number too. And from now on the log is known to have this segment.
+    // Record this segment in the identity, so that recovery can detect its loss.
     let segment = ready.first().map_or(identity.segment, |segment| segment.id);
     let identity = store_identity(disk, Identity { segment, ..identity })?;
     let log = Log::resume(Resume {
@@ -159,7 +160,7 @@ pub(super) fn complete<D: Disk>(disk: &D, options: &OpenOptions, begun: Begun, r
     Ok(Opened { log, identity, previous, stopped_cleanly, recovered })
 }
 
-/// Loads or makes the identity, and raises its start number, durably. Gives back the start before, too.
+/// Loads or creates the identity and durably advances its generation. Also returns the previous generation.
 fn begin_start<D: Disk>(disk: &D, options: &OpenOptions, random: &mut ChaCha8Rng) -> Result<(Option<Start>, Identity), OpenError> {
     let loaded = load_identity(disk)?;
     let identity = match loaded {
@@ -183,14 +184,14 @@ fn new_identity(random: &mut ChaCha8Rng) -> Identity {
     Identity::new(member, Actor(random.next_u64()))
 }
 
-/// The number of the newest segment of any kind; 0: there is none.
+/// The highest segment number, log or cold; 0 if there is none.
 pub(super) fn newest_segment<D: Disk>(disk: &D) -> Result<u32, DiskError> {
     let of_log = disk.list(LOG_DIR)?.iter().filter_map(|name| parse_file_name(name)).max();
     Ok(of_log.max(cold_segments(disk)?.last().copied().map(number)).unwrap_or(0))
 }
 
-/// All segments, and those of them that can be written to: what was prepared and never used, else a new one. On a full disk there may be
-/// none: the log then starts in disk-full mode and creates its segment once there is space.
+/// Returns all segments and the writable ones: those prepared but never used, or else a new one. On a full disk there may be none;
+/// the log then starts in disk-full mode and creates its segment once there is space.
 fn segments_to_go_on<D: Disk>(
     disk: &D,
     recovered: &Recovered,

@@ -1,4 +1,4 @@
-//! Opening a store on a full disk, and after a refusal.
+//! Opening a store on a full disk, and after peers rejected it as a stale copy.
 
 use crate::storage::machine::{Machine, law, state, steps};
 use crate::storage::store_refusal;

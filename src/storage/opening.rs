@@ -20,39 +20,40 @@ use crate::message::{Position, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use std::collections::BTreeSet;
 
-/// How a store is to be opened.
+/// Options for opening a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoreOptions {
-    /// How its log is synced.
+    /// The log's sync mode.
     pub sync: SyncMode,
-    /// Bytes of records kept in memory for reads.
+    /// Size limit of the record cache.
     pub cache_bytes: usize,
-    /// How its log is opened.
+    /// Options for opening the log.
     pub log: OpenOptions,
 }
 
-/// Bounds of a store that it meets only when a disk or the memory is full, or many are down: smaller ones are met in a rehearsal, too.
+/// Limits normally reached only when disk or memory is full or many peers are down. Tests and the simulator lower them to reach
+/// those cases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoreBounds {
-    /// What it keeps for owners that are down, in bytes of its records.
+    /// Maximum total size of hint records.
     pub hint_bytes_max: u64,
-    /// The same, in keys.
+    /// Maximum number of hinted keys.
     pub hints_max: usize,
-    /// Bytes that may wait for a full disk before it refuses what other peers send.
+    /// Bytes that may be queued on a full disk before writes from other peers are rejected.
     pub waiting_bytes_full: usize,
-    /// Images of all that it holds are made in so many bytes of log, or more.
+    /// Minimum log bytes per full checkpoint round.
     pub checkpoint_bytes_min: u64,
-    /// So many bytes of records that have been replaced are let be, whatever is live; more while it is written to.
+    /// Garbage tolerated regardless of live size. More is tolerated under write load.
     pub compaction_bytes_min: u64,
-    /// Compaction looks through so many bytes at a time.
+    /// Bytes that compaction scans at a time.
     pub compaction_piece_bytes: usize,
-    /// The longest pause between two slices of the disk that are looked through for damage (milliseconds).
+    /// The longest pause between two scrub slices.
     pub scrub_pause_ms_max: u64,
-    /// Keys of a partition go from memory when nobody has asked for any for so long (milliseconds).
+    /// Idle time after which a partition is unloaded.
     pub unload_after_ms: u64,
-    /// Those of one that takes less memory stay (bytes).
+    /// Partitions using less memory than this are never unloaded.
     pub unload_bytes_min: usize,
-    /// Memory that the whole process may take.
+    /// Memory limit for the whole process.
     pub memory_bytes: usize,
 }
 
@@ -73,35 +74,35 @@ impl Default for StoreBounds {
     }
 }
 
-/// What was found when a store was opened.
+/// A summary of recovery at startup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Found {
     /// Records replayed.
     pub records: u64,
-    /// Bytes cut from a torn end.
+    /// Bytes discarded from a torn tail.
     pub cut_bytes: u64,
-    /// True if the last start stopped cleanly.
+    /// True if the previous shutdown was clean.
     pub was_clean: bool,
-    /// True if images of a checkpoint were read, and of the log only what they lack.
+    /// True if a checkpoint was loaded and only later records were replayed.
     pub has_images: bool,
-    /// True if something of the checkpoint was not believed. No crash leads to that, only damage does.
+    /// True if part of the checkpoint was rejected. Only corruption causes this, never a crash.
     pub is_checkpoint_hurt: bool,
-    /// Partitions that were begun anew, incomplete, since their images are bad and the log does not reach back to its beginning.
+    /// Partitions reset to incomplete because their checkpoint files are corrupt and the start of the log is gone.
     pub lost_partitions: usize,
 }
 
-/// Why a store could not be opened. Nothing on the disk was changed but the start number.
+/// Why a store could not be opened. Nothing on disk has changed except the generation.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum StoreOpenError {
     /// The log could not be opened.
     #[error(transparent)]
     Log(#[from] super::OpenError),
-    /// A record has a right checksum and makes no sense.
+    /// A record has a valid checksum but invalid contents.
     #[error(
         "{0}; it may have been written by a newer version of henge: start that one, or move the folder aside and start the peer empty"
     )]
     Senseless(String),
-    /// The identity names a cluster of which the log knows nothing.
+    /// The identity has a cluster ID, but the log has no membership record.
     #[error(
         "NODE.0 and NODE.1 name a cluster of which the log knows nothing: the log is not this peer's, or has lost its beginning. Put the right \
          log/ back, or move the folder aside and take its place with an empty one: `henge serve --replace {0} --from ADDR`"
@@ -110,7 +111,7 @@ pub enum StoreOpenError {
 }
 
 impl Store {
-    /// Opens a store: takes a new start and replays the log. Blocks.
+    /// Opens a store: starts a new generation and replays the log. Blocks.
     pub fn open<D: Disk>(disk: &D, options: &StoreOptions) -> Result<(Store, Found), StoreOpenError> {
         let begun = begin(disk, &options.log)?;
         let Replayed { mut replay, recovered, manifest, wear, is_checkpoint_hurt } =
@@ -128,7 +129,7 @@ impl Store {
         let tables = replay.tables.unwrap_or_default();
         let has_images = manifest.is_some();
         let images = manifest.map(|manifest| wear.usable_images(manifest)).unwrap_or_default();
-        // Other numbers than those that opening draws from the same seed.
+        // Use a different random stream from the one that opening the log derives from this seed.
         let seed = options.log.seed.rotate_left(32) ^ u64::from_le_bytes(*b"HENGECHK");
         let checkpoints = Checkpoints::new(images, replay.lags, (next, opened.recovered.bytes, seed));
         let compaction = Compaction::new(cold_segments(disk, &tables).map_err(OpenError::from)?, !seed);
@@ -167,11 +168,11 @@ impl Store {
         Ok((store, Found { records, cut_bytes, was_clean, has_images, is_checkpoint_hurt, lost_partitions }))
     }
 
-    /// Keeps what is remembered of clients' writes, unless it is too old.
+    /// Restores the dedup records that have not expired.
     fn remember(&mut self, retries: Vec<(PartitionId, RetryNote)>, wall_ms: u64) {
         for (partition, mut note) in retries {
             if note.wall_ms.saturating_add(RETRY_MEMORY_MS) > wall_ms {
-                // Not the author of whatever dot of the entry has this count: others count from 1 too.
+                // The actor cannot be inferred from the entry's dots, since other actors may use the same counter.
                 note.first.actor = self.identity.actor;
                 let covered = coded(&note.covered);
                 self.checkpoints.retries.push(partition, &note.record(&covered));
@@ -180,7 +181,7 @@ impl Store {
         }
     }
 
-    /// From now on these bounds, in the place of the usual ones.
+    /// Overrides the default limits.
     pub fn set_bounds(&mut self, bounds: StoreBounds) {
         self.tables.hints.set_bounds(bounds.hint_bytes_max, bounds.hints_max);
         self.room.waiting_bytes_max = bounds.waiting_bytes_full;
@@ -192,7 +193,7 @@ impl Store {
     }
 }
 
-/// The cold segments of a store. One that is needed and not there is among them: whoever asks for a record in it finds it damaged.
+/// The store's cold segments, including referenced ones whose files are missing. Reads from those report corruption.
 fn cold_segments<D: Disk>(disk: &D, tables: &Tables) -> Result<Vec<ColdSegment>, RecoveryError> {
     let mut found = cold::find(disk)?;
     let is_missing = |id: &u32| is_cold(*id) && found.iter().all(|segment| segment.info.id != *id);

@@ -1,4 +1,4 @@
-//! What a peer holds of one partition: its trie, its clock, and the few contexts that the clock has not swallowed yet.
+//! A partition's in-memory state: its trie, its clock, and the few explicit contexts that the clock does not yet subsume.
 
 use super::Expiry;
 use super::standing::Standing;
@@ -12,38 +12,38 @@ use std::collections::BTreeMap;
 /// One partition of a store. Nothing in here is shared with another partition.
 #[derive(Debug, Default)]
 pub(super) struct Partition {
-    /// The live keys; none while they are unloaded.
+    /// The live keys; empty while unloaded.
     trie: Trie,
-    /// While they are in their image alone: number and sum, and the memory that stays theirs (bytes).
+    /// While unloaded: the key count and Merkle hash, and the bytes of memory reserved for reloading.
     unloaded: Option<(Summary, usize)>,
-    /// Somebody has asked for its keys since that was last looked at.
+    /// True if its keys were accessed since the last unload check.
     pub is_used: bool,
     /// Every dot that has been seen here.
     pub clock: Seen,
-    /// Where the clock that was last taken over from another owner stands in the log. What an entry shows as seen and gone may come from it.
+    /// LSN of the last clock merged from another owner. Reads depend on it, since it may be what marks a dot as deleted.
     pub clock_at: Position,
-    /// Keys with an explicit context: what they have seen that the clock has not. Live keys and deleted ones alike.
+    /// Explicit contexts of live and deleted keys: the dots in a key's causal context that are not in the clock.
     pub contexts: BTreeMap<Bytes, Seen>,
-    /// What they took when they were stripped last, and all that have come since (bytes, about).
+    /// Approximate memory of `contexts`: its size at the last strip plus all insertions since.
     context_bytes: usize,
-    /// Keys with versions that expire. None of them is missing, and most stores have none.
+    /// Every key with an expiring version. Empty in most stores.
     pub expiries: BTreeMap<Bytes, Expiry>,
-    /// How whole it is.
+    /// Whether this replica is complete.
     pub standing: Standing,
-    /// Dots issued in this start. Never set back within it (rule `drop_counter`).
+    /// Dots issued in this generation. Never reset within it (mutant `drop_counter`).
     issued: u32,
-    /// How many of them were issued before this copy of the partition began.
+    /// The value of `issued` when the partition was last reset.
     issued_before: u32,
 }
 
 impl Partition {
-    /// The live keys. Requires: they are loaded (`Store::ensure_loaded`).
+    /// The live keys. Panics if unloaded; see `Store::ensure_loaded`.
     #[inline]
     pub fn trie(&self) -> &Trie {
         self.loaded().expect(LOADED)
     }
 
-    /// The same, to be changed.
+    /// Mutable access to the live keys. Panics if unloaded.
     #[inline]
     pub fn trie_mut(&mut self) -> &mut Trie {
         assert!(self.is_loaded(), "{LOADED}");
@@ -56,7 +56,7 @@ impl Partition {
         self.is_loaded().then_some(&self.trie)
     }
 
-    /// What there is of them in memory: nothing while they are unloaded. For who only looks ahead.
+    /// The trie, which is empty while unloaded. Only for prefetching.
     #[inline]
     pub fn at_hand(&self) -> &Trie {
         &self.trie
@@ -68,18 +68,18 @@ impl Partition {
         self.unloaded.is_none()
     }
 
-    /// Number and sum of its live keys, in memory or not.
+    /// The key count and Merkle hash, available even while unloaded.
     pub fn summary(&self) -> Summary {
         self.unloaded.map_or_else(|| Summary { count: self.trie.len(), sum: self.trie.sum() }, |(summary, _)| summary)
     }
 
-    /// Lets its keys go from memory. Requires: its image has all of them.
+    /// Frees the trie. The checkpoint file must be up to date.
     pub fn unload(&mut self) {
         self.unloaded = Some((self.summary(), self.trie.bytes()));
         self.replace_trie(Trie::new());
     }
 
-    /// Takes its keys back. False if they are others than those that went.
+    /// Installs a reloaded trie. Returns false if it does not match the one that was unloaded.
     pub fn load(&mut self, trie: Trie) -> bool {
         let is_same = self.unloaded.is_some() && self.summary() == trie.summary(&[]);
         if is_same {
@@ -89,13 +89,13 @@ impl Partition {
         is_same
     }
 
-    /// Puts a trie in the place of the one that is there: no place in that holds in this one.
+    /// Replaces the trie, invalidating lookup hints into the old one.
     pub fn replace_trie(&mut self, mut trie: Trie) {
         trie.succeed(&self.trie);
         self.trie = trie;
     }
 
-    /// Takes the place of another one of which nothing is held.
+    /// Prepares to replace the empty partition `before`, invalidating lookup hints into it.
     pub fn succeed(&mut self, before: &Partition) {
         self.trie.succeed(&before.trie);
     }
@@ -111,7 +111,7 @@ impl Partition {
         Dot { actor, counter: start.base() | u64::from(first) }
     }
 
-    /// Dots that this start can still issue.
+    /// Dots that this generation can still issue.
     pub fn dots_left(&self) -> u32 {
         ISSUED_MAX - self.issued
     }
@@ -121,18 +121,18 @@ impl Partition {
         self.issued = self.issued.max(ISSUED_MAX.saturating_sub(left));
     }
 
-    /// The last dot that was issued in this start before this copy of the partition began: what came after it this copy has seen all of.
+    /// The last dot issued in this generation before the partition was last reset. This replica has seen all later ones.
     pub fn began_behind(&self, actor: Actor, start: Start) -> Dot {
         Dot { actor, counter: start.base() | u64::from(self.issued_before) }
     }
 
-    /// Counters go on from where the clock says. Right only for a store that forgets nothing: this is what breaks the rule `no_start`.
+    /// Resumes the dot counter from the clock, for the mutant `no_start`. This would be correct only if a store never lost writes.
     pub fn go_on(&mut self, actor: Actor, start: Start) {
         let own = self.clock.intervals(actor).iter().filter(|interval| interval.last > start.base());
         self.issued = own.map(|interval| (interval.last - start.base()) as u32).max().unwrap_or(0);
     }
 
-    /// Forgets everything but how many dots were issued: they may live on elsewhere, and a dot names one value.
+    /// Resets everything except the dot counter: issued dots may survive elsewhere, and a dot must identify one value.
     pub fn clear(&mut self) {
         let issued = if is_broken(Rule::DropCounter) { 0 } else { self.issued };
         let mut trie = Trie::new();
@@ -143,7 +143,7 @@ impl Partition {
     /// Replaces the explicit context of a key.
     pub fn set_context(&mut self, key: &Bytes, context: Seen) {
         if !context.is_empty() {
-            // A copy: the key may be a slice of a large buffer.
+            // Copy the key to avoid pinning a large buffer.
             self.context_bytes += context_bytes(key, &context);
             self.contexts.insert(Bytes::copy_from_slice(key), context);
         } else if !self.contexts.is_empty() {
@@ -151,7 +151,7 @@ impl Partition {
         }
     }
 
-    /// Drops from all contexts what the clock has seen meanwhile, and forgets the empty ones.
+    /// Removes the clock's dots from all contexts and drops those that become empty.
     pub fn strip_contexts(&mut self) {
         let (clock, mut bytes) = (&self.clock, 0);
         self.contexts.retain(|key, context| {
@@ -162,24 +162,24 @@ impl Partition {
         self.context_bytes = bytes;
     }
 
-    /// Memory taken by keys, versions and contexts (bytes, about). Expiries are counted in `Tables`. Unloaded keys count as well: else new ones would take
-    /// their room, and they could not come back.
+    /// Approximate memory of keys, versions and contexts; `Tables` accounts for expiries. Includes unloaded keys, or new keys could
+    /// use up the memory needed to reload them.
     pub fn bytes(&self) -> usize {
         self.unloaded.map_or_else(|| self.trie.bytes(), |(_, bytes)| bytes) + self.context_bytes
     }
 
-    /// The same of keys and versions alone, as far as they are in memory.
+    /// Memory currently used by the trie.
     pub fn trie_bytes(&self) -> usize {
         self.trie.bytes()
     }
 }
 
-/// One below the maximum, so that the first dot of an empty run still belongs to this start.
+/// One below the maximum, so that the first dot of an empty run still belongs to this generation.
 const ISSUED_MAX: u32 = u32::MAX - 1;
 
 const LOADED: &str = "the keys of a partition are loaded before anybody looks for one";
 
-/// What the explicit context of a key takes, its place in the map and its allocations included.
+/// Memory of one explicit context, including map and allocation overhead.
 fn context_bytes(key: &[u8], context: &Seen) -> usize {
     const PLACE_BYTES: usize = 256;
     PLACE_BYTES + key.len() + context.interval_count() * size_of::<Interval>()
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dots_run_on_within_a_start() {
+    fn dots_are_consecutive_within_a_generation() {
         let (mut partition, actor) = (Partition::default(), Actor(7));
         let first = partition.mint(actor, Start(5), 3);
         assert_eq!(first.counter, Start(5).base() + 1);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_dropped_is_forgotten_and_its_dots_are_not_issued_again() {
+    fn clearing_resets_the_clock_but_does_not_reuse_dots() {
         let (mut partition, actor) = (Partition::default(), Actor(7));
         let first = partition.mint(actor, Start(5), 3);
         partition.clock.insert(first);

@@ -1,4 +1,4 @@
-//! What a store tells: entries, dots, lists of keys; and on which position of the log that stands.
+//! The store's read path: entries, dots and key listings, and the LSNs that reads depend on.
 
 use super::tables::{PLAIN, location_of};
 use super::trie::{Place, Scan, Slot, Trie, Walk, go_together};
@@ -15,7 +15,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 
-/// Where a key was found, if it was. To be asked with is always right, and quicker as long as no other key has come to its partition or gone from it.
+/// A lookup hint for a key. Safe to use even when stale; it speeds up access until a key is added to or removed from the partition.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Whereabouts {
     /// The partition of the key, if it has been looked up.
@@ -29,13 +29,13 @@ struct Sought<'a> {
     partition: Option<PartitionId>,
     trie: &'a Trie,
     key: &'a [u8],
-    /// Its value is read, too.
+    /// Whether the value will be read too.
     is_read: bool,
 }
 
 impl Store {
-    /// Looks these keys up, and the values of some of them, for those who will ask for them one after the other in a moment: then all of it is in the
-    /// processor's caches. Says of each where it is; what is none is nowhere, and of an empty one only the partition is told.
+    /// Prefetches a batch of keys, and the values of those flagged, into the CPU cache. Returns one lookup hint per item: an empty
+    /// one for `None`, and only the partition for an empty key.
     pub fn look_ahead<'a>(&'a self, of: impl Iterator<Item = Option<(PartitionId, &'a [u8], bool)>>) -> Vec<Whereabouts> {
         let nowhere = Sought { partition: None, trie: const { &Trie::new() }, key: &[], is_read: false };
         let sought = |(partition, key, is_read): (PartitionId, &'a [u8], bool)| {
@@ -45,7 +45,7 @@ impl Store {
         let mut keys: SmallVec<[Sought<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
         keys.extend(of.map(|key| key.map_or(nowhere, sought)));
         keys.iter().for_each(|key| key.trie.fetch());
-        // Filled where it stands: what is collected is moved once more.
+        // Fill in place; `collect` would cost an extra move.
         let mut walks: SmallVec<[Walk<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
         walks.extend(keys.iter().map(|Sought { trie, key, .. }| trie.walk_to(key)));
         go_together(&mut walks);
@@ -63,14 +63,14 @@ impl Store {
         for (location, is_read) in &locations {
             match is_read {
                 true => self.in_memory(*location).into_iter().for_each(fetch_bytes),
-                // Who writes takes it out of the cache.
+                // A write will touch the cached entry to evict it.
                 false => self.cache.peek(*location).and_then(<[u8]>::first).into_iter().for_each(fetch),
             }
         }
         found
     }
 
-    /// What the tables have of a key, and where, if that has a place. `found`: where it was found before.
+    /// A key's slot and, if available, its position in the trie. Uses the lookup hint `found` if still valid.
     #[inline]
     pub(super) fn slot_at(&self, partition: PartitionId, key: &[u8], found: Whereabouts) -> Option<(Slot, Option<Place>)> {
         let trie = self.tables.partition(partition).trie();
@@ -80,8 +80,8 @@ impl Store {
         }
     }
 
-    /// What most keys hold: one plain version. What is known of it, its value, and what has to be durable before they may be told. None if the key holds
-    /// anything else, or its record is not in memory: then [`Store::read`] says more.
+    /// Fast path for a key with a single plain version. Returns its metadata, its value, and the LSN that must be durable before
+    /// responding. `None` for any other key or an uncached record; fall back to [`Store::read`].
     pub fn read_plain(&mut self, partition: PartitionId, key: &[u8], found: Whereabouts) -> Option<(Plain, Bytes, Position)> {
         let (slot, _) = self.slot_at(partition, key, found)?;
         let location = location_of(Some(slot).filter(|slot| slot.flags & PLAIN != 0)?);
@@ -91,18 +91,18 @@ impl Store {
         Some((plain, value, self.relied_on(partition, location)))
     }
 
-    /// The bytes of a record that is kept for reads.
+    /// A record's bytes from the record cache or the log tail cache.
     fn in_memory(&self, location: Location) -> Option<&[u8]> {
         let recent = || self.log.recent.at(location).map(|rest| &rest[..rest.len().min(location.bytes_max())]);
         self.cache.peek(location).or_else(recent)
     }
 
-    /// What a key holds, and what has to be durable before it may be told. The context is explicit, not filled.
+    /// A key's entry and the LSN that must be durable before responding. The context is explicit, not filled from the clock.
     pub fn read(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Position), StoreError> {
         self.read_with_hash(partition, key).map(|(entry, position, _)| (entry, position))
     }
 
-    /// The same, and the hash of the live state (`vclock::leaf_hash`); 0: there is none.
+    /// Like `read`, but also returns the hash of the live state (`vclock::leaf_hash`), or 0 if the key is absent.
     pub fn read_with_hash(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Position, u64), StoreError> {
         let Some(slot) = self.tables.partition(partition).trie().get(key) else {
             let (entry, position) = self.absent(partition, key);
@@ -117,7 +117,7 @@ impl Store {
         Ok((Entry::new(versions, self.tables.context(partition, key)), self.relied_on(partition, location), slot.hash))
     }
 
-    /// What a key holds, with the values left out where that saves reading the record.
+    /// Like `read`, but omits the value where that avoids reading the record.
     pub fn read_dots(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Position), StoreError> {
         match self.tables.glance(partition, key) {
             None => Ok(self.absent(partition, key)),
@@ -128,7 +128,8 @@ impl Store {
         }
     }
 
-    /// If the live state of a key has this hash, and there is one: what has to be durable before that may be told.
+    /// Serves a digest read. If the key is live and its state has this hash, returns the LSN that must be durable before
+    /// responding.
     pub fn agrees(&self, partition: PartitionId, key: &[u8], hash: u64) -> Option<Position> {
         if hash == 0 {
             return None;
@@ -137,8 +138,8 @@ impl Store {
         Some(self.relied_on(partition, location_of(slot)))
     }
 
-    /// Keys with a prefix, after a key, in order, over some partitions: at most `limit` of them, and whether there are more. What has
-    /// expired and is not dropped yet is among them.
+    /// Lists up to `limit` keys with `prefix` after `after`, in order across `partitions`, and whether more follow. Includes
+    /// expired keys that have not been dropped yet.
     pub fn list(&self, partitions: &[u16], prefix: &[u8], after: &[u8], limit: usize) -> (Vec<Listed>, bool) {
         self.list_while(partitions, prefix, after, |listed| listed.len() < limit)
     }
@@ -165,7 +166,7 @@ impl Store {
         let partitions = partitions.iter().map(|partition| PartitionId(*partition)).filter(|partition| self.tables.has(*partition));
         let places: Vec<_> = partitions.map(|partition| self.tables.partition(partition)).collect();
         let mut scans: Vec<_> = places.iter().map(|place| place.trie().scan(prefix, after)).collect();
-        // The next key of each partition, the least of them on top.
+        // A min-heap of each partition's next key.
         let next = |scan: &mut Scan<'_>, at| scan.next_key().map(|(key, slot)| Reverse((key.to_vec(), at, slot.hash)));
         let mut heads: BinaryHeap<_> = scans.iter_mut().enumerate().filter_map(|(at, scan)| next(scan, at)).collect();
         let mut listed = Vec::new();
@@ -193,7 +194,7 @@ impl Store {
         (Entry::new(Vec::new(), self.tables.context(partition, key)), position)
     }
 
-    /// What has to be durable before anybody relies on what a key holds, and on what it is said to have seen.
+    /// The LSN at which both a key's record and the clock that completes its context are durable.
     fn relied_on(&self, partition: PartitionId, location: Location) -> Position {
         self.position_of(location).max(self.tables.partition(partition).clock_at)
     }

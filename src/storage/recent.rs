@@ -1,41 +1,41 @@
-//! What was written to the log last, in memory as it lies on the disk: most of what is read was written not long ago.
+//! The log tail cache: the latest batches in their on-disk form, since most reads are of recently written data.
 //!
-//! So a write costs the cache nothing, neither a copy of its own nor a place in a table: what is read again gets one then. Batches stay in the buffers in which
-//! they were made, one behind the other, and the buffers of the oldest are used again.
+//! A write thus needs neither a copy nor a slot in the record cache; an entry gets those when it is read. Batches stay back to back
+//! in the buffers they were built in, and the oldest buffers are recycled.
 
 use super::Location;
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 
-/// The last batches of the log, and the memory in which the next ones are made.
+/// The latest log batches, and buffers for the next ones.
 #[derive(Debug)]
 pub(super) struct Recent {
     /// Oldest first.
     batches: VecDeque<Batch>,
-    /// Memory that they take.
+    /// Memory used by `batches`.
     bytes: usize,
     bytes_max: usize,
-    /// What is left of the buffer in which the last batch was made.
+    /// The unused remainder of the last batch's buffer.
     rest: BytesMut,
-    /// A whole buffer, of batches that are forgotten: fresh memory costs more than filling it.
+    /// A buffer reclaimed from evicted batches. Obtaining fresh memory costs more than filling it.
     spare: BytesMut,
 }
 
 #[derive(Debug)]
 struct Batch {
     segment: u32,
-    /// Where in the segment it begins (bytes).
+    /// Byte offset in the segment.
     offset: u64,
     bytes: Bytes,
 }
 
-/// The size of a buffer, if no batch is larger: some batches of a busy store.
+/// Default buffer size, enough for several batches under load. A larger batch grows its buffer.
 const BUFFER_BYTES: usize = 1 << 20;
-/// There is room for so many at least.
+/// Buffers are sized so that at least this many fit in the cache.
 const BUFFERS_MIN: usize = 8;
-/// A batch is begun in what is left of a buffer if that is one in so many bytes of it: to go on in another one costs a copy of what is there.
+/// A batch starts in a buffer's remainder only if more than 1/n of it is left, since outgrowing it costs a copy.
 const REST_SHARE: usize = 8;
-/// A buffer larger than this is not used again (bytes): one giant batch must not hold its memory for ever.
+/// Larger buffers are not recycled, so that one huge batch cannot pin its memory forever.
 const SPARE_BYTES_MAX: usize = 4 << 20;
 
 impl Recent {
@@ -43,29 +43,29 @@ impl Recent {
         Recent { batches: VecDeque::new(), bytes: 0, bytes_max: 0, rest: BytesMut::new(), spare: BytesMut::new() }
     }
 
-    /// Memory that the batches take (bytes).
+    /// Memory used by cached batches.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Memory for those that come (bytes).
+    /// Buffer capacity held for future batches.
     pub fn free_bytes(&self) -> usize {
         self.rest.capacity() + self.spare.capacity()
     }
 
-    /// From now on it takes so many bytes, and forgets what is too much.
+    /// Sets the size limit and evicts any excess.
     pub fn set_bytes_max(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
         self.make_room();
     }
 
-    /// Lets the oldest batches go until the others are few enough.
+    /// Evicts the oldest batches until the cache is within its limit.
     fn make_room(&mut self) {
         while self.bytes > self.bytes_max
             && let Some(batch) = self.batches.pop_front()
         {
             self.bytes -= batch.bytes.len() + size_of::<Batch>();
-            // The last one that lies in a buffer brings all of it back.
+            // Evicting the last batch in a buffer reclaims the whole buffer.
             if let Ok(mut buffer) = batch.bytes.try_into_mut() {
                 buffer.clear();
                 let is_whole = buffer.try_reclaim(self.buffer_bytes());
@@ -80,7 +80,7 @@ impl Recent {
         BUFFER_BYTES.min(self.bytes_max / BUFFERS_MIN)
     }
 
-    /// Memory for a batch.
+    /// A buffer for the next batch.
     pub fn buffer(&mut self) -> BytesMut {
         let rest = std::mem::take(&mut self.rest);
         if rest.capacity() > self.buffer_bytes() / REST_SHARE {
@@ -92,7 +92,7 @@ impl Recent {
         }
     }
 
-    /// A batch is complete. The next one begins in what is left of its buffer.
+    /// Freezes a finished batch and keeps the rest of its buffer for the next one.
     pub fn complete(&mut self, mut buffer: BytesMut) -> Bytes {
         let is_giant = buffer.capacity() > SPARE_BYTES_MAX;
         let batch = buffer.split().freeze();
@@ -102,14 +102,14 @@ impl Recent {
         batch
     }
 
-    /// This batch has been written to a segment, at this place.
+    /// Caches a batch that has been written at this segment and offset.
     pub fn push(&mut self, segment: u32, offset: u64, bytes: Bytes) {
         self.bytes += bytes.len() + size_of::<Batch>();
         self.batches.push_back(Batch { segment, offset, bytes });
         self.make_room();
     }
 
-    /// What was written at a place, and behind it.
+    /// The cached bytes from `location` to the end of its batch.
     pub fn at(&self, location: Location) -> Option<&[u8]> {
         let place = (location.segment, location.byte());
         let behind = self.batches.partition_point(|batch| (batch.segment, batch.offset) <= place);
@@ -126,7 +126,7 @@ mod tests {
         Location { segment, offset: byte / 8, class: 0 }
     }
 
-    /// A batch as the log makes one.
+    /// Builds a batch the way the log does.
     fn batch(recent: &mut Recent, bytes: &[u8]) -> Bytes {
         let mut buffer = recent.buffer();
         buffer.extend_from_slice(bytes);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_last_is_found_where_it_lies_and_the_oldest_goes_first() {
+    fn batches_are_found_by_location_and_evicted_oldest_first() {
         let mut recent = Recent::new();
         let none = batch(&mut recent, &[1; 80]);
         recent.push(1, 64, none);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_giant_batch_has_left_is_given_back() {
+    fn an_oversized_buffer_is_not_retained() {
         let mut recent = Recent::new();
         recent.set_bytes_max(64 << 20);
         let mut buffer = recent.buffer();
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_used_again() {
+    fn buffers_are_recycled() {
         let mut recent = Recent::new();
         recent.set_bytes_max(64 << 10);
         let mut places = std::collections::BTreeSet::new();

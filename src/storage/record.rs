@@ -1,6 +1,6 @@
-//! One record of the log: what it says, and the bytes of its body. The frame around them: [`frame`](super::frame).
+//! Log record types and the encoding of their bodies. See [`frame`](super::frame) for the framing.
 //!
-//! A small entry (no retry memory, nothing gone) takes 22 bytes and the padding beside its key and packed entry, frame included.
+//! A small entry record (no `retry`, no `gone`) adds 22 bytes plus padding to its key and packed entry, frame included.
 
 use super::compaction::Moves;
 use super::frame::FRAME_BYTES;
@@ -11,9 +11,9 @@ use crate::ring::MemberId;
 use crate::vclock::{Actor, Start};
 use bytes::{BufMut, BytesMut};
 
-/// The kinds of records. Numbers are never used again for something else.
+/// Record kinds. Numbers are never reused.
 ///
-/// Reserved for what is not written yet: blob reference 7.
+/// Kind 7 is reserved for blob references.
 pub(super) mod kind {
     pub const ENTRY: u8 = 1;
     pub const BATCH: u8 = 2;
@@ -31,185 +31,185 @@ pub(super) mod kind {
     pub const MOVED: u8 = 15;
 }
 
-/// What a record says. Decoding copies nothing.
+/// A log record. Decoding is zero-copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Record<'a> {
-    /// The whole state of a key, taking the place of what earlier records say of it.
+    /// The full state of a key, replacing its earlier records.
     Entry {
         /// The partition.
         partition: u16,
-        /// Counts the ownerships of the partition: what an earlier one wrote is not of this one.
+        /// The partition's ownership epoch. Records from an earlier epoch do not belong to the current one.
         epoch: u32,
         /// The key.
         key: &'a [u8],
-        /// The packed entry; empty: the key is gone.
+        /// The packed entry; empty for a delete.
         entry: &'a [u8],
-        /// Coded dots that the partition clock takes in with this record as seen and gone; empty for none.
+        /// Encoded dots to add to the partition clock as superseded; may be empty.
         gone: &'a [u8],
-        /// What recognises a retry of the request that made this.
+        /// The dedup record of the request that made this write.
         retry: Option<RetryRecord<'a>>,
     },
-    /// Several records under one checksum: all or nothing.
+    /// Several records made atomic by a shared checksum.
     Batch(Batch<'a>),
-    /// The clock of a partition, whole.
+    /// A full partition clock.
     Clock {
         /// The partition.
         partition: u16,
-        /// The ownership of it.
+        /// The ownership epoch.
         epoch: u32,
-        /// The coded clock.
+        /// The encoded clock.
         clock: &'a [u8],
     },
-    /// What this store keeps of a key for owners that were down, in place of what earlier records of this kind say of it.
+    /// A hint for owners that were down, replacing the key's earlier hint records.
     Hint {
         /// The partition.
         partition: u16,
-        /// The ownership of it.
+        /// The ownership epoch.
         epoch: u32,
-        /// Since when it has been owed, in milliseconds since 1970.
+        /// Creation time in Unix milliseconds.
         since_ms: u64,
-        /// The members whom it is owed to: 16 bytes each, big-endian, in order; never none.
+        /// The hint targets: 16 bytes each, big-endian, sorted, never empty.
         owed: &'a [u8],
         /// The key.
         key: &'a [u8],
         /// The packed entry.
         entry: &'a [u8],
     },
-    /// A hint has been handed to a member that it was owed to.
+    /// A hint has been delivered to one of its targets.
     HintPaid {
         /// The partition.
         partition: u16,
-        /// The ownership of it.
+        /// The ownership epoch.
         epoch: u32,
-        /// The member.
+        /// The hint target.
         member: u128,
-        /// The position of the hint that was paid: what was owed later still is.
+        /// LSN of the delivered hint. A later hint for the key stays pending.
         position: Position,
         /// The key.
         key: &'a [u8],
     },
     /// A change of the membership list.
     Membership {
-        /// Its place in the list, from 0.
+        /// Zero-based index in the list.
         index: u32,
-        /// The coded change.
+        /// The encoded change.
         change: &'a [u8],
     },
     /// All earlier records of this partition and epoch are void.
     PartitionDropped {
         /// The partition.
         partition: u16,
-        /// The ownership that has ended.
+        /// The ownership epoch that has ended.
         epoch: u32,
     },
-    /// A promise: nothing that this actor says in a start below is taken in any more.
+    /// A fence: messages from this actor's earlier generations are rejected from now on.
     Fence {
         /// The actor.
         actor: Actor,
-        /// The member whose actor it is or was, as far as it was known; else 0.
+        /// The member that the actor belongs or belonged to; 0 if unknown.
         member: MemberId,
-        /// The first start that may still speak.
+        /// The lowest generation still accepted.
         below: Start,
     },
-    /// How whole a partition is, in place of what earlier records say of it.
+    /// A partition's completeness, replacing earlier records of it.
     Standing {
         /// The partition.
         partition: u16,
-        /// The ownership of it.
+        /// The ownership epoch.
         epoch: u32,
-        /// True if it has lost something that comparisons have not brought back yet.
+        /// True if it has lost data that anti-entropy has not yet restored.
         incomplete: bool,
-        /// With whom it has compared since: 17 bytes each, the member and whether it was complete.
+        /// The owners pulled from since the loss, 17 bytes each: member ID and whether it was complete.
         compared: &'a [u8],
     },
-    /// What a member has said of itself, in place of what earlier records say that it did. A start begins with it.
+    /// A member's gossip record, replacing its earlier ones. Seeds the member list at startup.
     Member(MemberNote<'a>),
-    /// A place of the log is bad, and all that counted in it has been written anew before this: a start passes over it.
+    /// A repair record: all live data in a corrupt range was rewritten before this record, so recovery may skip the range.
     Healed {
-        /// The place.
+        /// The corrupt range.
         gap: Gap,
-        /// How many hints were kept then. 0: hints that stand before this count no more.
+        /// The number of hints at the time. If 0, all earlier hint records are void.
         hints: u64,
-        /// The digest of all that the store held then: what a start has to come to that passes over the place.
+        /// The store's state digest at the time. Recovery that skips the range must reproduce it.
         digest: u64,
     },
-    /// Compaction has copied records from one segment into another, durably: what pointed at the first points at the second.
+    /// Compaction has durably copied records to another segment; references to them move to the copies.
     Moved {
-        /// The segment from which they were copied.
+        /// The source segment.
         from: u32,
-        /// The segment in which they lie now.
+        /// The destination segment.
         to: u32,
-        /// Which ones.
+        /// The moved records.
         moves: Moves<'a>,
     },
-    /// Begins each commit. The log writes it by itself.
+    /// Starts each group commit. Written by the log itself.
     Mark {
-        /// Everything up to here was durable before this was written.
+        /// The LSN that was durable before this record was written.
         durable: Position,
-        /// The start that wrote it.
+        /// The generation that wrote it.
         start: Start,
-        /// True: the last record of that start, which stopped cleanly.
+        /// True for the last record of a clean shutdown.
         clean: bool,
     },
-    /// Ends a full segment. The log writes it by itself.
+    /// Ends a full segment. Written by the log itself.
     Seal {
-        /// Everything up to here was durable before this was written.
+        /// The LSN that was durable before this record was written.
         durable: Position,
-        /// The segment that goes on; it existed, durably, before this was written.
+        /// The next segment, whose file was durable before this record was written.
         next: u32,
     },
 }
 
-/// What a coordinator remembers of a client's write, so that it knows a retry when it sees one.
+/// A dedup record in its log form. It lets a coordinator recognise a retry of a client's write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RetryRecord<'a> {
     /// The client's session.
     pub session: u64,
-    /// The number of the request in it.
+    /// The request number within the session.
     pub number: u64,
-    /// Of the request; a retry with another one is not a retry.
+    /// The request digest. A request with a different digest is not a retry.
     pub digest: u64,
-    /// When it was taken in, in milliseconds since 1970.
+    /// When the write was accepted, in Unix milliseconds.
     pub wall_ms: u64,
-    /// The counter of the first dot that it made.
+    /// The counter of the write's first dot.
     pub first_counter: u64,
-    /// How many dots it made.
+    /// The number of dots issued.
     pub count: u32,
-    /// The coded dots that it covered; empty for none.
+    /// The encoded dots that the write superseded; may be empty.
     pub covered: &'a [u8],
 }
 
-/// What a member has said of itself. Whether that makes sense is asked by those who use it, not by the log.
+/// A member's gossip record in its log form. Consumers validate the fields; the log does not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemberNote<'a> {
-    /// The member; of this store's own, what it says of itself.
+    /// The member described, which may be the local one.
     pub member: MemberId,
     /// The actor under which its store writes.
     pub actor: Actor,
-    /// Its start.
+    /// Its generation.
     pub start: Start,
-    /// Drawn at that start.
+    /// A random value chosen at that generation's startup.
     pub nonce: u64,
-    /// Counts what it has said of itself in that start.
+    /// The record's version within the generation.
     pub incarnation: u32,
-    /// What people call it, as UTF-8.
+    /// Its display name, as UTF-8.
     pub name: &'a [u8],
-    /// Where it is reached, as UTF-8: `host:port`.
+    /// Its `host:port` address, as UTF-8.
     pub address: &'a [u8],
-    /// The actors under which it wrote before: 12 bytes each, the actor and its last start.
+    /// Its previous actors, 12 bytes each: the actor and its last generation.
     pub ended: &'a [u8],
 }
 
-/// Records that stand and fall together, in their coded form.
+/// An atomic group of encoded records.
 ///
-/// Decoding has checked each of them, so that [`iter`](Batch::iter) has nothing left to refuse.
+/// All are validated on construction, so [`iter`](Batch::iter) cannot fail.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Batch<'a> {
     bytes: &'a [u8],
 }
 
 impl<'a> Batch<'a> {
-    /// Adds a record to the coded form of a batch, which begins as no bytes. Requires: no batch, mark or seal.
+    /// Appends a record to an encoded batch, which starts as an empty buffer. Panics for a batch, mark, seal or repair record.
     pub fn push(bytes: &mut BytesMut, record: &Record<'_>) {
         assert!(record.may_stand_in_a_batch(), "a batch holds neither batches nor marks, seals or notes of healed places");
         let mut one = BytesMut::new();
@@ -217,12 +217,12 @@ impl<'a> Batch<'a> {
         put_slice(bytes, &one);
     }
 
-    /// The batch of these coded records, made with [`push`](Batch::push).
+    /// Validates and wraps bytes built with [`push`](Batch::push).
     pub fn new(bytes: &'a [u8]) -> Result<Batch<'a>, Malformed> {
         let mut reader = Reader::new(bytes);
         while !reader.is_empty() {
             let (kind, body) = reader.slice().and_then(|one| one.split_first()).ok_or(Malformed::Body { kind: kind::BATCH })?;
-            // Asked before it is read: batches inside of batches would else be taken apart one inside the other, down to the stack's end.
+            // Check the kind before decoding, or deeply nested batches would overflow the stack.
             if *kind == kind::BATCH || !Record::decode(*kind, body)?.may_stand_in_a_batch() {
                 return Err(Malformed::Body { kind: kind::BATCH });
             }
@@ -240,10 +240,10 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// A record whose checksum is right, and that makes no sense all the same.
+/// A record with a valid checksum that cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Malformed {
-    /// A kind that this version does not know, or flags in it.
+    /// The kind or a flag is unknown to this version.
     #[error("record kind {kind} with flags {flags:#x} is not known to this version of henge")]
     Unknown {
         /// The kind.
@@ -263,11 +263,11 @@ const FLAG_RETRY: u8 = 1;
 const FLAG_GONE: u8 = 2;
 const FLAG_CLEAN: u8 = 1;
 const FLAG_INCOMPLETE: u8 = 1;
-/// A member, and whether it was complete.
+/// Size of a member ID and its completeness flag.
 pub(super) const COMPARED_BYTES: usize = 17;
-/// The length of the record of a healed place, frame included and padding not: it proves itself with the salt at its end, as a mark does.
+/// Length of a repair record, with frame and without padding. Like a mark, it ends with the salt that authenticates it.
 pub(super) const HEALED_BYTES: usize = FRAME_BYTES + 4 + 7 * 8;
-/// An actor, and its last start.
+/// Size of an actor and its last generation.
 pub(super) const ENDED_BYTES: usize = 12;
 
 impl<'a> Record<'a> {
@@ -294,7 +294,7 @@ impl<'a> Record<'a> {
         !matches!(self, Record::Batch(_) | Record::Mark { .. } | Record::Seal { .. } | Record::Healed { .. })
     }
 
-    /// Appends kind and body. The salt is what marks and seals prove themselves with.
+    /// Appends kind and body. `salt` authenticates marks, seals and repair records.
     pub(super) fn put(&self, out: &mut BytesMut, salt: u64) {
         if !matches!(self, Record::Entry { .. }) {
             out.put_u8(self.kind());
@@ -369,7 +369,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Reads kind and body.
+    /// Decodes a body of the given kind.
     pub(super) fn decode(kind: u8, body: &'a [u8]) -> Result<Record<'a>, Malformed> {
         let mut reader = Reader::new(body);
         let record = match kind {
@@ -393,7 +393,7 @@ impl<'a> Record<'a> {
         record.ok_or(Malformed::Body { kind })
     }
 
-    /// Reads a whole record from its checked bytes, as a read job or [`Log::peek`](super::Log::peek) gives them.
+    /// Decodes a framed record from verified bytes, as returned by a read job or [`Log::peek`](super::Log::peek).
     pub fn read(bytes: &'a [u8]) -> Result<(Position, Record<'a>), Malformed> {
         let mut reader = Reader::new(bytes);
         let frame = (|| {
@@ -409,7 +409,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// How the record of an entry begins: its kind, and what stands before all that may be missing.
+/// Encodes the start of an entry record: its kind and the fields before the optional ones.
 #[inline(always)]
 pub(super) fn spell_entry(head: &mut Spelled, flags: u8, (partition, epoch): (u16, u32)) {
     head.push(kind::ENTRY);
@@ -418,8 +418,8 @@ pub(super) fn spell_entry(head: &mut Spelled, flags: u8, (partition, epoch): (u1
     head.push_varint(epoch.into());
 }
 
-/// The body of a mark or a seal. It proves itself with the whole salt beside the CRC: recovery looks for marks at every place
-/// behind a bad record, and nothing that a client stored may look like one.
+/// Encodes the body of a mark or seal. It includes the full salt in addition to the CRC, because recovery searches for marks at
+/// every offset after a bad record and client data must not pass for one.
 fn put_proof(out: &mut BytesMut, flags: u8, number: u32, durable: Position, salt: u64) {
     out.put_slice(&[flags, 0, 0]);
     out.put_u32_le(number);

@@ -1,4 +1,4 @@
-//! Records come back as they were, and whatever else stands there is refused.
+//! Record round trips and rejection of invalid input.
 
 use super::*;
 use crate::storage::frame;
@@ -15,7 +15,7 @@ fn encode(record: &Record<'_>, position: Position, offset: u64) -> BytesMut {
     bytes
 }
 
-/// As a reader of the log does it: length, checksum, meaning.
+/// Decodes as recovery does: length, then checksum, then body.
 fn decode(bytes: &[u8], offset: u64) -> Option<(Position, Record<'_>)> {
     let size = frame::size(bytes.get(..frame::FRAME_BYTES)?, bytes.len() as u64).ok()?;
     frame::verify(&bytes[..size], SALT, offset).ok()?;
@@ -34,7 +34,7 @@ fn parts() -> impl Strategy<Value = Parts> {
     (any::<(u16, u32, u64, u64, bool)>(), bytes(), bytes(), bytes())
 }
 
-/// One record of each kind from these parts; the batch holds the others that it may.
+/// Calls `look` with records of various kinds built from `parts`, including a batch of those that can be batched.
 fn with_each(parts: &Parts, mut look: impl FnMut(&Record<'_>)) {
     let ((partition, epoch, number, wall_ms, flag), key, entry, gone) = parts;
     let (partition, epoch, number, wall_ms) = (*partition, *epoch, *number, *wall_ms);
@@ -73,7 +73,7 @@ fn with_each(parts: &Parts, mut look: impl FnMut(&Record<'_>)) {
 }
 
 #[test]
-fn a_record_comes_back_as_it_was() {
+fn records_round_trip() {
     let law = |parts: Parts| {
         with_each(&parts, |record| {
             let bytes = encode(record, Position(77), 4_096);
@@ -89,7 +89,7 @@ fn a_record_comes_back_as_it_was() {
 }
 
 #[test]
-fn any_flipped_bit_any_other_place_and_any_other_salt_is_noticed() {
+fn bit_flips_wrong_offsets_and_wrong_salts_are_detected() {
     let parts = ((3, 4, 5, 6, true), b"key".to_vec(), b"entry".to_vec(), b"gone".to_vec());
     with_each(&parts, |record| {
         let bytes = encode(record, Position(77), 4_096);
@@ -105,7 +105,7 @@ fn any_flipped_bit_any_other_place_and_any_other_salt_is_noticed() {
 }
 
 #[test]
-fn a_body_that_makes_no_sense_is_refused_and_never_panics() {
+fn decoding_a_malformed_body_never_panics() {
     let law = |(kind, body): (u8, Vec<u8>)| {
         let _ = Record::decode(kind, &body);
         let _ = Batch::new(&body).map(|batch| batch.iter().count());
@@ -113,7 +113,7 @@ fn a_body_that_makes_no_sense_is_refused_and_never_panics() {
         Ok(())
     };
     runner().run(&(0..12u8, proptest::collection::vec(any::<u8>(), 0..80)), law).unwrap();
-    // The same with bodies that are nearly right.
+    // Repeat with nearly valid bodies.
     let nearly = |(parts, at, byte): (Parts, usize, u8)| {
         with_each(&parts, |record| {
             let mut bytes = encode(record, Position(1), 0);
@@ -127,7 +127,7 @@ fn a_body_that_makes_no_sense_is_refused_and_never_panics() {
 }
 
 #[test]
-fn unknown_kinds_and_flags_are_told_from_nonsense() {
+fn unknown_kinds_and_flags_are_distinguished_from_malformed_bodies() {
     for kind in [0, 7, 16, 255] {
         assert_eq!(Record::decode(kind, &[]), Err(Malformed::Unknown { kind, flags: 0 }));
     }
@@ -144,8 +144,8 @@ fn a_batch_holds_no_batch_and_no_mark() {
 }
 
 #[test]
-fn batches_one_inside_the_other_are_refused_without_a_deep_stack() {
-    // From the innermost to the outermost, backwards: kind, then the length before it.
+fn nested_batches_are_rejected_without_stack_overflow() {
+    // Build the bytes in reverse, innermost batch first: kind, then the preceding length.
     let (mut reversed, mut length) = (vec![kind::BATCH], 1u64);
     for _ in 0..500_000 {
         let mut coded = BytesMut::new();
@@ -168,7 +168,7 @@ fn a_small_entry_costs_at_most_32_bytes_over_key_and_entry() {
 }
 
 #[test]
-fn the_bytes_of_a_record_stay_what_they_are() {
+fn records_match_their_golden_bytes() {
     let record = Record::Entry { partition: 300, epoch: 1, key: b"key", entry: b"entry", gone: &[], retry: None };
     let bytes = encode(&record, Position(2), 4_136);
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -178,7 +178,7 @@ fn the_bytes_of_a_record_stay_what_they_are() {
     assert_eq!(hex, GOLDEN_MARK);
 }
 
-/// CRC, length 30, position 2, kind 1, flags 0, partition 300, epoch 1, key, entry, padding.
+/// CRC, length 30, LSN 2, kind 1, flags 0, partition 300, epoch 1, key, entry, padding.
 const GOLDEN_ENTRY: &str = "5e7cd1851e00000002000000000000000100ac0201036b6579656e7472790000";
-/// CRC, length 40, position 8, kind 9, flag 1, two zeros, start 9, durable 7, salt.
+/// CRC, length 40, LSN 8, kind 9, flag 1, two zeros, generation 9, durable 7, salt.
 const GOLDEN_MARK: &str = "6b69dc0c28000000080000000000000009010000090000000700000000000000efcdab8967452301";

@@ -1,17 +1,17 @@
-//! Recovery: reads the log from its beginning, and decides at the first bad record whether it was ever durable.
+//! Log recovery: reads the log in order and, at the first bad record, determines whether it was ever durable.
 //!
-//! * **Rot**: a later mark or seal says that it was durable, or a later segment has begun (the one before it was synced first).
-//!   Then nothing is changed, and the caller gets an error that names the place.
-//! * **A torn tail**: nothing says so. The power failed while it was being written, and nobody was told that it was safe.
-//!   It is dropped: the log goes on in a *new* segment, whose first record takes the position of the first dropped one. That
-//!   position says, from then on, where the old segment ends; the torn bytes stay where they are and are never looked at again.
+//! * **Corruption** (`Rot`): a later mark or seal records it as durable, or a later segment has records (its predecessor was synced
+//!   first). Recovery changes nothing and returns an error with the file and offset.
+//! * **Torn tail**: there is no such proof. The write was interrupted and never reported as durable, so it is discarded. The log
+//!   continues in a *new* segment, whose first record reuses the first discarded LSN. That LSN defines the end of the old segment
+//!   from then on; the torn bytes stay on disk and are ignored.
 //!
-//! Rot that a later record says has been healed while a store ran is passed over (see `healed`): exactly the bytes that it names, and only if
-//! that record is reached, and what has been read by then is all that the store held when it wrote it.
+//! Corruption that was repaired online is skipped (see `healed`), but only the exact range in the repair record, and only if replay
+//! reaches that record with the same state that the store had when writing it.
 //!
-//! What was read of the last segment behind its last proof may, after a crash of the process alone, be in the page cache only;
-//! after a failed sync it may even count as clean there and never reach the disk. So it is written once more, as it is, and synced.
-//! A crash in the middle of all this changes nothing that a second recovery would see differently.
+//! After a process crash, records in the last segment that no mark proves durable may exist only in the page cache. After a failed
+//! sync their pages may even be marked clean and never reach the disk. Recovery therefore rewrites them unchanged and syncs. A
+//! crash during recovery does not change the result of the next one.
 
 use super::disk::{Disk, DiskError, Mode};
 use super::evidence::{Evidence, search};
@@ -27,48 +27,48 @@ use crate::message::Position;
 use crate::vclock::Start;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What a recovery has found.
+/// The result of log recovery.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Recovered {
-    /// The last record.
+    /// The last LSN.
     pub last: Position,
-    /// Records that were shown.
+    /// Number of records passed to the visitor.
     pub records: u64,
     /// Bytes of all records, marks and seals included.
     pub bytes: u64,
     /// Bytes of the torn tail that was dropped; 0 if there was none.
     pub cut_bytes: u64,
-    /// The start that stopped cleanly as the last thing that it did, if so.
+    /// The generation whose clean-shutdown mark ends the log, if any.
     pub clean: Option<Start>,
-    /// The newest start that wrote a mark, if one did.
+    /// The newest generation that wrote a mark, if any.
     pub last_start: Option<Start>,
     /// The segments, in order.
     pub segments: Vec<SegmentInfo>,
-    /// The first record of each that has been begun.
+    /// The first LSN of each segment that has records.
     pub firsts: BTreeMap<u32, Position>,
-    /// Of those, segments at the end that were prepared and never written to, as far as that can be told: not of those made of older ones.
+    /// Trailing segments that were prepared but never written. Excludes recycled segments, for which this cannot be determined.
     pub unused: Vec<SegmentInfo>,
-    /// Files in the log's folder that are no segments; they are left alone.
+    /// Files in the log directory that are not segments. They are left alone.
     pub strangers: Vec<String>,
-    /// Bad places that were passed over, since all that counted in them has been written anew.
+    /// Corrupt ranges that were skipped because they have been repaired.
     pub gaps: Vec<Gap>,
 }
 
 /// Why a log was not recovered. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecoveryError {
-    /// The disk refused.
+    /// An I/O error.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Something that was durable once has been damaged.
+    /// Previously durable data is corrupt.
     #[error(transparent)]
     Rot(Box<Rot>),
-    /// A segment's header is damaged: nothing in the file can be read.
+    /// A segment's header is corrupt, which makes the whole file unreadable.
     #[error("{file} is damaged: {found}. {ADVICE}")]
     Header {
         /// The file.
         file: String,
-        /// What is wrong with it.
+        /// A description of the corruption.
         found: String,
     },
     /// A segment's file is missing.
@@ -76,7 +76,7 @@ pub enum RecoveryError {
     Missing {
         /// The file.
         file: String,
-        /// How we know of it.
+        /// The evidence that the file should exist.
         named_by: String,
     },
     /// Written by a newer version of henge.
@@ -84,54 +84,54 @@ pub enum RecoveryError {
     Newer {
         /// The file.
         file: String,
-        /// The record in it; 0 for the file as a whole.
+        /// The record's byte offset; 0 for the file as a whole.
         offset: u64,
-        /// What is not known.
+        /// The unsupported version, kind or flags.
         found: String,
     },
-    /// A record has the right checksum and makes no sense: it was written wrongly.
+    /// A record has a valid checksum but cannot be decoded, so it was written incorrectly.
     #[error("{file} at byte {offset}: {found}, though its checksum is right: this is a bug in henge. {ADVICE}")]
     Malformed {
         /// The file.
         file: String,
-        /// The record in it.
+        /// The record's byte offset.
         offset: u64,
-        /// What is wrong.
+        /// The decoding error.
         found: Malformed,
     },
 }
 
-/// A place in the log that was durable once, and is bad now.
+/// Corruption of a previously durable log record.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{file} is damaged at byte {offset}: expected record {}, found {found}; {proof}, so this is no torn write. {ADVICE}", .position.0)]
 pub struct Rot {
     /// The file.
     pub file: String,
-    /// The first byte of the bad record.
+    /// The bad record's byte offset.
     pub offset: u64,
-    /// The record that should be there.
+    /// The expected LSN.
     pub position: Position,
-    /// What is there.
+    /// A description of the data found instead.
     pub found: String,
-    /// How we know that it was durable.
+    /// The evidence that the record was durable.
     pub proof: String,
 }
 
 const ADVICE: &str = "Nothing was changed. Check the disk; then put a copy of the file back, or run `henge serve --quarantine` once, \
     with the peer's usual flags: what can be read is kept, the damaged log is moved to quarantine/, and the other owners make the peer whole again";
 
-/// What is known of a log before it is read.
+/// Facts about the log from the identity and the checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Known {
-    /// The newest segment that the identity knows of, which must be there; 0 for none.
+    /// The newest segment recorded in the identity, which must exist; 0 for none.
     pub newest_segment: u32,
-    /// What the records up to this one come to is known without them: it is enough to read the log from the segment on that holds the next one.
+    /// The checkpoint includes all records up to this LSN, so replay can start at the segment containing the next one.
     pub reflected: Position,
-    /// Up to this record the log was durable once.
+    /// The log is known to have been durable up to this LSN.
     pub proven: Position,
 }
 
-/// Reads the log, and shows each record in order, but no mark and no seal.
+/// Reads the log and passes each record except marks and seals to `show`, in order.
 pub(super) fn read_log<D: Disk>(disk: &D, known: Known, show: &mut dyn FnMut(Shown<'_>)) -> Result<ReadLog, RecoveryError> {
     let newest_known = known.newest_segment;
     let (segments, strangers) = find_segments(disk)?;
@@ -171,30 +171,30 @@ pub(super) fn read_log<D: Disk>(disk: &D, known: Known, show: &mut dyn FnMut(Sho
     Ok(ReadLog { found, tail, passed, healed })
 }
 
-/// A record of the log.
+/// A record passed to the recovery visitor.
 pub(super) struct Shown<'a> {
     pub location: Location,
     pub position: Position,
     pub record: Record<'a>,
-    /// Of these bytes [`Record::read`] has made the position and the record.
+    /// The raw bytes from which [`Record::read`] decoded `position` and `record`.
     pub bytes: &'a [u8],
 }
 
-/// A log that has been read to its end. Nothing of it was changed.
+/// A log that has been read to its end and not yet modified.
 pub(super) struct ReadLog {
     found: Recovered,
     /// The segment that was read last.
     tail: Option<Tail>,
-    /// The bad places that were passed over, and what they are refused with if that was wrong.
+    /// Skipped corrupt ranges, each with the error to return if its repair is not confirmed.
     passed: Vec<(Gap, Rot)>,
-    /// The healed places whose notes were reached.
+    /// Ranges whose repair records were reached.
     healed: BTreeSet<Gap>,
 }
 
 impl ReadLog {
-    /// Ends the recovery. `vouched`: all that was shown up to the last note of a healed place came to what that note says.
+    /// Finishes recovery. `vouched` is true if the replayed state matched the digest in the last repair record.
     pub(super) fn settle<D: Disk>(mut self, disk: &D, vouched: bool) -> Result<Recovered, RecoveryError> {
-        // What was passed over is refused if the log does not say after all that it may be.
+        // A skipped range is an error unless replay confirmed its repair.
         if let Some((_, rot)) = self.passed.iter().find(|(gap, _)| !vouched || !self.healed.contains(gap)) {
             return Err(RecoveryError::Rot(Box::new(rot.clone())));
         }
@@ -206,15 +206,16 @@ impl ReadLog {
     }
 }
 
-/// A segment's file, and the position of its first record, if that is a whole mark or seal.
+/// A segment file and its first LSN, if the first record is an intact mark or seal.
 struct Found {
     info: SegmentInfo,
     first: Option<Position>,
-    /// It was made of an older one: behind its records lies what stood in that, and nobody can tell how much of it is torn.
+    /// True if recycled. Stale data then follows its records, so the size of a torn tail is unknown.
     is_reused: bool,
 }
 
-/// The segment with which replay begins: the one that holds the record behind this one, by what the segments say themselves.
+/// The index of the segment where replay starts: the one containing the record after `reflected`, judging by each segment's first
+/// LSN.
 fn begin(segments: &[Found], reflected: Position) -> usize {
     let begun = |segment: &Found| segment.first.filter(|first| first.0 > 0);
     if reflected == Position(0) {
@@ -263,27 +264,27 @@ struct Replay<'a, D: Disk> {
     found: Recovered,
     /// The segment that was replayed last.
     tail: Option<Tail>,
-    /// What is said behind the first rot of places that have been healed; none: no rot has been met.
+    /// Repair records located after the first corruption; `None` until corruption is encountered.
     notes: Option<Notes>,
-    /// The bad places that were passed over, and what they are refused with if that was wrong.
+    /// Skipped corrupt ranges, each with the error to return if its repair is not confirmed.
     passed: Vec<(Gap, Rot)>,
-    /// The healed places whose notes were reached.
+    /// Ranges whose repair records were reached.
     healed: BTreeSet<Gap>,
 }
 
-/// The segment that was replayed last, and how far.
+/// The last replayed segment and where replay stopped.
 struct Tail {
     info: SegmentInfo,
     /// Where its last record ends.
     end: u64,
-    /// Why the log does not go on there.
+    /// Why there is no valid record at `end`.
     bad: Bad,
-    /// From here on, no mark says that what was read is durable.
+    /// The offset from which no mark proves the records durable.
     unproven: u64,
 }
 
 impl Tail {
-    /// Makes sure that all that was read is on the disk, and not only in its cache.
+    /// Rewrites and syncs the unproven records, which may exist only in the page cache.
     fn rewrite<D: Disk>(&self, disk: &D) -> Result<(), DiskError> {
         let file = disk.open(&segment_path(self.info.id), Mode::Write)?;
         let mut window = Window::new(disk, &file, self.end);
@@ -306,8 +307,8 @@ impl<D: Disk> Replay<'_, D> {
         Position(self.found.last.0 + 1)
     }
 
-    /// Replays a segment that begins with `first`. `next`: the next segment that was begun, and its first position; `silent`: those
-    /// in between, whose first record is bad.
+    /// Replays a segment whose first LSN is `first`. `next` is the ID and first LSN of the next segment with records; `silent` are
+    /// the segments in between, which have no valid first record.
     fn segment(
         &mut self,
         info: SegmentInfo,
@@ -320,7 +321,7 @@ impl<D: Disk> Replay<'_, D> {
             let proof = "a segment is begun only when all before it is durable".into();
             return Err(self.rot(info.id, HEADER_BYTES, found, proof));
         }
-        // A sound beginning is never begun again, but by a log begun anew whose making broke off: see `renewal`.
+        // First LSNs strictly increase, except after an interrupted log rebuild; see `renewal`.
         if let Some((id, begun_again)) = next.filter(|next| next.1 <= first) {
             let found = format!("record {}", begun_again.0);
             let proof = format!("{} begins with record {}", segment_path(info.id), first.0);
@@ -352,7 +353,7 @@ impl<D: Disk> Replay<'_, D> {
         {
             let written = self.refuse_proofs(silent)?;
             let proof = format!("{} begins with record {}", segment_path(id), first.0);
-            // If nothing at all stands here, the log went on in the segment that has been written to.
+            // If this segment simply ends here, the corruption is in the following segment that was written to.
             if bad == Bad::Length(0)
                 && let Some((info, _)) = written.iter().find(|(_, written)| written.is_some_and(|written| written > 0))
             {
@@ -397,7 +398,7 @@ impl<D: Disk> Replay<'_, D> {
         Ok(())
     }
 
-    /// Where the log goes on behind a bad record, if that is rot that has been healed.
+    /// If the bad record starts a repaired corrupt range, returns the offset at which the log resumes.
     fn pass_over(
         &mut self,
         info: SegmentInfo,
@@ -424,7 +425,7 @@ impl<D: Disk> Replay<'_, D> {
         Ok(Some(gap.to))
     }
 
-    /// Behind the last record: rot, or a torn tail of so many bytes?
+    /// Classifies the bytes after the last record. Returns the size of the torn tail, or an error for corruption.
     fn settle(&mut self, segments: &[Found]) -> Result<u64, RecoveryError> {
         let mut torn = 0;
         let position = self.expected();
@@ -448,7 +449,7 @@ impl<D: Disk> Replay<'_, D> {
         Ok(torn)
     }
 
-    /// Refuses if the log ends before a record that is known to have been durable.
+    /// Fails if the log ends before an LSN known to have been durable.
     fn refuse_short(&self, proven: Position) -> Result<(), RecoveryError> {
         if self.found.last >= proven {
             return Ok(());
@@ -459,8 +460,8 @@ impl<D: Disk> Replay<'_, D> {
         Err(self.rot(segment, offset, found, proof))
     }
 
-    /// Refuses if one of these segments, whose first records are bad, proves that the log went on in it. Else says how many bytes
-    /// have been written to each, if that can be told.
+    /// Fails if one of these segments, which have no valid first record, contains proof that the log continued in it. Otherwise
+    /// returns the bytes written to each, where known.
     fn refuse_proofs(&self, silent: &[Found]) -> Result<Vec<(SegmentInfo, Option<u64>)>, RecoveryError> {
         let look = |&Found { info, is_reused, .. }: &Found| {
             let evidence = self.search(info, HEADER_BYTES, self.expected())?;
@@ -483,10 +484,10 @@ impl<D: Disk> Replay<'_, D> {
     }
 }
 
-/// Bytes that are written again at a time.
+/// Bytes rewritten at a time.
 const REWRITE_BYTES: usize = 1 << 20;
 
-/// The bytes of the record with this position at this place; or why there is none.
+/// Reads the record at offset `at` and verifies its length, checksum and LSN.
 pub(super) fn read_record<'w, D: Disk>(
     window: &'w mut Window<'_, D>,
     info: SegmentInfo,
@@ -510,17 +511,17 @@ pub(super) fn read_record<'w, D: Disk>(
     Ok(checked.and(if position == expected.0 { Ok(bytes) } else { Err(Bad::Position(position)) }))
 }
 
-/// The marks of a segment, as far as they are needed to know what no mark covers.
+/// Tracks a segment's marks to find the suffix that none proves durable.
 struct Marks {
     durable: Position,
-    /// Position and place of the marks behind `durable`, in order.
+    /// LSN and offset of the marks after `durable`, in order.
     later: VecDeque<(Position, u64)>,
-    /// Where the last mark at or before the first position that is not proven lies.
+    /// Offset of the last mark at or before the first unproven LSN.
     from: u64,
 }
 
 impl Marks {
-    /// Of a segment that begins with this position: all before it is durable.
+    /// Starts a segment at LSN `first`; all earlier records are durable.
     fn new(first: Position) -> Marks {
         Marks { durable: Position(first.0 - 1), later: VecDeque::new(), from: HEADER_BYTES }
     }

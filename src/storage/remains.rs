@@ -1,19 +1,20 @@
-//! What is left of a partition whose image is bad, once the log does not reach back to its beginning any more.
+//! Partial recovery of a partition whose checkpoint file is corrupt, when the start of the log is gone.
 //!
-//! The log behind the image has no hole, only no beginning. So what it says last of a key is the state of that key, and whatever it says to
-//! be gone *is* gone; of keys that it does not speak of nothing is known. Beyond that nothing is believed (rules `hole_clock` and `hole_fill`): a clock
-//! that was taken over speaks for entries of which some may have stood in the image alone. The partition is begun anew, incomplete, takes these
-//! entries in as if somebody had sent them, with nothing but their explicit contexts, and is made whole by the other owners.
+//! The remaining log is a suffix without holes. A key's last record in it is therefore the key's current state, and the deletions
+//! it records are real. Nothing is known about other keys. Logged clocks are ignored (mutants `hole_clock` and `hole_fill`),
+//! because they may include dots whose entries were only in the checkpoint file. The partition is reset to incomplete, the
+//! recovered entries are applied like replicated writes with only their explicit contexts, and anti-entropy restores the rest.
 //!
-//! **The actor stays the same**, though a log with a hole leads to a new one (`renewal`). There nobody knows what else was in the log. Here only entries and a clock of one partition
-//! are lost, as with a copy that is dropped, and three things that a name stands for are not:
-//! * *A dot names one value.* Counters hang on the start number, which is in NODE, and synced before anything is written. No start after this one issues a dot
-//!   that was issued before, whatever the clock has forgotten (rules `no_start`, `drop_counter`).
-//! * *What was promised to others.* Fences are in the tables, which lie there twice.
-//! * *The gaps of ended starts.* What this store issued and has lost is as open to it as it is to any owner that never saw it: it is closed by
-//!   asking all members, and nobody, this store included, marks anything as seen because it is its own (rule `skip_seen`).
+//! **The actor is kept.** A log with a hole needs a new actor (`renewal`) because anything may have been lost. Here only one
+//! partition's entries and clock are lost, as when a replica is dropped, and the three guarantees tied to an actor still hold:
+//! * *A dot identifies one value.* Counters derive from the generation, which is synced to the `NODE` files before any write. No
+//!   later generation reissues a dot, whatever the clock has lost (mutants `no_start`, `drop_counter`).
+//! * *Fences survive.* They are in the checkpoint's tables file, which is stored twice.
+//! * *Clock gaps of ended generations stay open.* A dot that this store issued and lost is a gap for it, as for any owner that
+//!   never saw the dot. Sealing the gap involves all members; no store marks a dot as seen merely because it is its own (mutant
+//!   `skip_seen`).
 //!
-//! What is remembered of clients' writes to the partition is forgotten, as with a dropped copy: a retry is told that nobody knows.
+//! The partition's dedup records are discarded, as for a dropped replica, so a retry gets an unknown outcome.
 
 use super::Record;
 use super::hinting::decoded_members;
@@ -24,7 +25,7 @@ use crate::vclock::{Entry, Seen, pack, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// What the log still tells of a partition.
+/// The entries and hints of a partition that the remaining log contains.
 #[derive(Debug, Default)]
 pub(super) struct Remains {
     entries: BTreeMap<Bytes, Entry>,
@@ -40,7 +41,7 @@ struct KeptHint {
 }
 
 impl Remains {
-    /// Takes in the next record of the partition.
+    /// Applies the partition's next record.
     pub(super) fn take(&mut self, position: Position, record: &Record<'_>) -> Result<(), String> {
         match record {
             Record::Entry { key, entry, gone, .. } => self.take_entry(key, entry, gone),
@@ -66,7 +67,7 @@ impl Remains {
             packed => unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?,
         };
         let before = self.entries.remove(key).unwrap_or_default();
-        // What was live before this record, and is not in it, is gone.
+        // Dots that were live before this record and are absent from it have been superseded.
         let mut context: Seen = before.dots().collect();
         context.union_with(before.context());
         context.union_with(&decoded(gone).map_err(|error| error.to_string())?);
@@ -78,7 +79,8 @@ impl Remains {
 }
 
 impl Store {
-    /// Begins a partition anew with what is left of it. All of that stands in the log before anything that this start will promise.
+    /// Resets a partition and applies the recovered data. These records precede in the log anything this generation will
+    /// acknowledge.
     pub(super) fn begin_with(&mut self, partition: PartitionId, remains: Remains) {
         let keys = remains.entries.len();
         tracing::warn!(

@@ -1,4 +1,4 @@
-//! A bad image costs one partition and nothing else, and of that partition nothing is believed that is not known.
+//! A corrupt checkpoint file affects only its own partition, and partial recovery keeps only provable state.
 
 use crate::message::SyncMode;
 use crate::ring::PartitionId;
@@ -11,10 +11,11 @@ use bytes::Bytes;
 
 const PARTITIONS: u16 = 4;
 
-/// A store whose images nobody needs the beginning of the log for, and its disk without that; each of the first three partitions has a key behind its image.
+/// A checkpointed store, and a copy of its disk without the obsolete start of the log. Each of the first three partitions has a key
+/// newer than its checkpoint file.
 fn without_beginning() -> (Machine, MemoryDisk) {
     let mut machine = with_images();
-    // NODE names the newest segment of the last start, which has to be there.
+    // The identity records the newest segment at the last startup, which must exist.
     machine.restart();
     for partition in (0..PARTITIONS).map(PartitionId) {
         machine.store.begin_anew(partition);
@@ -40,7 +41,7 @@ fn without_beginning() -> (Machine, MemoryDisk) {
         let opened = Store::open(&copy(&trial), &options).map(|(store, found)| (found, state(&store)));
         match opened {
             Ok((found, state)) if found.has_images && state == expected => disk.forget(&path),
-            // Something in it is needed.
+            // This segment is still needed.
             _ if disk.files("log/").len() < machine.disk.files("log/").len() => break,
             Ok((found, state)) => panic!("{path} is needed: {found:?}\n{state}\n{expected}"),
             Err(error) => panic!("{path} is needed: {error}"),
@@ -49,7 +50,7 @@ fn without_beginning() -> (Machine, MemoryDisk) {
     (machine, disk)
 }
 
-/// The image of a partition.
+/// The path of a partition's checkpoint file.
 fn image_of(disk: &MemoryDisk, partition: u16) -> String {
     image_path(manifest_of(disk).images[&Part::Partition(partition)].number)
 }
@@ -61,7 +62,7 @@ fn keys(store: &Store, partition: u16) -> Vec<(Vec<u8>, Lost)> {
 }
 
 #[test]
-fn a_partition_whose_image_is_bad_is_begun_anew_with_what_the_log_still_tells_and_all_others_are_as_they_were() {
+fn a_corrupt_checkpoint_file_rebuilds_only_its_partition_from_the_remaining_log() {
     let (machine, disk) = without_beginning();
     let mut forgotten = 0;
     for (partition, is_missing) in (0..3).flat_map(|partition| [(partition, false), (partition, true)]) {
@@ -88,7 +89,7 @@ fn a_partition_whose_image_is_bad_is_begun_anew_with_what_the_log_still_tells_an
         for (key, lost) in &was {
             match is.iter().find(|(other, _)| other == key) {
                 Some((_, left)) => assert_eq!(left.hash, lost.hash, "what is left is the last state of its key"),
-                // It would say that the version is gone, which others hold.
+                // A lost dot in the clock would mark a version as deleted that other owners still hold.
                 None => assert!(lost.dot.is_none_or(|dot| !store.clock(PartitionId(partition)).contains(dot)), "{key:?}"),
             }
         }
@@ -97,14 +98,14 @@ fn a_partition_whose_image_is_bad_is_begun_anew_with_what_the_log_still_tells_an
 }
 
 #[test]
-fn what_was_begun_anew_stays_so_whenever_the_power_fails() {
+fn partial_recovery_survives_a_crash_at_each_stage() {
     let (_, disk) = without_beginning();
     disk.flip(&image_of(&disk, 1), 300);
-    // Nothing has reached the disk: the same again.
+    // Crash before anything is written: recovery repeats with the same result.
     let first = state(&open(&disk, 901).0);
     let (mut machine, found) = Machine::on(disk, 902);
     assert_eq!((found.lost_partitions, state(&machine.store) == first), (1, true));
-    // The log has: it tells all of the partition from then on, also what is learned later.
+    // Once written, the log holds the partition's full state, including later changes.
     machine.write();
     machine
         .store
@@ -113,14 +114,14 @@ fn what_was_begun_anew_stays_so_whenever_the_power_fails() {
     machine.write();
     let (before_images, found) = open(&copy(&machine.disk), 903);
     assert_eq!((found.lost_partitions, state(&before_images) == state(&machine.store)), (0, true));
-    // And soon there is an image again.
+    // A new checkpoint file follows soon.
     machine.settle();
     let (with_images, found) = open(&copy(&machine.disk), 904);
     assert_eq!((found.is_checkpoint_hurt, found.has_images, state(&with_images) == state(&machine.store)), (false, true, true));
 }
 
 #[test]
-fn two_bad_files_cost_two_partitions_and_the_tables_nothing() {
+fn two_corrupt_partition_files_lose_two_partitions_but_no_metadata() {
     let (machine, disk) = without_beginning();
     let tables = image_path(manifest_of(&disk).images[&Part::Tables].number);
     disk.flip(&image_of(&disk, 0), 300);

@@ -1,8 +1,8 @@
-//! A log begun anew, under a new actor: by a store that has lost its old one or a part of it.
+//! Log rebuild: a store that has lost all or part of its log writes a new one under a new actor.
 //!
-//! The new log is written beside the old one, in segments of greater numbers. Then the identity names its first segment and the new
-//! actor, in one write: that is the moment at which the store is another one. What lies before that segment is moved to `quarantine/`, now or
-//! at a later start. Whatever breaks off before leaves the folder as it was, as far as anybody reads it.
+//! The new log is written next to the old one, in higher-numbered segments. The commit point is a single identity update that sets
+//! the first segment and the new actor. Earlier segments are then moved to `quarantine/`, immediately or at a later startup. A
+//! crash before the commit point leaves the data directory logically unchanged.
 
 use super::disk::{Call, Disk, DiskError, Mode, Reason};
 use super::hinting::coded_members;
@@ -27,17 +27,17 @@ use rand::Rng;
 use rand::rngs::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// This file says that other peers have refused the folder as an old copy, and why.
+/// Marker file recording that peers rejected this data directory as a stale copy, and why.
 pub const REFUSED_FILE: &str = "REFUSED";
 
-/// Bytes of a new log that wait for the disk at most.
+/// The new log is flushed when its backlog exceeds this size.
 const PENDING_BYTES: usize = 4 << 20;
 
-/// `serve --quarantine`: makes a store that cannot go on with its log one that can.
+/// Implements `serve --quarantine`: rebuilds an unusable log.
 ///
-/// * Refused as an old copy: all that it holds is moved aside, and it comes up empty.
-/// * Damaged: what can be read survives.
-/// * Neither: nothing is done.
+/// * Rejected as a stale copy: all data is quarantined and the store starts empty.
+/// * Corrupt: readable records are kept.
+/// * Otherwise: does nothing.
 pub(super) fn renew<D: Disk>(
     disk: &D,
     identity: Identity,
@@ -93,11 +93,12 @@ pub(super) fn renew<D: Disk>(
     Ok(store_identity(disk, Identity { actor, segment, first_segment: first, ..identity })?)
 }
 
-/// `serve --replace`: makes a fresh folder that of a member whose own folder is lost, whose `last` start is known. The next is a later one, whatever
-/// the clock says: a retry that names the lost start is not taken for one that never arrived. Repeated, it does nothing.
+/// Implements `serve --replace`: initialises a fresh data directory for a member that lost its own. The next generation exceeds
+/// `last` regardless of the wall clock, so that a retry addressed to the lost generation is not mistaken for a request that never
+/// arrived. Idempotent.
 ///
 /// # Errors
-/// The folder is somebody else's; the member is none of the list.
+/// The directory belongs to another member, or `member` is not in the membership list.
 pub fn replace<D: Disk>(
     disk: &D,
     options: &OpenOptions,
@@ -118,7 +119,7 @@ pub fn replace<D: Disk>(
         return if is_same { Ok(()) } else { Err(OpenError::Occupied(identity.member, member)) };
     }
     use rand::SeedableRng;
-    // Other numbers than those that opening draws from the same seed.
+    // Use a different random stream from the one that opening the log derives from this seed.
     let mut random = ChaCha8Rng::seed_from_u64(!options.seed);
     let first = newest_segment(disk)? + 1;
     let mut log = NewLog::begin(disk, options, &mut random, (first, last))?;
@@ -131,7 +132,7 @@ pub fn replace<D: Disk>(
     Ok(())
 }
 
-/// Moves files to where a person finds them. One that is missing is no error.
+/// Moves files to the quarantine directory, skipping missing ones.
 pub(super) fn quarantine<D: Disk>(disk: &D, start: Start, paths: &[String]) -> Result<(), DiskError> {
     if paths.is_empty() {
         return Ok(());
@@ -151,7 +152,7 @@ pub(super) fn quarantine<D: Disk>(disk: &D, start: Start, paths: &[String]) -> R
     folders.iter().try_for_each(|folder| disk.sync_dir(folder))
 }
 
-/// Moves segments that are not of the log any more to where a person finds them, and what a refusal has left.
+/// Quarantines segments that no longer belong to the log, and the `REFUSED` file if `with_refusal` is set.
 pub(super) fn move_aside<D: Disk>(disk: &D, identity: &Identity, with_refusal: bool) -> Result<(), DiskError> {
     let is_old = |id: &u32| number(*id) < identity.first_segment;
     let of_log = disk.list(LOG_DIR)?.into_iter().filter_map(|name| parse_file_name(&name));
@@ -170,7 +171,7 @@ pub(super) fn exists<D: Disk>(disk: &D, path: &str) -> Result<bool, DiskError> {
     }
 }
 
-/// A log that is being written, while nobody else is served.
+/// A synchronous writer for the new log, used before the peer serves requests.
 struct NewLog<'a, D: Disk> {
     disk: &'a D,
     files: OpenFiles<D>,
@@ -179,7 +180,7 @@ struct NewLog<'a, D: Disk> {
 }
 
 impl<'a, D: Disk> NewLog<'a, D> {
-    /// Begins a log in the segment of this number, in this start.
+    /// Starts a log in segment `id` under generation `start`.
     fn begin(
         disk: &'a D,
         options: &OpenOptions,
@@ -202,7 +203,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
         Ok(NewLog { disk, files: OpenFiles::default(), log, wall_ms: options.wall_ms })
     }
 
-    /// Who the members are, what was promised, and that nothing is complete: all of it or nothing.
+    /// Atomically appends the membership, fences and member records, and marks every partition incomplete.
     fn append_beginning(
         &mut self,
         changes: &BTreeMap<u32, Vec<u8>>,
@@ -234,7 +235,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
         if self.log.pending_bytes() > PENDING_BYTES { self.write() } else { Ok(()) }
     }
 
-    /// Writes and syncs all that waits.
+    /// Writes and syncs all pending records.
     fn write(&mut self) -> Result<(), DiskError> {
         loop {
             let job = match self.log.take_prepare(0, self.wall_ms) {
@@ -260,7 +261,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
         Err(DiskError { call: Call::Write, path: LOG_DIR.to_string(), reason: Reason::Full, message })
     }
 
-    /// Writes the rest, and a mark that says that it was durable; returns the number of the newest segment.
+    /// Flushes the log and appends a mark proving it durable. Returns the newest segment number.
     fn finish(mut self) -> Result<u32, DiskError> {
         self.write()?;
         if let Some(mark) = self.log.take_idle_mark()
@@ -273,7 +274,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
     }
 }
 
-/// What stands in the file that a refusal leaves.
+/// Durably writes the `REFUSED` marker file with the given reason.
 pub fn store_refusal<D: Disk>(disk: &D, reason: &str) -> Result<(), DiskError> {
     let file = disk.open(REFUSED_FILE, Mode::Create)?;
     disk.write_at(&file, 0, reason.as_bytes())?;

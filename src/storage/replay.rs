@@ -1,7 +1,7 @@
-//! A store in the making: what a start makes of the images of a checkpoint, and of the log behind them.
+//! Rebuilds the in-memory state at startup from the checkpoint and the log records after it.
 //!
-//! The log is read and checked by one, and taken in by another ([`Disk::pipe`]); and of the keys that follow each other in it, some are looked for side by
-//! side: else a start would wait for memory most of its time.
+//! One thread reads and verifies the log while another applies it ([`Disk::pipe`]). Lookups of consecutive keys are interleaved;
+//! otherwise memory latency would dominate startup.
 
 use super::checkpoint::Manifest;
 use super::checkpoint::keeping::{Lags, parts_of};
@@ -24,22 +24,22 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A log that has been read.
+/// The result of replay.
 pub(super) struct Replayed {
     pub replay: Replay,
     pub recovered: Recovered,
-    /// That of the images that were read before it; none: it was read from its beginning.
+    /// The manifest of the loaded checkpoint; `None` if the whole log was replayed.
     pub manifest: Option<Manifest>,
-    /// What was bad in the checkpoint.
+    /// The corruption found in the checkpoint.
     pub wear: Wear,
-    /// Something of the checkpoint was not believed.
+    /// True if part of the checkpoint was rejected.
     pub is_checkpoint_hurt: bool,
 }
 
-/// Reads what the folder holds: the checkpoint and the log behind it.
+/// Loads the checkpoint and replays the log after it.
 ///
-/// If a part of the checkpoint is bad for which there is nothing else, all of the log is read, as long as it is there. If it is not, a partition whose image is bad is
-/// begun anew with what the log still tells of it ([`Remains`]).
+/// If part of the checkpoint has no intact copy, falls back to replaying the whole log. If that is no longer available, partitions
+/// with corrupt checkpoint files are partially recovered from the remaining log ([`Remains`]).
 pub(super) fn replay_log<D: Disk>(disk: &D, identity: &Identity) -> Result<Replayed, RecoveryError> {
     let found = load(disk, identity)?;
     let known = Known { newest_segment: identity.segment, proven: found.proven, ..Known::default() };
@@ -67,7 +67,7 @@ pub(super) fn replay_log<D: Disk>(disk: &D, identity: &Identity) -> Result<Repla
     }
 }
 
-/// Reads the log behind images. None: it does not fit them.
+/// Replays the log on top of a loaded checkpoint. `None` if the two are inconsistent.
 fn replay_behind<D: Disk>(disk: &D, known: Known, loaded: Loaded) -> Result<Option<Replayed>, RecoveryError> {
     let Loaded { mut replay, manifest, wear } = loaded;
     let recovered = replay_into(disk, Known { reflected: manifest.from(), ..known }, &mut replay)?;
@@ -77,7 +77,6 @@ fn replay_behind<D: Disk>(disk: &D, known: Known, loaded: Loaded) -> Result<Opti
     Ok(fits.then(|| Replayed { replay, recovered, manifest: Some(manifest), wear, is_checkpoint_hurt }))
 }
 
-/// Reads the log into a store in the making.
 fn replay_into<D: Disk>(disk: &D, known: Known, replay: &mut Replay) -> Result<Recovered, RecoveryError> {
     let reflects = replay.reflects.clone();
     let read = disk.pipe(
@@ -100,14 +99,14 @@ fn replay_into<D: Disk>(disk: &D, known: Known, replay: &mut Replay) -> Result<R
     read.settle(disk, replay.vouches())
 }
 
-/// Records are handed over when they have so many bytes.
+/// Records are passed to the applying thread in chunks of this size.
 const STRETCH_BYTES: usize = 256 << 10;
 
-/// Records that follow each other in the log.
+/// A chunk of records in log order.
 #[derive(Default)]
 struct Stretch {
     bytes: Vec<u8>,
-    /// Of each record, where it lies on the disk, and where it ends in `bytes`.
+    /// Each record's disk location and end offset in `bytes`.
     records: Vec<(Location, usize)>,
 }
 
@@ -127,42 +126,42 @@ impl Stretch {
     }
 }
 
-/// A store in the making.
+/// The store state being rebuilt.
 #[derive(Default)]
 pub(super) struct Replay {
     pub tables: Option<Tables>,
-    /// First tries, and where their dots lie.
+    /// Dedup records, each with the partition of its dots.
     pub retries: Vec<(PartitionId, RetryNote)>,
-    /// Why a record of the log makes no sense, if one does not.
+    /// The error for the first invalid record, if any.
     pub senseless: Option<String>,
     pub fences: BTreeMap<Actor, Fence>,
     pub members: Members,
-    /// The bad places that have been healed.
+    /// Repaired corrupt ranges.
     pub healed: BTreeSet<Gap>,
-    /// Whether what stood in the log up to the last note of one came to what the note says.
+    /// Whether the replayed state matched the digest in the last repair record.
     is_same: bool,
-    /// Of each part, up to which record an image of it has brought back what they come to. Empty: there are no images.
+    /// Per checkpoint part, the last LSN that its file includes. Empty without a checkpoint.
     pub reflects: Vec<Position>,
-    /// What the images lack.
+    /// How far each checkpoint file lags the log.
     pub lags: Lags,
-    /// The partitions whose images are bad, and what the log tells of them.
+    /// Partitions with corrupt checkpoint files, and their data recovered from the log.
     pub lost: BTreeMap<PartitionId, Remains>,
 }
 
-/// True if the images do not come to all that the record says.
+/// True if the checkpoint does not include all of the record's effects.
 fn is_needed(reflects: &[Position], position: Position, record: &Record<'_>) -> bool {
     let mut is_needed = matches!(record, Record::Healed { .. });
     parts_of(record, &mut |part| is_needed |= lacks(reflects, part, position));
     is_needed
 }
 
-/// True if the image of a part knows nothing of the record at this position.
+/// True if the part's checkpoint file does not include the record at `position`.
 fn lacks(reflects: &[Position], part: usize, position: Position) -> bool {
     reflects.get(part).is_none_or(|reflected| position > *reflected)
 }
 
 impl Replay {
-    /// Takes in what comes next in the log.
+    /// Applies the next chunk of records.
     fn take(&mut self, stretch: &Stretch) {
         let mut records = stretch.records();
         let mut some: SmallVec<[_; LOOKED_FOR]> = SmallVec::new();
@@ -177,7 +176,7 @@ impl Replay {
         }
     }
 
-    /// Brings near what the records will change.
+    /// Prefetches the trie nodes that these records will update.
     fn look_ahead(&self, records: &[(Location, Position, Record<'_>)]) {
         let Some(tables) = &self.tables else { return };
         let keys = records.iter().filter_map(|(_, position, record)| match record {
@@ -204,22 +203,22 @@ impl Replay {
         }
     }
 
-    /// True if, at the last note of a healed place, all that had been read came to what that note says.
+    /// True if all records were valid and the state matched the digest in the last repair record.
     fn vouches(&self) -> bool {
         self.is_same && self.senseless.is_none()
     }
 
-    /// The segments of the log in which records lie that are needed.
+    /// The log segments that contain live records.
     fn segments(&self) -> impl Iterator<Item = u32> {
         self.tables.iter().flat_map(Tables::segments).filter(|id| !is_cold(*id))
     }
 
-    /// Takes in a record that stands in the image of the tables.
+    /// Applies a record embedded in the checkpoint's tables file.
     pub(super) fn take_of_image(&mut self, position: Position, record: &Record<'_>) -> Result<(), String> {
         self.try_record(Location { segment: 0, offset: 0, class: 0 }, position, record)
     }
 
-    /// The image of a partition is bad. Requires: the tables have been read.
+    /// Marks a partition's checkpoint file as corrupt. The tables file must already be loaded.
     pub(super) fn lose(&mut self, partition: PartitionId) {
         if let Some(tables) = &mut self.tables {
             tables.partition_mut(partition).standing = Standing::lost();
@@ -228,7 +227,8 @@ impl Replay {
         self.lost.insert(partition, Remains::default());
     }
 
-    /// What is left of the partition of a record, if its image is bad. Behind a record that says that the partition was dropped, the log tells all of it.
+    /// The partial recovery state of the record's partition, if its checkpoint file is corrupt. `PartitionDropped` ends partial
+    /// recovery, since the log after it holds the partition's full state.
     fn remains_for(&mut self, record: &Record<'_>) -> Option<&mut Remains> {
         let partition = match record {
             _ if self.lost.is_empty() => return None,
@@ -250,7 +250,7 @@ impl Replay {
         lacks(&self.reflects, 0, position)
     }
 
-    /// True if the record is of a partition whose image knows it.
+    /// True if the record can be skipped because its checkpoint part already includes it.
     fn is_reflected(&self, position: Position, record: &Record<'_>) -> bool {
         match record {
             Record::Clock { partition, .. }
@@ -308,7 +308,7 @@ impl Replay {
                     self.tables(partition)?.clear(partition);
                 }
                 if self.tables_lack(position) {
-                    // What they wrote may have been dropped with the copy: nobody can say any more what became of them.
+                    // These writes may have been dropped with the replica, so their outcome is now unknown.
                     self.retries.retain(|(of, _)| *of != partition);
                 }
                 Ok(())
@@ -336,8 +336,8 @@ impl Replay {
                     (0, false) => tables.hints.clear_of(|partition| lacks(reflects, usize::from(partition.0) + 1, position)),
                     _ => {}
                 }
-                // With images this says nothing, since they may be of a later time than the note: then only who reads all of the log passes over
-                // the place.
+                // A checkpoint may be newer than this record, which makes the digest meaningless. Only a full replay may skip the
+                // range.
                 self.is_same = reflects.is_empty() && digest(tables, &self.fences) == *told;
                 self.healed.insert(*gap);
                 Ok(())
@@ -392,13 +392,13 @@ impl Replay {
 
     pub(super) fn on_retry(&mut self, partition: PartitionId, retry: &RetryRecord<'_>) -> Result<(), String> {
         let covered = decoded(retry.covered).map_err(|error| error.to_string())?;
-        // The actor is that of the versions that the record made; a removal makes none, and needs none.
+        // The actor is that of the versions written. A delete writes none and needs no actor.
         let note = RetryNote {
             session: retry.session,
             number: retry.number,
             digest: retry.digest,
             wall_ms: retry.wall_ms,
-            // Set once it is known who this store is.
+            // The actor is filled in later from the store's identity.
             first: Dot { actor: crate::vclock::Actor(0), counter: retry.first_counter },
             count: retry.count,
             covered,

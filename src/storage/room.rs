@@ -1,15 +1,16 @@
-//! A disk that gets full: what goes on then, and when it has room again.
+//! Disk space monitoring and disk-full handling.
 //!
-//! A log-structured store needs room to give room back: a removal is a record, and compaction copies before it frees. So the disk counts as full while
-//! some is left, and what is left is theirs:
+//! A log-structured store needs space to free space: a delete is a record, and compaction copies before it frees. The disk
+//! therefore counts as full while a reserve for those two remains:
 //!
-//! | free | what goes on |
+//! | Free space | Available operations |
 //! |---|---|
-//! | more than [`Store::room_kept`] | everything |
-//! | less | reads; removals, for which the log still gets segments; compaction, of whatever gives anything back |
-//! | less than compaction needs | the same, but removals only until the last segment of the log is full |
+//! | above [`Store::room_kept`] | all |
+//! | below it | reads; deletes, which still get new log segments; any compaction that frees space |
+//! | too little for compaction | the same, but deletes only until the last log segment fills |
 //!
-//! The disk is asked after each new segment, and every second while it is full. One that does not tell counts as full when a write fails for want of room.
+//! Free space is measured after each new segment, and every second while the disk is full. A disk that does not report free space
+//! counts as full when a write fails for lack of it.
 
 use super::disk::DiskError;
 use super::store::Store;
@@ -17,17 +18,17 @@ use super::{DiskJob, PrepareSegment, SegmentPrepared};
 use crate::limits::{LOG_PENDING_BYTES_FULL, REMOVAL_BYTES, ROOM_KEPT_SHARE};
 use crate::message::SyncMode;
 
-/// What is known of the room on the disk.
+/// Disk space state.
 #[derive(Debug)]
 pub(super) struct Room {
-    /// There is so little that it is kept for removals and compaction.
+    /// True if only the reserve for deletes and compaction remains.
     is_scarce: bool,
-    /// It is to be measured, whatever is known.
+    /// Forces a measurement.
     is_due: bool,
     is_measuring: bool,
-    /// When it is measured next, while it is scarce (monotonic milliseconds).
+    /// The next measurement while space is scarce, in monotonic milliseconds.
     next_ms: u64,
-    /// Bytes that may wait for a full disk before what others send is refused.
+    /// Bytes that may be queued on a full disk before writes from other peers are rejected.
     pub waiting_bytes_max: usize,
 }
 
@@ -38,44 +39,45 @@ impl Default for Room {
 }
 
 impl Store {
-    /// True while the disk has too little room for anything new. It is looked at again every second.
+    /// True while the disk has too little space for new writes. Rechecked every second.
     pub fn is_full(&self) -> bool {
         self.room.is_scarce || self.log.is_full()
     }
 
-    /// True if removals can be written down. On a full disk they have what was kept for them.
+    /// True if deletes can be logged. On a full disk they use the reserve.
     pub fn takes_removals(&self) -> bool {
         !self.is_full() || self.log.has_room_for(REMOVAL_BYTES)
     }
 
-    /// True if it takes nothing at all from others any more: its disk is full, and what it could keep waiting for room does.
+    /// True if both the disk and the write queue are full, so that all writes from other peers are rejected.
     pub fn has_no_room(&self) -> bool {
         self.is_full() && self.pending_bytes() >= self.room.waiting_bytes_max
     }
 
-    /// Room that is kept for removals and compaction (bytes): a segment to copy into, one for the log, and a share of what is held, since who removes a
-    /// part of many small values writes much.
+    /// Bytes reserved for deletes and compaction: one segment to compact into, one for the log, and a share of the stored data,
+    /// since deleting many small values writes many records.
     fn room_kept(&self) -> u64 {
         2 * self.segment_bytes() + self.log_bytes() / ROOM_KEPT_SHARE
     }
 
-    /// The most that it can take to empty a segment (bytes): small stores have small ones.
+    /// The most space that compacting one segment can need. Small stores have small segments.
     fn segment_bytes(&self) -> u64 {
         self.log.supply.bytes_max().min(self.log_bytes())
     }
 
-    /// The next segment of the log to be made, if one is due.
+    /// The job that prepares the next log segment, if one is due.
     pub(super) fn take_prepare(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<DiskJob> {
         let prepare = self.log.take_prepare(monotonic_ms, wall_ms)?;
-        // Where hardly anything is synced by itself, zeros would be written for nothing.
+        // Zero-filling only pays off when syncs are frequent.
         let with_zeros = self.sync == SyncMode::Always;
-        // After a start on a full disk the first segment may use the reserve: neither removals nor compaction can proceed without it.
+        // After startup on a full disk the first segment may use the reserve: neither deletes nor compaction can proceed without
+        // it.
         let is_first = self.log.supply.first_of(prepare.segment.id).is_some_and(|first| first.0 == self.durable().0 + 1);
         let leaves = if is_first { 0 } else { self.segment_bytes() };
         Some(DiskJob::Prepare(PrepareSegment { leaves, with_zeros, ..prepare }))
     }
 
-    /// A segment is ready, or there was no room for it.
+    /// Handles the result of preparing a segment.
     pub(super) fn on_prepared(&mut self, done: SegmentPrepared) -> Result<(), DiskError> {
         let was_full = self.is_full();
         self.log.on_prepared(done)?;
@@ -84,7 +86,7 @@ impl Store {
         Ok(())
     }
 
-    /// Asks how much room there is, if it is time to.
+    /// The job that measures free space, if one is due.
     pub(super) fn take_measuring(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
         let is_due = self.room.is_due || self.next_measuring().is_some_and(|next_ms| next_ms <= monotonic_ms);
         if !is_due || self.room.is_measuring || !self.log.is_running() {
@@ -94,15 +96,15 @@ impl Store {
         Some(DiskJob::MeasureRoom)
     }
 
-    /// When it is to be asked again and nothing else brings it up (monotonic milliseconds).
+    /// The timer deadline for the next measurement, in monotonic milliseconds.
     pub(super) fn next_measuring(&self) -> Option<u64> {
         (self.room.is_scarce && !self.room.is_measuring && self.log.is_running()).then_some(self.room.next_ms)
     }
 
-    /// There is so much room on the disk.
+    /// Handles a measurement of `free` bytes.
     pub(super) fn on_room_measured(&mut self, free: u64) {
         let was_full = self.is_full();
-        // Once full, it has room again when the log can have another segment.
+        // Hysteresis: leaving the full state requires space for one more log segment.
         let more = if self.room.is_scarce { self.segment_bytes() } else { 0 };
         self.room.is_measuring = false;
         self.room.is_scarce = free < self.room_kept() + more;
@@ -121,5 +123,5 @@ impl Store {
     }
 }
 
-/// A full disk is looked at again after this long (milliseconds).
+/// Interval between measurements while the disk is full.
 const MEASURE_MS: u64 = 1_000;

@@ -1,7 +1,7 @@
-//! What can still be read of a damaged log: an unknown part of it is gone, so nothing that is left may speak for more than itself.
+//! Salvages the readable records of a corrupt log. An unknown part is lost, so a record is evidence only of its own contents.
 //!
-//! Of each key the latest readable record survives. It may be an older one than the last that was written, so only its live dots and the
-//! explicit context in it count; what the clock said beside it (seen, and gone) is believed no more (rules `hole_clock`, `hole_fill`).
+//! Each key keeps its latest readable record. That may not be the last one written, so only its live dots and explicit context are
+//! used. The partition clock, and the deletions it implies, are discarded (mutants `hole_clock`, `hole_fill`).
 
 use super::checkpoint::loading::surviving_tables;
 use super::compaction::cold;
@@ -21,33 +21,33 @@ use crate::vclock::{Actor, Entry, Seen, Start, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Where the latest record of a hint lies, its position, and the members that it is still owed to.
+/// The segment, offset, LSN and remaining targets of a hint's latest record.
 type SurvivingHint = (SegmentInfo, u64, Position, Vec<MemberId>);
 
-/// What a damaged log still tells.
+/// The state salvaged from a corrupt log.
 #[derive(Default)]
 pub(super) struct Survivors {
-    /// The coded changes of the membership list by their place in it.
+    /// Encoded membership changes by index.
     pub changes: BTreeMap<u32, Vec<u8>>,
-    /// Where the latest readable record of each key lies, and its position.
+    /// The segment, offset and LSN of each key's latest readable record.
     pub entries: BTreeMap<(u16, Vec<u8>), (SegmentInfo, u64, Position)>,
-    /// The same of hints, with the position of the record and the members that it is still owed to.
+    /// Each key's latest readable hint.
     pub hints: BTreeMap<(u16, Vec<u8>), SurvivingHint>,
-    /// Promises.
+    /// Each fenced actor's member and lowest accepted generation.
     pub fences: BTreeMap<Actor, (MemberId, Start)>,
-    /// What the members have said of themselves.
+    /// The members' gossip records.
     pub members: Members,
-    /// Readable records.
+    /// Number of readable records.
     pub records: u64,
-    /// What the clocks said before the damage. Only a rule broken on purpose looks at it.
+    /// The partition clocks from before the corruption. Used only by mutants.
     pub clocks: BTreeMap<u16, Seen>,
 }
 
 impl Survivors {
-    /// Reads what can be read. Nothing is changed.
+    /// Collects all readable records without modifying the disk.
     ///
     /// # Errors
-    /// The disk refused; or a readable record is of a newer version of henge.
+    /// An I/O error, or a readable record from a newer version of henge.
     pub(super) fn find<D: Disk>(disk: &D) -> Result<Survivors, RecoveryError> {
         let mut survivors = Survivors::default();
         for segment in cold::find(disk)? {
@@ -60,8 +60,8 @@ impl Survivors {
         let segments = readable_segments(disk)?;
         let mut last = Position(0);
         for (at, (info, first)) in segments.iter().enumerate() {
-            // Behind a torn end the log goes on in the next segment: what stands behind it here was never told to anybody. (A segment that
-            // begins with the first record of all is what an earlier attempt to begin the log anew has left, and no next one.)
+            // After a torn tail the log continues in the next segment, and records here from that LSN on were never reported as
+            // durable. A later segment starting at LSN 1 is left over from an interrupted rebuild and is not a successor.
             let begun = last.max(first.unwrap_or(Position(1))).max(Position(1));
             let next = segments[at + 1..].iter().find_map(|(_, first)| first.filter(|first| *first > begun));
             let limit = next.unwrap_or(Position(u64::MAX));
@@ -71,7 +71,7 @@ impl Survivors {
         Ok(survivors)
     }
 
-    /// Takes in what an image says that the log does not, or does not any more.
+    /// Merges metadata from the checkpoint that may be missing from the log.
     fn take_of_image(&mut self, record: &Record<'_>) {
         match record {
             Record::Membership { index, change } => drop(self.changes.entry(*index).or_insert_with(|| change.to_vec())),
@@ -84,7 +84,8 @@ impl Survivors {
         }
     }
 
-    /// Looks at every place of a segment for a record behind `last` and before `limit`; returns the last one found.
+    /// Tries every aligned offset in a segment for records with an LSN between `last` and `limit`, exclusive. Returns the last LSN
+    /// found.
     fn scan<D: Disk>(
         &mut self,
         disk: &D,
@@ -127,7 +128,7 @@ impl Survivors {
             Record::Entry { partition, key, entry, gone, .. } => {
                 self.remember_clock(*partition, entry, gone);
                 let key = (*partition, key.to_vec());
-                // What has been moved keeps its position, and is not met in the order of these.
+                // Compacted records keep their LSNs, so records are not visited in LSN order.
                 if self.entries.get(&key).is_some_and(|(.., known)| *known > position) {
                     return;
                 }
@@ -173,7 +174,7 @@ impl Survivors {
         }
     }
 
-    /// The surviving state of a key, read once more from where it lies. None: it makes no sense.
+    /// Rereads a key's salvaged entry. `None` if it cannot be decoded.
     pub(super) fn read<D: Disk>(
         &self,
         disk: &D,
@@ -194,7 +195,7 @@ impl Survivors {
     }
 }
 
-/// A surviving hint, read once more: since when it has been owed, and its packed entry. None: it makes no sense.
+/// Rereads a salvaged hint's creation time and packed entry. `None` if it cannot be decoded.
 pub(super) fn read_hint<D: Disk>(
     disk: &D,
     (partition, key): (u16, &[u8]),
@@ -208,7 +209,7 @@ pub(super) fn read_hint<D: Disk>(
     Ok(found.map(|(since_ms, packed)| (since_ms, Bytes::copy_from_slice(packed))))
 }
 
-/// The bytes of a record; none if they cannot be read any more.
+/// A record's bytes; empty if they no longer verify.
 fn read_again<D: Disk>(disk: &D, (info, at): (SegmentInfo, u64)) -> Result<Vec<u8>, DiskError> {
     let file = disk.open(&segment_path(info.id), Mode::Read)?;
     let mut head = [0; FRAME_BYTES];
@@ -239,8 +240,7 @@ pub(super) fn entry_of<'a>(record: &Record<'a>, (partition, key): (u16, &[u8]), 
     }
 }
 
-/// The size of what may be a record here. That its position lies ahead, and not far, is asked before anything is read for it:
-/// damaged bytes hardly ever pass, and cost nothing.
+/// The size of a candidate record. Requiring an LSN not far ahead of `last` rejects nearly all garbage before the body is read.
 fn plausible(head: &[u8], room: u64, last: Position, limit: Position) -> Option<usize> {
     let head: &[u8; FRAME_BYTES] = head.try_into().ok()?;
     let position = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes"));
@@ -248,10 +248,10 @@ fn plausible(head: &[u8], room: u64, last: Position, limit: Position) -> Option<
     if is_ahead { frame::size(head, room).ok() } else { None }
 }
 
-/// So many records may lie in a hole.
+/// The most records that one hole is assumed to span.
 const POSITIONS_AHEAD_MAX: u64 = 1 << 32;
 
-/// The segments whose header can be read, in order, and the position of their first record, if that can.
+/// The segments with a readable header, in order, each with its first LSN if readable.
 fn readable_segments<D: Disk>(disk: &D) -> Result<Vec<(SegmentInfo, Option<Position>)>, RecoveryError> {
     let mut ids: Vec<u32> = disk.list(LOG_DIR)?.iter().filter_map(|name| parse_file_name(name)).collect();
     ids.sort_unstable();

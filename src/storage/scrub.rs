@@ -1,12 +1,12 @@
-//! Scrubbing: all that lies on the disk is looked through again and again, a slice at a time, so that damage is found while the other owners still have
-//! what it has hit, and not when somebody needs it.
+//! Scrubbing: continuously verifies all data on disk, a slice at a time, to find corruption before a read needs the data and while
+//! other owners still have it.
 //!
-//! A round goes through the segments of the log, cold ones, the files of the checkpoint, and the identity. What is bad in a segment goes the way of what a read has
-//! found (`mending`); a bad file of the checkpoint, or a bad slot of the identity, is written anew from memory.
+//! A round covers the log segments, cold segments, checkpoint files and identity. Corruption in a segment is repaired as if a read
+//! had found it (`mending`); a corrupt checkpoint file or identity slot is rewritten from memory.
 //!
-//! Nothing is taken for damage that is being written: of the log only what is durable is looked at, and all else takes its place by a rename. Nor is what has gone
-//! meanwhile: whoever frees a segment, or uses its file for another one, takes it out of the log first, and what a slice of a segment that the log does not
-//! know any more has shown is dropped.
+//! Concurrent writes cause no false positives: only the durable part of the log is scanned, and other files are renamed into place.
+//! Nor do deletions: a segment is removed from the log before it is freed or recycled, and results for segments no longer in the
+//! log are discarded.
 
 use super::checkpoint::{BadFile, BlockPlace, read_blocks};
 use super::compaction::{ColdSegment, gather};
@@ -20,45 +20,45 @@ use crate::limits::{SCRUB_PAUSE_MS_MAX, SCRUB_ROUND_MS, SURVEY_BYTES};
 use crate::message::Position;
 use std::ops::Bound;
 
-/// A file beside the log that is to be looked through.
+/// A job that scrubs a slice of a file outside the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ScrubFile {
-    /// A file of the checkpoint, from a block on.
+    /// A checkpoint file, starting at a block.
     Checkpoint(String, BlockPlace),
-    /// A cold segment, from a byte on.
+    /// A cold segment, starting at a byte offset.
     Cold(ColdSegment, u64),
     /// Both slots of the identity.
     Identity,
 }
 
-/// What a slice of a file beside the log has shown.
+/// The result of scrubbing a slice of a file outside the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileScrubbed {
-    /// So many bytes were looked at, about.
+    /// Approximate bytes scanned.
     pub bytes: u64,
-    /// Where to go on; none: that was all. An error: what is wrong with it.
+    /// The block to resume at, if any, or a description of the corruption.
     pub result: Result<Option<BlockPlace>, String>,
 }
 
-/// How far scrubbing is, since the store was opened.
+/// Scrub metrics since the store was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Scrubbed {
-    /// Times that all of the disk has been looked through.
+    /// Completed rounds.
     pub rounds: u64,
-    /// Bytes that have been looked at in all.
+    /// Total bytes scanned.
     pub bytes: u64,
-    /// Damaged places that were found.
+    /// Corruptions found.
     pub damaged: u64,
 }
 
-/// What comes next.
+/// The scrub cursor.
 #[derive(Clone, PartialEq, Debug)]
 enum Next {
-    /// The first segment from this number on.
+    /// The first log segment with at least this ID.
     Segment(u32, Option<Reached>),
-    /// The first cold segment from this number on; and from which byte on, if it is just this one.
+    /// The first cold segment with at least this ID. The offset applies only if the ID matches.
     Cold(u32, u64),
-    /// A file of the checkpoint, the first one behind this name; or this one itself, from a block on.
+    /// This checkpoint file from the given block or, without a block, the next file by name.
     File(String, Option<BlockPlace>),
     Identity,
 }
@@ -68,10 +68,10 @@ enum Next {
 pub(super) struct Scrub {
     next: Next,
     pub is_under_way: bool,
-    /// When the next slice is looked at (monotonic milliseconds); none: not known yet.
+    /// When the next slice is due, in monotonic milliseconds; `None` if not yet scheduled.
     due_ms: Option<u64>,
     pause_ms_max: u64,
-    /// The identity is on its way to the disk with this sequence number.
+    /// The identity is being rewritten until it reaches this sequence number.
     due_sequence: u64,
     figures: Scrubbed,
 }
@@ -95,7 +95,7 @@ impl Scrub {
     }
 }
 
-/// Looks through a slice of a file beside the log.
+/// Scrubs one slice of a file outside the log.
 pub(super) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &ScrubFile) -> FileScrubbed {
     let mut bytes = 0;
     let mut look = || -> Result<Option<BlockPlace>, BadFile> {
@@ -128,18 +128,18 @@ pub(super) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &Scru
 }
 
 impl Store {
-    /// How far scrubbing is.
+    /// Scrub metrics since the store was opened.
     pub fn scrubbed(&self) -> Scrubbed {
         self.mending.scrub.figures
     }
 
-    /// When the next slice is to be looked at (monotonic milliseconds).
+    /// When the next slice is due, in monotonic milliseconds.
     pub(super) fn next_scrub(&self) -> Option<u64> {
         let scrub = &self.mending.scrub;
         scrub.due_ms.filter(|_| !scrub.is_under_way && !self.mending.is_surveying && self.log.is_running())
     }
 
-    /// The next slice, if its time has come.
+    /// The next scrub job, if one is due.
     pub(super) fn take_scrub(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
         if self.mending.is_surveying || self.mending.scrub.is_under_way || !self.log.is_running() || self.identity.cluster.is_none()
         {
@@ -160,12 +160,12 @@ impl Store {
         Some(job)
     }
 
-    /// The slice whose turn it is. None: the identity is being stored.
+    /// The job for the slice at the cursor; `None` while waiting for an identity rewrite.
     fn next_slice(&mut self) -> Option<DiskJob> {
         if let Next::Segment(id, from) = self.mending.scrub.next {
             let segment = self.log.supply.from(id).next().map(|segment| segment.id);
             if let Some(mut job) = segment.and_then(|segment| self.log.survey_job(segment)) {
-                // Another one than the one that it was about is looked through from its beginning.
+                // The saved offset is valid only for the same segment.
                 job.from = from.filter(|_| job.segment.id == id);
                 self.mending.scrub.next = Next::Segment(job.segment.id, job.from);
                 return Some(DiskJob::Survey(job));
@@ -198,7 +198,7 @@ impl Store {
         (self.identity.sequence >= self.mending.scrub.due_sequence).then_some(DiskJob::Scrub(ScrubFile::Identity))
     }
 
-    /// A slice of a segment has been looked through.
+    /// Handles a scrubbed slice of a log segment.
     pub(super) fn on_segment_scrubbed(&mut self, done: SegmentSurveyed) {
         self.mending.scrub.is_under_way = false;
         let Next::Segment(id, from) = self.mending.scrub.next else { return };
@@ -234,7 +234,7 @@ impl Store {
         }
     }
 
-    /// A slice of a file beside the log has been looked through.
+    /// Handles a scrubbed slice of a file outside the log.
     pub(super) fn on_file_scrubbed(&mut self, done: FileScrubbed) {
         self.mending.scrub.is_under_way = false;
         match self.mending.scrub.next.clone() {
@@ -246,14 +246,15 @@ impl Store {
                     Ok(_) if from + done.bytes < end => Next::Cold(id, from + done.bytes),
                     Ok(_) => Next::Cold(id + 1, 0),
                     Err(_) => {
-                        // Damage, or what a crash has left behind its end: whatever can be read and is needed moves on, and then that is known.
+                        // Either corruption or a torn tail from a crash. Compacting the segment's readable live records reveals
+                        // which.
                         self.compaction.suspect(id);
                         Next::Cold(id + 1, 0)
                     }
                 };
             }
             Next::File(name, _) => {
-                // While a manifest is on its way, it is not known here which images are still there.
+                // While a manifest is being written, it is unknown which checkpoint files still exist.
                 let Some(part) = self.checkpoints.files().get(&name).copied().filter(|_| !self.checkpoints.is_naming()) else {
                     self.mending.scrub.next = Next::File(name, Some(BlockPlace::FIRST));
                     return;

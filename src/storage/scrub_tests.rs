@@ -1,4 +1,4 @@
-//! Whatever is bad on the disk is found by a round, and made whole where that can be done from memory; what is sound is never taken for bad.
+//! A scrub round finds all corruption, repairs it from memory where possible, and reports no false positives.
 
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::images;
@@ -15,7 +15,7 @@ fn scrubbing() -> Machine {
     machine
 }
 
-/// Works until so many more rounds are done.
+/// Runs `count` more scrub rounds.
 fn rounds(machine: &mut Machine, count: u64) {
     let until = machine.store.scrubbed().rounds + count;
     for _ in 0..100_000 {
@@ -27,7 +27,7 @@ fn rounds(machine: &mut Machine, count: u64) {
     panic!("a round does not end: {:?}", machine.store.scrubbed());
 }
 
-/// A live key of which the record lies on the disk alone.
+/// A live key whose record is only on disk.
 fn a_key(machine: &Machine) -> ((PartitionId, Bytes), Lost) {
     let (listed, _) = machine.store.list(&[1], b"user:", &[], 100);
     let lost = |key: &[u8]| machine.store.lost(PartitionId(1), key).expect("it is listed");
@@ -36,7 +36,7 @@ fn a_key(machine: &Machine) -> ((PartitionId, Bytes), Lost) {
 }
 
 #[test]
-fn a_sound_disk_is_looked_through_again_and_again_while_it_is_written_to_and_nothing_is_found() {
+fn concurrent_writes_cause_no_false_positives() {
     let mut machine = scrubbing();
     for number in 0..600u16 {
         machine.step(((number % 24) as u8, (number * 7 % 256) as u8, number));
@@ -47,7 +47,7 @@ fn a_sound_disk_is_looked_through_again_and_again_while_it_is_written_to_and_not
 }
 
 #[test]
-fn a_bad_file_beside_the_log_is_made_anew_from_memory() {
+fn a_corrupt_file_outside_the_log_is_rewritten_from_memory() {
     let paths = scrubbing().disk.clone_files().into_keys().filter(|path| !path.starts_with("log/") && !path.starts_with("tmp/"));
     for path in paths {
         let mut machine = scrubbing();
@@ -64,7 +64,7 @@ fn a_bad_file_beside_the_log_is_made_anew_from_memory() {
 }
 
 #[test]
-fn a_bad_record_that_nobody_has_asked_for_is_found_and_is_to_be_healed() {
+fn an_unread_corrupt_record_is_found_and_queued_for_repair() {
     let mut machine = scrubbing();
     let (place, lost) = a_key(&machine);
     assert!(!machine.store.is_in_gap(&place));
@@ -77,7 +77,7 @@ fn a_bad_record_that_nobody_has_asked_for_is_found_and_is_to_be_healed() {
 }
 
 #[test]
-fn however_small_the_slices_are_the_same_is_found() {
+fn findings_do_not_depend_on_slice_size() {
     let machine = with_images();
     let (_, lost) = a_key(&machine);
     let id = lost.location.segment;

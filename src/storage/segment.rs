@@ -1,31 +1,31 @@
-//! Segments: the files in which all records lie.
+//! Segment files, which hold all records.
 //!
-//! Those of the *log* take new records, in `log/`. One gets all of its room under a temporary name, or is made of one that is not needed any more, gets its
-//! header, is synced, and only then takes its place. So every file there has a whole header, whatever moment the power fails: a bad header is damage,
-//! never a torn write. *Cold* segments, in `cold/`, hold records that compaction has moved out of others: see `compaction`.
+//! *Log* segments, in `log/`, receive new records. Each is allocated or recycled under a temporary name, given its header, synced,
+//! and only then renamed into place. A bad header is therefore always corruption, never a torn write. *Cold* segments, in `cold/`,
+//! hold records moved by `compaction`.
 //!
 //! ```text
 //!    0   u64  magic "HENGELOG"            32  u64  salt, random for each use of the file
 //!    8   u32  format version              40  u64  size of the file in bytes
-//!   12   u32  stream: 0 log, 1 cold       48  u64  made at, in milliseconds since 1970
+//!   12   u32  stream: 0 log, 1 cold       48  u64  creation time in Unix milliseconds
 //!   16   u64  number of the segment       56  u32  zero
-//!   24   u64  1: made of an older one     60  u32  CRC32C of the 60 bytes before
-//! 2048   the same 64 bytes again: all records of the segment hang on the salt
+//!   24   u64  1: recycled                 60  u32  CRC32C of the 60 bytes before
+//! 2048   the same 64 bytes again: all records of the segment depend on the salt
 //! 4096   records
 //! ```
 //!
-//! The first record of a segment of the log is always a mark or a seal; its position says where the segment begins in the log, and by that where
-//! the one before it ends, whatever else stands there. Behind the records of one that was made of an older one lies what stood in that: never a record, since
-//! the salt is another.
+//! A log segment's first record is always a mark or a seal. Its LSN defines where the segment starts, and thus where the previous
+//! one ends, regardless of any further bytes there. In a recycled segment, stale data follows the records; it never validates
+//! because the salt has changed.
 
 use super::disk::{Disk, DiskError, Reason};
 use super::frame::UNIT;
 use super::varint::Reader;
 use std::ops::RangeInclusive;
 
-/// Where the records begin.
+/// Offset of the first record.
 pub(super) const HEADER_BYTES: u64 = 4_096;
-/// Where the second copy of the header lies.
+/// Offset of the second copy of the header.
 const COPY_AT: usize = 2_048;
 const COPY_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"HENGELOG";
@@ -35,19 +35,19 @@ const VERSION: u32 = 1;
 /// A segment holds at least a mark, and its offsets fit a [`Location`](super::Location).
 const SIZES: RangeInclusive<u64> = 2 * HEADER_BYTES..=(u32::MAX as u64) * UNIT as u64;
 
-/// The folder of the segments.
+/// Directory of the log segments.
 pub(super) const LOG_DIR: &str = "log";
-/// The folder of what compaction has moved.
+/// Directory of the cold segments, which compaction writes.
 pub(super) const COLD_DIR: &str = "cold";
-/// This bit is set in the number of a cold segment. Both kinds are numbered in one row, so that greater means later.
+/// Set in the ID of a cold segment. Log and cold segments share one number sequence, so a higher number is always newer.
 const COLD: u32 = 1 << 31;
-/// The folder of what is under way; emptied at every start.
+/// Directory of unfinished files; emptied at every startup.
 pub(super) const TMP_DIR: &str = "tmp";
 
-/// What has to be known of a segment to read its records.
+/// The metadata needed to read a segment's records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentInfo {
-    /// Its number; numbers only grow.
+    /// The segment ID. Segment numbers only increase.
     pub id: u32,
     /// The salt of its records.
     pub salt: u64,
@@ -55,27 +55,27 @@ pub struct SegmentInfo {
     pub size: u64,
 }
 
-/// The path of a segment, relative to the store's folder.
+/// The path of a segment, relative to the data directory.
 pub fn segment_path(id: u32) -> String {
     format!("{}/{}", if is_cold(id) { COLD_DIR } else { LOG_DIR }, file_name(id))
 }
 
-/// True if a segment holds what compaction has moved, and is none of the log.
+/// True for a segment written by compaction, which is not part of the log.
 pub(super) fn is_cold(id: u32) -> bool {
     id & COLD != 0
 }
 
-/// The cold segment with this number.
+/// The ID of the cold segment with this number.
 pub(super) fn cold(number: u32) -> u32 {
     number | COLD
 }
 
-/// The place of a segment in the row of all.
+/// A segment's sequence number: its ID without the cold bit.
 pub(super) fn number(id: u32) -> u32 {
     id & !COLD
 }
 
-/// Where a segment is while it is being made.
+/// The path of a segment while it is being prepared.
 pub(super) fn temporary_path(id: u32) -> String {
     format!("{TMP_DIR}/{}", file_name(id))
 }
@@ -90,7 +90,7 @@ pub(super) fn parse_file_name(name: &str) -> Option<u32> {
     (id > 0 && file_name(id) == name).then_some(id)
 }
 
-/// The cold segments in a store's folder, in order.
+/// The IDs of the cold segments on disk, sorted.
 pub(super) fn cold_segments<D: Disk>(disk: &D) -> Result<Vec<u32>, DiskError> {
     let names = match disk.list(COLD_DIR) {
         Err(error) if error.reason == Reason::NotFound => Vec::new(),
@@ -104,20 +104,18 @@ pub(super) fn cold_segments<D: Disk>(disk: &D) -> Result<Vec<u32>, DiskError> {
 /// Why a header cannot be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum BadHeader {
-    /// Neither copy is whole.
+    /// Neither copy is intact.
     #[error("neither copy of the segment's header is whole")]
     Damaged,
     /// Written by another version.
     #[error("format version {0}, but this program knows only version {VERSION}")]
     Version(u32),
-    /// A whole header of another segment.
+    /// The header is intact but belongs to another segment.
     #[error("the header of segment {0:016x}")]
     Misplaced(u64),
 }
 
-/// The first `HEADER_BYTES` of a segment's file.
-///
-/// `wall_ms`: when it is made. `is_reused`: it is made of an older one.
+/// Encodes the first `HEADER_BYTES` of a segment file. `wall_ms` is the creation time; `is_reused` marks a recycled file.
 pub(super) fn encode_header(segment: SegmentInfo, wall_ms: u64, is_reused: bool) -> Vec<u8> {
     let mut copy = [0; COPY_BYTES];
     copy[..8].copy_from_slice(&MAGIC);
@@ -136,7 +134,7 @@ pub(super) fn encode_header(segment: SegmentInfo, wall_ms: u64, is_reused: bool)
     header
 }
 
-/// Reads the header of the segment with this number; a shorter file gives fewer bytes.
+/// Decodes the header of segment `id`. `bytes` may be short if the file is truncated.
 pub(super) fn decode_header(bytes: &[u8], id: u32) -> Result<SegmentInfo, BadHeader> {
     let HeaderCopy { version, segment, salt, size, .. } = whole_copy(bytes).ok_or(BadHeader::Damaged)?;
     if version != VERSION {
@@ -151,7 +149,7 @@ pub(super) fn decode_header(bytes: &[u8], id: u32) -> Result<SegmentInfo, BadHea
     Ok(SegmentInfo { id, salt, size })
 }
 
-/// True if the segment was made of an older one: what lies behind its records is not zero.
+/// True if the segment was recycled, so that its records are followed by stale data instead of zeros.
 pub(super) fn is_reused(header: &[u8]) -> bool {
     whole_copy(header).is_some_and(|copy| copy.is_reused)
 }
@@ -160,12 +158,11 @@ fn whole_copy(bytes: &[u8]) -> Option<HeaderCopy> {
     [0, COPY_AT].into_iter().find_map(|at| bytes.get(at..at + COPY_BYTES).and_then(decode_copy))
 }
 
-/// How many of the two copies of a header are whole.
+/// How many of the two header copies are intact.
 pub(super) fn header_copies(bytes: &[u8]) -> usize {
     [0, COPY_AT].into_iter().filter(|at| bytes.get(*at..at + COPY_BYTES).and_then(decode_copy).is_some()).count()
 }
 
-/// What one copy of a header says.
 struct HeaderCopy {
     version: u32,
     segment: u64,
@@ -205,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_with_both_copies_hurt_or_of_another_segment_or_version_is_refused() {
+    fn corrupt_misplaced_or_unsupported_headers_are_rejected() {
         let mut hurt = encode_header(SEGMENT, 5, false);
         assert_eq!(decode_header(&hurt, 8), Err(BadHeader::Misplaced(7)));
         assert_eq!(decode_header(&hurt[..10], 7), Err(BadHeader::Damaged));
@@ -221,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_names_of_segments_are_taken_for_segments() {
+    fn only_canonical_segment_names_are_parsed() {
         assert_eq!(parse_file_name("00000000000000ff.seg"), Some(255));
         for name in ["ff.seg", "00000000000000FF.seg", "00000000000000ff.seg~", "0000000000000000.seg", "+0000000000000ff.seg", "x"]
         {

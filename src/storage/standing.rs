@@ -1,7 +1,7 @@
-//! How whole a store is, partition by partition, and what it has promised to refuse.
+//! Per-partition completeness, and fences.
 //!
-//! A store that has lost something, and cannot say what, is *incomplete*: it counts for no read and for no removal without a
-//! context, and helps no other to be complete. It ends by comparing with others (`docs/consistency.md`, damage).
+//! A replica that has lost an unknown set of data is *incomplete*. It does not count towards reads, deletes without a context, or
+//! another replica's completeness. Anti-entropy exchanges make it complete again (see `docs/consistency.md`).
 
 use super::record::COMPARED_BYTES;
 use super::store::Store;
@@ -13,39 +13,39 @@ use crate::vclock::{Actor, Interval, Seen, Start};
 use bytes::BytesMut;
 use std::collections::BTreeMap;
 
-/// How whole a partition is.
+/// The completeness of a partition's local replica.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub enum Standing {
-    /// Nothing is missing that this store has ever acknowledged.
+    /// No write that this store acknowledged is missing.
     #[default]
     Complete,
-    /// Something may be missing.
+    /// Acknowledged writes may be missing.
     Incomplete {
-        /// With whom it has compared since, and whether they were complete.
+        /// The owners pulled from since the loss, and whether each was complete.
         compared: BTreeMap<MemberId, bool>,
     },
 }
 
-/// What a comparison has made of an incomplete partition.
+/// The effect of an anti-entropy exchange on a partition's completeness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress {
     /// It was complete already.
     Whole,
-    /// More comparisons are needed.
+    /// More exchanges are needed.
     Pending,
-    /// It has compared with so many complete owners that every acknowledged write has been met.
+    /// It has pulled from enough complete owners to intersect every majority write quorum.
     Restored,
-    /// It has compared with all that there are, and they may have lost the same: acknowledged writes may be missing.
+    /// It has pulled from all other owners, but they may have lost the same data, so acknowledged writes may be missing.
     Doubtful,
 }
 
 impl Standing {
-    /// That of a store that has just lost something.
+    /// The state immediately after data loss.
     pub fn lost() -> Standing {
         Standing::Incomplete { compared: BTreeMap::new() }
     }
 
-    /// How many comparisons there were, of how many that are needed among these many owners.
+    /// The number of complete owners pulled from, and the number needed, for a partition with `owners` replicas.
     pub fn compared_of(&self, owners: usize) -> (usize, usize) {
         let needed = needed(owners);
         match self {
@@ -54,7 +54,7 @@ impl Standing {
         }
     }
 
-    /// What is the case now, among these other owners.
+    /// Evaluates completeness, given the other owners.
     fn judge(&self, others: &[MemberId]) -> Progress {
         let Standing::Incomplete { compared } = self else { return Progress::Whole };
         let (complete, needed) = self.compared_of(others.len() + 1);
@@ -74,7 +74,7 @@ impl Standing {
         }
     }
 
-    /// The members in the form of a record.
+    /// Encodes `compared` for a log record.
     pub(super) fn coded(&self) -> Vec<u8> {
         match self {
             Standing::Complete => Vec::new(),
@@ -85,7 +85,7 @@ impl Standing {
         }
     }
 
-    /// Reads what [`coded`](Standing::coded) made.
+    /// Inverse of [`coded`](Standing::coded).
     pub(super) fn decoded(incomplete: bool, compared: &[u8]) -> Standing {
         if !incomplete {
             return Standing::Complete;
@@ -98,37 +98,36 @@ impl Standing {
     }
 }
 
-/// How many complete others one has to compare with: of N owners N − W + 1 meet every write that W of them have acknowledged, W
-/// being a majority.
+/// The number of complete owners to pull from: any N − W + 1 of N owners intersect every write quorum of W, where W is a majority.
 fn needed(owners: usize) -> usize {
     let majority = owners / 2 + 1;
     if is_broken(Rule::WholeAfterOne) { 1 } else { owners - majority + 1 }
 }
 
-/// A promise to refuse what an actor said in starts that are over.
+/// A durable commitment to reject messages from an actor's ended generations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fence {
-    /// Whose actor it is or was; 0 if that was not known.
+    /// The member that the actor belongs or belonged to; 0 if unknown.
     pub member: MemberId,
-    /// The first start that may still speak.
+    /// The lowest generation still accepted.
     pub below: Start,
-    /// Where the promise stands in the log; 0 once that has been replayed.
+    /// LSN of the fence record; 0 if restored by replay.
     pub(super) position: Position,
 }
 
 impl Store {
-    /// True if this store has lost nothing of the partition that it has ever acknowledged.
+    /// True if this store has lost no write to the partition that it acknowledged.
     pub fn is_complete(&self, partition: PartitionId) -> bool {
         !self.tables.has(partition) || self.tables.partition(partition).standing == Standing::Complete
     }
 
-    /// How whole the partition is.
+    /// The partition's completeness.
     pub fn standing(&self, partition: PartitionId) -> &Standing {
         &self.tables.partition(partition).standing
     }
 
-    /// Notes that a comparison with an owner has brought over all that it held, durably. `others`: all other owners there are. With
-    /// nobody to compare with at all, `partner` is none.
+    /// Records that a pull has durably copied all of an owner's data. `partner` is that owner and whether it was complete, or
+    /// `None` if there is no other owner. `others` lists all other owners.
     pub fn note_compared(
         &mut self,
         partition: PartitionId,
@@ -159,9 +158,9 @@ impl Store {
         position
     }
 
-    /// Drops all that is held of a partition, and begins it anew: incomplete, as that of an owner that was none for a while. Which dots it
-    /// has issued is not forgotten (rule `drop_counter`). Both stand in one record: a copy without its past must not pass for a whole one. Requires: its
-    /// keys are loaded.
+    /// Drops a partition's data and marks it incomplete, as for a peer that regains ownership. Both changes are in one record, so
+    /// that an emptied replica can never appear complete. The dot counter is kept (mutant `drop_counter`). The partition must be
+    /// loaded.
     pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
         let mut batch = BytesMut::new();
         let compared = Standing::lost().coded();
@@ -180,7 +179,8 @@ impl Store {
         self.tables.partition(partition).contexts.values()
     }
 
-    /// What a store must never do by itself: marks as seen whatever it may have issued before this start. Others may hold what it forgot.
+    /// Implements the mutant `skip_seen`: marks all of this store's dots from earlier generations as seen. This is wrong because
+    /// other owners may hold writes that it lost.
     pub(super) fn skip_seen(&mut self) {
         let (actor, start) = (self.identity.actor, self.identity.start);
         for partition in &mut self.tables.partitions {
@@ -188,18 +188,18 @@ impl Store {
         }
     }
 
-    /// The first start of an actor whose messages are still taken in; none: no promise has been made.
+    /// The lowest generation of `actor` whose messages are accepted; `None` if it is not fenced.
     pub fn fence(&self, actor: Actor) -> Option<Start> {
         self.fences.get(&actor).map(|fence| fence.below)
     }
 
-    /// All promises.
+    /// All fences.
     pub fn fences(&self) -> impl Iterator<Item = (Actor, Fence)> {
         self.fences.iter().map(|(actor, fence)| (*actor, *fence))
     }
 
-    /// Promises to refuse what an actor says in starts below this one. It only moves up. The promise counts when the position is
-    /// durable, in every sync mode. Where it is not known any more whose actor it is (member 0), what stood there stays.
+    /// Fences off the generations of `actor` before `below`. A fence only rises. In every sync mode, it may be relied on only once
+    /// the returned LSN is durable. A `member` of 0 means unknown and keeps the recorded member.
     pub fn raise_fence(&mut self, actor: Actor, member: MemberId, below: Start) -> Position {
         if let Some(known) = self.fences.get(&actor)
             && known.below >= below
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn of_three_owners_two_complete_others_make_one_whole_and_two_incomplete_ones_leave_a_doubt() {
+    fn restoring_one_of_three_owners_needs_both_others_complete() {
         let others = [MemberId(2), MemberId(3)];
         let judged = |compared: &[(u128, bool)]| standing(compared).judge(&others);
         assert_eq!(judged(&[]), Progress::Pending);
@@ -235,13 +235,13 @@ mod tests {
     }
 
     #[test]
-    fn alone_one_is_whole_at_once_and_says_that_something_may_be_missing() {
+    fn a_sole_owner_completes_immediately_and_reports_possible_loss() {
         assert_eq!(Standing::lost().judge(&[]), Progress::Doubtful);
         assert_eq!(standing(&[(2, true)]).judge(&[MemberId(2)]), Progress::Restored, "of two owners the other one has every write");
     }
 
     #[test]
-    fn as_many_are_needed_as_meet_every_majority() {
+    fn the_required_partners_intersect_every_majority() {
         for owners in 1..=7 {
             let majority = owners / 2 + 1;
             assert_eq!(needed(owners) + majority, owners + 1);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partner_that_was_complete_once_stays_so_and_the_record_says_the_same() {
+    fn partner_completeness_is_sticky_and_round_trips() {
         let mut one = Standing::lost();
         one.note(MemberId(5), true);
         one.note(MemberId(5), false);

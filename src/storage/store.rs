@@ -1,4 +1,5 @@
-//! The store: tables over a log. It takes entries in, and names what has to wait for the disk. What it tells: [`reading`](super::reading).
+//! The store: an in-memory index over a log. This is the write path, which applies entries and returns the LSNs that acks must wait
+//! for. See [`reading`](super::reading) for the read path.
 
 use super::budget::Budget;
 use super::cache::Cache;
@@ -22,7 +23,7 @@ use crate::vclock::{
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A peer's store, once it has been opened. It does no I/O: what it wants from the disk it hands out as jobs.
+/// A peer's open store. It performs no I/O itself and issues disk jobs instead.
 #[derive(Debug)]
 pub struct Store {
     pub(super) identity: Identity,
@@ -32,64 +33,64 @@ pub struct Store {
     pub(super) cache: Cache,
     pub(super) budget: Budget,
     pub(super) retries: Vec<RetryNote>,
-    /// Records that are not durable yet, oldest first: where they begin, and their position. Only under `always`: else no promise stands on them
-    /// (see [`Store::promise`]).
+    /// Location and LSN of each record that is not yet durable, oldest first. Tracked only in mode `always`, since acks do not wait
+    /// in other modes (see [`Store::promise`]).
     unsettled: VecDeque<((u32, u32), Position)>,
-    /// Keys whose absence is not durable yet. Like `unsettled`, only tracked under `always`.
+    /// Keys whose deletion is not yet durable. Like `unsettled`, tracked only in mode `always`.
     pub(super) removed: BTreeMap<(PartitionId, Bytes), Position>,
-    /// Up to here the log is to be synced, whatever the mode.
+    /// The log must be synced up to this LSN regardless of sync mode.
     pub(super) sync_wanted: Position,
-    /// When the log was last handed something to write, and to sync (monotonic milliseconds).
+    /// When the last log write was issued, in monotonic milliseconds. `synced_ms` is the same for syncs.
     pub(super) written_ms: u64,
-    /// The same of anything but what compaction says of itself; and whether there is something of that kind since.
+    /// Like `written_ms`, but ignoring compaction's own records. `is_fed` is set if any other record has been appended since.
     pub(super) fed_ms: u64,
     pub(super) is_fed: bool,
     pub(super) synced_ms: u64,
-    /// What pulls that are under way want to be told of.
+    /// Late-arrival tracking for running pulls.
     pub(super) watches: super::comparing::Watches,
-    /// An identity to store once the log is durable up to this position.
+    /// An identity to store once the log is durable up to this LSN.
     pub(super) identity_due: Option<(Position, Identity)>,
-    /// What it has promised to refuse.
+    /// The generations whose messages are rejected, by actor.
     pub(super) fences: BTreeMap<Actor, Fence>,
-    /// What the members have said of themselves.
+    /// The members' persisted gossip records.
     pub(super) members: Members,
-    /// Damage that is being healed.
+    /// Corruption repair state.
     pub(super) mending: super::mending::Mending,
-    /// What lets a start be short.
+    /// Checkpoints, which bound log replay at startup.
     pub(super) checkpoints: Checkpoints,
-    /// What gives back the space of records that have been replaced.
+    /// Reclaims the space of superseded records.
     pub(super) compaction: Compaction,
-    /// Which keys are not in memory.
+    /// Evicts idle partitions from memory and reloads them.
     pub(super) unloading: Unloading,
-    /// How full the disk is.
+    /// Disk space state.
     pub(super) room: super::room::Room,
-    /// An entry in the making; kept so that a write allocates nothing for it.
+    /// Scratch buffer for packing entries, reused to avoid an allocation per write.
     packed: Vec<u8>,
-    /// Nothing has happened that could give the disk something to do since it was last found to have nothing.
+    /// True if the last search found no background job and nothing has since happened that could create one.
     pub(super) is_at_rest: bool,
 }
 
-/// What a coordinator remembers of a write; its own replica writes it down with the record.
+/// A dedup record for a client's write. The coordinator's local replica logs it with the entry.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RetryNote {
     /// The client's session.
     pub session: u64,
-    /// The number of the write in it.
+    /// The request number within the session.
     pub number: u64,
-    /// Tells whether a retry is the same request.
+    /// The request digest, which a retry must match.
     pub digest: u64,
-    /// When it began, in milliseconds since 1970.
+    /// When the write began, in Unix milliseconds.
     pub wall_ms: u64,
     /// The first of its dots.
     pub first: Dot,
-    /// How many dots it made, one after the other.
+    /// The number of consecutive dots issued.
     pub count: u32,
-    /// What it replaced, as far as its coordinator saw.
+    /// The dots it superseded, as seen by the coordinator.
     pub covered: Seen,
 }
 
 impl RetryNote {
-    /// In the form of a record. `covered`: what it replaced, coded.
+    /// Converts to the log form. `covered` is the encoding of `self.covered`.
     pub(super) fn record<'a>(&self, covered: &'a [u8]) -> RetryRecord<'a> {
         RetryRecord {
             session: self.session,
@@ -103,55 +104,55 @@ impl RetryNote {
     }
 }
 
-/// What a store holds of a key.
+/// A key's state after a write.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Held {
     /// No live version.
     Absent,
-    /// The version that arrived, alone, at the root path.
+    /// Only the incoming version, at the root path.
     Plain(Dot),
-    /// Whatever it holds now.
+    /// The full merged entry.
     Entry(Box<Entry>),
 }
 
-/// A key of a list.
+/// One key in a listing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listed {
     /// The key.
     pub key: Vec<u8>,
     /// The hash of its live state.
     pub hash: u64,
-    /// When its last version expires, in milliseconds since 1970; 0: never.
+    /// When its last version expires, in Unix milliseconds; 0 for never.
     pub hidden_ms: u64,
 }
 
-/// What became of an entry that was taken in.
+/// The result of applying an entry.
 #[derive(Debug)]
 pub struct Taken {
-    /// What has to be durable before this may be promised.
+    /// The LSN that must be durable before the write is acknowledged.
     pub position: Position,
-    /// What the key holds now.
+    /// The key's resulting state.
     pub held: Held,
     /// The latest timestamp among the arriving versions.
     pub newest: Timestamp,
 }
 
-/// What a key holds that a plain value is to replace.
+/// The state of a key that a plain value is about to replace.
 #[derive(Debug)]
 pub struct PlainHeld {
-    /// Its only version; none: it holds nothing.
+    /// The dot of its only version; `None` if the key is absent.
     pub dot: Option<Dot>,
     found: Option<Place>,
 }
 
-/// Why a key cannot be served at once.
+/// Why an operation on a key cannot complete immediately.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StoreError {
-    /// Its record lies on the disk only: read it, then ask again.
+    /// The record is only on disk. Read it, then retry.
     Cold(Location),
-    /// Its record, or the entry that arrives, cannot be read; for people.
+    /// The stored record or incoming entry is undecodable or too large. Contains the error message.
     Unreadable(String),
-    /// So much is kept for others already that nothing new is taken.
+    /// Hint storage is full.
     HintsFull,
 }
 
@@ -195,7 +196,7 @@ impl Store {
         store
     }
 
-    /// The member whose store this is.
+    /// The member that this store belongs to.
     pub fn member(&self) -> MemberId {
         self.identity.member
     }
@@ -205,38 +206,38 @@ impl Store {
         self.identity.actor
     }
 
-    /// Its present start.
+    /// The current generation.
     pub fn start(&self) -> Start {
         self.identity.start
     }
 
-    /// The starts before, as the folder has them: the newest first; none for a new one.
+    /// The previous generations recorded in the data directory, newest first.
     pub fn past_starts(&self) -> impl Iterator<Item = Start> {
         self.identity.past.into_iter().take_while(|start| start.0 > 0)
     }
 
-    /// The newest start of an actor of which a dot has been seen here.
+    /// The newest generation of `actor` that appears in any partition clock.
     pub fn newest_start_of(&self, actor: Actor) -> Option<Start> {
         let last = |clock: &Seen| clock.intervals(actor).last().map(|interval| Dot { actor, counter: interval.last }.start());
         self.tables.partitions.iter().filter_map(|partition| last(&partition.clock)).max()
     }
 
-    /// How its log is synced.
+    /// The log's sync mode.
     pub fn sync_mode(&self) -> SyncMode {
         self.sync
     }
 
-    /// The membership list, empty before the peer was formed.
+    /// The membership list; empty until the cluster is formed.
     pub fn membership(&self) -> &[Change] {
         &self.tables.membership
     }
 
-    /// What its last starts remember of their writes, oldest first. Gives it away: the coordinator keeps it from here on.
+    /// Moves the recovered dedup records, oldest first, out of the store for the coordinator.
     pub fn take_retries(&mut self) -> Vec<RetryNote> {
         std::mem::take(&mut self.retries)
     }
 
-    /// Writes down the first change of the membership list; it counts when the position is durable. Requires: there is none yet.
+    /// Logs the first membership change, which takes effect once the returned LSN is durable. Panics if there already is one.
     pub fn append_membership(&mut self, change: &Change) -> Position {
         assert!(self.tables.membership.is_empty(), "a peer is formed once");
         let bytes = rmp_serde::to_vec(change).expect("a change is plain data");
@@ -253,18 +254,18 @@ impl Store {
         &self.tables.partition(partition).clock
     }
 
-    /// The number of live keys of a partition and the sum of their hashes: equal for equal contents.
+    /// A partition's live key count and Merkle root hash. Equal contents give equal results.
     pub fn summary(&self, partition: PartitionId) -> (u64, u64) {
         let Summary { count, sum } = self.tables.partition(partition).summary();
         (count, sum)
     }
 
-    /// Where the last record of a partition stands in the log: what it holds is durable when that is.
+    /// The LSN of a partition's last record. Its contents are durable once that LSN is.
     pub fn changed_at(&self, partition: PartitionId) -> Position {
         self.checkpoints.last(usize::from(partition.0) + 1)
     }
 
-    /// True if this start can issue `count` more dots in the partition.
+    /// True if this generation can issue `count` more dots in the partition.
     #[inline]
     pub fn can_mint(&self, partition: PartitionId, count: u32) -> bool {
         if is_broken(Rule::DotsWrap) {
@@ -273,7 +274,7 @@ impl Store {
         count <= self.tables.partition(partition).dots_left()
     }
 
-    /// Dots that this start can still issue in its most written partition.
+    /// Dots that this generation can still issue in its most written partition.
     pub(crate) fn dots_left(&self) -> u32 {
         self.tables.partitions.iter().map(|partition| partition.dots_left()).min().unwrap_or(u32::MAX)
     }
@@ -288,16 +289,17 @@ impl Store {
         self.tables.mint(partition, self.identity.actor, self.identity.start, count)
     }
 
-    /// The last dot of its own that this copy of a partition may not have seen: the one before its start, or before it was owned again.
+    /// The last of its own dots that this replica may not have seen: the one before this generation began, or before the partition
+    /// was last reset.
     pub fn began_behind(&self, partition: PartitionId) -> Dot {
         self.tables.partition(partition).began_behind(self.identity.actor, self.identity.start)
     }
 
-    /// Takes an entry in: the way by which anything arrives, from a coordinator, a repair, anybody. Only most puts of this store's own member come by
-    /// [`Store::put_plain`].
+    /// Applies an entry from any source, such as a coordinator or a repair. Only locally coordinated plain puts bypass this,
+    /// through [`Store::put_plain`].
     ///
-    /// The common case, one plain version over nothing or over one plain version that it covers, reads no record and
-    /// builds no entry.
+    /// The common case, a plain version for an absent key or superseding a single plain version, neither reads a record nor builds
+    /// an `Entry`.
     pub fn take(
         &mut self,
         partition: PartitionId,
@@ -311,7 +313,7 @@ impl Store {
         }
     }
 
-    /// The common case alone: none, and nothing is done, if it is another one. `found`: where the key is, if that is known.
+    /// The fast path of `take`. Does nothing and returns `None` if it does not apply. `found` is a lookup hint.
     pub fn take_plain(
         &mut self,
         partition: PartitionId,
@@ -334,7 +336,7 @@ impl Store {
         Some(Taken { position, held: Held::Plain(plain.dot), newest: plain.time })
     }
 
-    /// Writes a plain entry down over what it covers and lets the tables follow. Requires: its author has an alias.
+    /// Logs and indexes a plain entry that supersedes `held`. Its author must have an alias.
     fn write_plain(
         &mut self,
         partition: PartitionId,
@@ -360,27 +362,27 @@ impl Store {
         position
     }
 
-    /// What a plain value would replace here, and where: one plain version, or nothing. None if there is anything else to think of, an explicit context too.
-    /// `found`: where the key is, if that is known.
+    /// The key's state if it qualifies for the fast path: absent or a single plain version, with no explicit context. `found` is a
+    /// lookup hint.
     pub fn plain_held(&self, partition: PartitionId, key: &Bytes, found: Whereabouts) -> Option<PlainHeld> {
         let place = self.tables.partition(partition);
         if !place.contexts.is_empty() && place.contexts.contains_key(key) {
             return None;
         }
         let Some((slot, found)) = self.slot_at(partition, key, found) else { return Some(PlainHeld { dot: None, found: None }) };
-        // What survives where a store has lost data may be unknown to the clock: then who has seen all that the clock has does not cover it.
+        // After data loss, a surviving dot may be missing from the clock. A context equal to the clock would then not supersede it.
         let dot = self.tables.dot_of(slot).filter(|dot| place.clock.contains(*dot))?;
         Some(PlainHeld { dot: Some(dot), found })
     }
 
-    /// True if this store's own member can write plain values: it has an alias, or can be given one.
+    /// True if local puts can use the fast path: the local author has an alias or can be assigned one.
     pub fn can_put_plain(&mut self) -> bool {
         self.tables.can_name(Dot { actor: self.identity.actor, counter: self.identity.start.base() })
     }
 
-    /// Takes in a value of this store's own member: a new dot that covers all that has been seen of the partition. Returns it, the entry as the other owners
-    /// are to take it in, and what has to be durable before this may be promised. `retry`: what is remembered of it, but for the dot. Requires: `held` is what
-    /// [`Store::plain_held`] has just said of the key, and [`Store::can_put_plain`].
+    /// Writes a locally coordinated value with a new dot and the partition clock as its context. Returns the dot, the packed entry
+    /// to replicate, and the LSN that must be durable before the ack. Sets the dot in `retry`. Requires [`Store::can_put_plain`],
+    /// and `held` fresh from [`Store::plain_held`].
     pub fn put_plain(
         &mut self,
         partition: PartitionId,
@@ -424,7 +426,8 @@ impl Store {
             return Err(StoreError::Unreadable(message.to_string()));
         }
         if !self.watches.is_empty() {
-            // A dot that has been seen was noted when it came first, or is gone; else two pulls would hand each other the same for ever.
+            // Report only new dots; a known dot was reported on first arrival or is superseded. Otherwise two pulls could exchange
+            // the same dots forever.
             let clock = self.clock(partition);
             let new: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot)).collect();
             self.note_arrival(partition, key, &new);
@@ -439,7 +442,7 @@ impl Store {
         Ok(Taken { position, held: held(entry), newest })
     }
 
-    /// The keys that have a version that expired at or before this moment (milliseconds since 1970): at most `limit` of them.
+    /// Up to `limit` keys with a version that expired at or before `by_ms` (Unix milliseconds).
     pub fn expired(&self, by_ms: u64, limit: usize) -> Vec<(PartitionId, Bytes)> {
         let due = self.tables.due().take_while(|due| due.0 <= by_ms).take(limit);
         due.map(|(_, partition, key)| (*partition, key.clone())).collect()
@@ -450,18 +453,18 @@ impl Store {
         self.tables.due_after(cursor)
     }
 
-    /// When the next version expires, in milliseconds since 1970.
+    /// When the next version expires, in Unix milliseconds.
     pub fn next_expiry(&self) -> Option<u64> {
         self.tables.due().next().map(|due| due.0)
     }
 
-    /// Drops the versions of a key that expired at or before this moment. Expiry takes a version, never what has been seen: its dot
-    /// stays in the clock, and the context of the key stays as it is.
+    /// Drops a key's versions that expired at or before `by_ms`. Causal history is preserved: their dots stay in the clock and the
+    /// key's context is unchanged.
     pub fn expire(&mut self, partition: PartitionId, key: &Bytes, by_ms: u64) -> Result<(), StoreError> {
         if self.tables.partition(partition).expiries.get(key).is_none_or(|expiry| expiry.first_ms > by_ms) {
             return Ok(());
         }
-        // The dot of a plain version stands in its slot: nothing has to be read.
+        // A plain version's dot is in its slot, so it needs no disk read.
         let (entry, _) = self.read_dots(partition, key)?;
         let is_plain = matches!(self.tables.glance(partition, key), Some((_, Some(_))));
         let is_gone = |version: &&Version| is_plain || has_expired(&entry, version, by_ms) || is_broken(Rule::ExpireAll);
@@ -472,7 +475,7 @@ impl Store {
         Ok(())
     }
 
-    /// Writes the state of a key down and lets the tables follow.
+    /// Logs a key's state and updates the index.
     pub(super) fn put(
         &mut self,
         partition: PartitionId,
@@ -508,7 +511,7 @@ impl Store {
         self.append(&Record::Entry { partition: partition.0, epoch: 0, key, entry, gone: &gone, retry })
     }
 
-    /// Writes down a plain entry, of which nothing else is to be said.
+    /// Logs a plain entry without `gone` or `retry`.
     #[inline]
     fn append_plain(&mut self, partition: PartitionId, key: &[u8], entry: WithoutContext<'_>) -> (Position, Location) {
         let appended = self.log.append_entry(partition.0, key, entry.pieces()).expect(BOUNDED);
@@ -533,7 +536,7 @@ impl Store {
         (appended.position, appended.location)
     }
 
-    /// A record that is no longer the key's will not be read again.
+    /// Evicts a superseded record from the cache.
     pub(super) fn let_go(&mut self, old: Option<Location>) {
         if let Some(old) = old {
             self.cache.remove(old);
@@ -544,9 +547,9 @@ impl Store {
         self.removed.retain(|(of, _), _| *of != partition);
     }
 
-    /// The position of a record that is not durable yet; 0 if it is.
+    /// The LSN of a record that is not yet durable; otherwise 0.
     pub(super) fn position_of(&self, location: Location) -> Position {
-        // Most are older than all of these.
+        // Most records are older than every unsynced one.
         if self.unsettled.front().is_none_or(|oldest| place(location) < oldest.0) {
             return Position(0);
         }
@@ -556,7 +559,7 @@ impl Store {
         }
     }
 
-    /// Forgets what has become durable.
+    /// Stops tracking records that have become durable.
     pub(super) fn settle(&mut self) {
         let durable = self.durable();
         while self.unsettled.front().is_some_and(|record| record.1 <= durable) {
@@ -565,7 +568,7 @@ impl Store {
         self.removed.retain(|_, position| *position > durable);
     }
 
-    /// Memory taken by what is remembered of records until they are durable (bytes, about).
+    /// Approximate memory used to track records that are not yet durable.
     pub(super) fn unsettled_bytes(&self) -> usize {
         const REMOVED_BYTES: usize = 128;
         self.unsettled.capacity() * size_of::<((u32, u32), Position)>() + self.removed.len() * REMOVED_BYTES
@@ -591,7 +594,7 @@ impl Store {
         self.tables.partitions.iter().map(|partition| partition.trie_bytes()).sum()
     }
 
-    /// Drops from all explicit contexts what the clocks have seen meanwhile.
+    /// Removes from all explicit contexts the dots that the partition clocks now contain.
     pub fn strip_contexts(&mut self) {
         self.tables.partitions.iter_mut().for_each(super::partition::Partition::strip_contexts);
     }
@@ -618,7 +621,7 @@ pub(super) fn coded(seen: &Seen) -> Vec<u8> {
     bytes
 }
 
-/// Decodes what [`coded`] made.
+/// Inverse of [`coded`].
 pub(super) fn decoded(mut bytes: &[u8]) -> Result<Seen, PackError> {
     if bytes.is_empty() { Ok(Seen::new()) } else { decode_seen(&mut bytes) }
 }

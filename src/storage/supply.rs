@@ -1,6 +1,6 @@
-//! The segments of a log: those that are there, and new ones in time.
+//! The log's segment pool.
 //!
-//! One is asked for while the one before it is still being written to, one at a time, and made of one that nobody needs any more where there is such a one.
+//! Segments are prepared one at a time while the previous one is still being written, recycling an obsolete file where possible.
 
 use super::disk::{DiskError, Reason};
 use super::frame::MARK_BYTES;
@@ -12,41 +12,42 @@ use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The segments of a log, and how new ones come.
+/// Tracks the log's segments and plans new ones.
 #[derive(Debug)]
 pub(super) struct Supply {
-    /// Those that can be read or written, by number.
+    /// Existing and planned segments by ID.
     segments: BTreeMap<u32, SegmentInfo>,
-    /// The first record of each that has been begun.
+    /// The first LSN of each segment that has been active.
     firsts: BTreeMap<u32, Position>,
-    /// Those that nobody needs any more, to be made new ones of.
+    /// Obsolete segments kept for recycling.
     spare: Vec<SegmentInfo>,
-    /// Those in which the log will go on, in order, ready or not.
+    /// Upcoming segments in order, ready or not.
     ahead: VecDeque<SegmentInfo>,
-    /// Those that the disk still has to be asked for.
+    /// Planned segments whose prepare job has not been issued.
     to_prepare: VecDeque<SegmentInfo>,
-    /// The one that the disk has been asked for.
+    /// The segment being prepared.
     preparing: Option<SegmentInfo>,
-    /// When the disk was last asked for one (monotonic milliseconds).
+    /// When the last prepare job was issued, in monotonic milliseconds.
     asked_ms: u64,
-    /// One could not be prepared because the disk is full: when that is tried again (monotonic milliseconds).
+    /// When to retry after a disk-full failure, in monotonic milliseconds.
     full_until: Option<u64>,
-    /// Up to this one they are ready to be written to.
+    /// The highest segment ID that is ready for writing.
     ready: u32,
-    /// The number of the next one to be made, and its size if nothing large needs more.
+    /// The number and size of the next segment to plan. A large record can increase the size.
     next: (u32, u64),
-    /// The size up to which they grow (bytes).
+    /// Segment sizes double up to this limit.
     bytes_max: u64,
     random: ChaCha8Rng,
 }
 
-/// How long to wait before a full disk is tried again (milliseconds): making a segment is not free.
+/// Retry delay on a full disk, since each attempt costs I/O.
 const FULL_RETRY_MS: u64 = 1_000;
-/// So many segments that nobody needs are kept to make new ones of: one is made while another is written to.
+/// Maximum number of segments kept for recycling: one is prepared while another is written.
 const SPARE_MAX: usize = 2;
 
 impl Supply {
-    /// What recovery has found, and the segment in which the log goes on. If none is ready, the disk is full and that segment is only planned.
+    /// Builds the pool after recovery and returns it with the active segment. If none is ready, the disk is full and that segment
+    /// is only planned.
     pub fn resume(resume: Resume) -> (Supply, SegmentInfo) {
         let ahead: VecDeque<SegmentInfo> = resume.ready.into();
         let next_size =
@@ -74,12 +75,12 @@ impl Supply {
         self.segments.get(&id).copied()
     }
 
-    /// Those from this number on, in order.
+    /// The segments from `id` onwards, in order.
     pub fn from(&self, id: u32) -> impl Iterator<Item = SegmentInfo> {
         self.segments.range(id..).map(|(_, segment)| *segment)
     }
 
-    /// Those before this one, which has been begun, in order, each with the last record that may lie in it.
+    /// The segments before `id`, in order, each with the last LSN it may contain. Segment `id` must have a first LSN.
     pub fn before(&self, id: u32) -> impl Iterator<Item = (SegmentInfo, Position)> {
         self.segments.range(..id).map(|(id, segment)| {
             let next = self.firsts.range(id + 1..).next().expect("a later one has been begun");
@@ -87,39 +88,39 @@ impl Supply {
         })
     }
 
-    /// The first record of a segment, if it has been begun.
+    /// A segment's first LSN, if it has been active.
     pub fn first_of(&self, id: u32) -> Option<Position> {
         self.firsts.get(&id).copied()
     }
 
-    /// Bytes of all of them together.
+    /// Total size of all segments, including spares.
     pub fn bytes(&self) -> u64 {
         self.segments.values().chain(&self.spare).map(|segment| segment.size).sum()
     }
 
-    /// The size up to which they grow (bytes).
+    /// The limit up to which segment sizes double.
     pub fn bytes_max(&self) -> u64 {
         self.bytes_max
     }
 
-    /// Up to this one they are ready to be written to.
+    /// The highest segment ID that is ready for writing.
     pub fn ready(&self) -> u32 {
         self.ready
     }
 
-    /// True if the one behind the present one is ready.
+    /// True if the segment after the active one is ready.
     pub fn is_next_ready(&self) -> bool {
         self.ahead.front().is_some_and(|next| next.id <= self.ready)
     }
 
-    /// Takes the next number, for a segment that is none of the log.
+    /// Allocates a number for a cold segment.
     pub fn take_number(&mut self) -> u32 {
         let number = self.next.0;
         self.next.0 += 1;
         number
     }
 
-    /// The log goes on in the next segment from this record on. If none has been asked for yet, it is made for a record of so many bytes.
+    /// Activates the next segment at LSN `first`. If none is planned, plans one that fits a record of `bytes`.
     pub fn go_on(&mut self, first: Position, bytes: usize) -> SegmentInfo {
         if self.ahead.is_empty() {
             self.plan(bytes);
@@ -129,7 +130,7 @@ impl Supply {
         next
     }
 
-    /// Decides on one more. It doubles the last one's size, unless a record of this many bytes needs more.
+    /// Plans a segment of twice the previous size, up to the limit, or larger if a record of `bytes` needs it.
     fn plan(&mut self, bytes: usize) {
         let (id, size) = self.next;
         let needed = (HEADER_BYTES + (2 * MARK_BYTES + bytes) as u64).next_power_of_two();
@@ -140,7 +141,7 @@ impl Supply {
         self.to_prepare.push_back(segment);
     }
 
-    /// What the disk is to be asked for, if it is time: one at a time; on a full disk, one a second. `is_half_full`: the present one is.
+    /// The next prepare job, if due: one at a time, and once a second on a full disk. `is_half_full` refers to the active segment.
     pub fn take_prepare(&mut self, monotonic_ms: u64, wall_ms: u64, is_half_full: bool) -> Option<PrepareSegment> {
         if self.preparing.is_some() || self.full_until.is_some_and(|until| monotonic_ms < until) {
             return None;
@@ -156,7 +157,7 @@ impl Supply {
         Some(PrepareSegment { segment, wall_ms, of, leaves: 0, with_zeros: true })
     }
 
-    /// Takes in what became of it. A full disk is no error, since nothing is lost.
+    /// Handles the result of a prepare job. A full disk loses nothing and is not an error.
     pub fn on_prepared(&mut self, done: SegmentPrepared) -> Result<(), DiskError> {
         let segment = self.preparing.take().expect("a segment is being prepared");
         assert!(done.id == segment.id && segment.id > self.ready, "segments are prepared one by one, in order");
@@ -175,17 +176,18 @@ impl Supply {
         }
     }
 
-    /// True while the disk is too full for the next one.
+    /// True while the disk has no space for the next segment.
     pub fn is_full(&self) -> bool {
         self.full_until.is_some()
     }
 
-    /// When a full disk is tried again (monotonic milliseconds).
+    /// When to retry on a full disk, in monotonic milliseconds.
     pub fn next_try(&self) -> Option<u64> {
         self.full_until.filter(|_| self.preparing.is_none())
     }
 
-    /// Forgets one that nobody needs any more. True if a new one will be made of it, if it `may_serve`; else its file is to be dropped.
+    /// Removes an obsolete segment. Returns true if it is kept for recycling, which `may_serve` permits; otherwise the caller must
+    /// delete its file.
     pub fn release(&mut self, id: u32, may_serve: bool) -> bool {
         let segment = self.segments.remove(&id).expect("it is there");
         self.firsts.remove(&id);

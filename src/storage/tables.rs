@@ -1,4 +1,4 @@
-//! What a store knows without looking at the disk: the membership list, and each partition's trie, clock and contexts.
+//! The in-memory index: the membership list, and each partition's trie, clock and contexts.
 
 use super::authors::Authors;
 use super::hints::Hints;
@@ -14,24 +14,24 @@ use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// The tables of a store. They follow from the log alone: a start makes them anew from it.
+/// A store's in-memory index. Derived entirely from the log and rebuilt at startup.
 #[derive(Debug, Default)]
 pub(super) struct Tables {
     pub membership: Vec<Change>,
     pub partitions: Vec<Partition>,
-    /// What is kept for owners that are down.
+    /// Hints for owners that are down.
     pub hints: Hints,
-    /// When the first version of a key expires (milliseconds since 1970), of which key.
+    /// The expiry index: keys ordered by their earliest expiry time, in Unix milliseconds.
     due: BTreeSet<(u64, PartitionId, Bytes)>,
-    /// Bytes of the keys in it.
+    /// Total length of the keys in `due`.
     due_key_bytes: usize,
     pub authors: Authors,
-    /// What the tries point at.
+    /// Bytes per segment that the tries reference.
     pub usage: Usage,
     hash_key: [u8; 16],
 }
 
-/// The slot's flag for a single version at the root path: its dot stands in the slot.
+/// Slot flag for a single version at the root path, whose dot is stored in the slot.
 pub(super) const PLAIN: u8 = 1;
 
 impl Tables {
@@ -64,7 +64,7 @@ impl Tables {
         &mut self.partitions[usize::from(partition.0)]
     }
 
-    /// Forgets what is held of a partition.
+    /// Drops a partition's state, including its hints.
     pub fn clear(&mut self, partition: PartitionId) {
         let place = &mut self.partitions[usize::from(partition.0)];
         for (key, expiry) in &place.expiries {
@@ -79,22 +79,22 @@ impl Tables {
         self.hints.clear_of(|of| of == partition);
     }
 
-    /// Bytes that are needed of a segment.
+    /// Live bytes in a segment.
     pub fn bytes_of(&self, segment: u32) -> u64 {
         self.usage.of(segment) + self.hints.usage().of(segment)
     }
 
-    /// Bytes of all records that are needed.
+    /// Total size of all live records.
     pub fn live_bytes(&self) -> u64 {
         self.usage.bytes() + self.hints.usage().bytes()
     }
 
-    /// The segments of which something is needed.
+    /// The segments that contain live records.
     pub fn segments(&self) -> impl Iterator<Item = u32> {
         self.usage.segments().chain(self.hints.usage().segments())
     }
 
-    /// The record of a key lies elsewhere now. False, and nothing is done, if another one has taken its place.
+    /// Points a key at its moved record. Does nothing and returns false if the record has since been replaced.
     pub fn relocate(&mut self, partition: PartitionId, key: &[u8], from: (u32, u32), to: Location) -> bool {
         let trie = self.partitions[usize::from(partition.0)].trie_mut();
         let Some((slot, place)) = trie.look_up(key).filter(|(slot, _)| (slot.segment, slot.offset) == from) else { return false };
@@ -108,7 +108,7 @@ impl Tables {
         true
     }
 
-    /// Puts a partition that has been read from its image into its place. Requires: nothing is held of it.
+    /// Installs a partition loaded from its checkpoint file. The existing partition must be empty.
     pub fn put_partition(&mut self, partition: PartitionId, mut place: Partition) {
         self.due_key_bytes += place.expiries.keys().map(Bytes::len).sum::<usize>();
         self.due.extend(place.expiries.iter().map(|(key, expiry)| (expiry.first_ms, partition, key.clone())));
@@ -121,12 +121,12 @@ impl Tables {
         self.partition_mut(partition).mint(actor, start, count)
     }
 
-    /// Where the record of a live key lies.
+    /// The location of a live key's record.
     pub fn location(&self, partition: PartitionId, key: &[u8]) -> Option<Location> {
         self.partition(partition).trie().get(key).map(location_of)
     }
 
-    /// The same of several keys, which are looked for side by side.
+    /// Like `location` for several keys, with the lookups interleaved.
     pub fn locations(&self, keys: &[(PartitionId, &[u8])]) -> SmallVec<[Option<Location>; LOOKED_FOR]> {
         let mut walks: SmallVec<[Walk<'_>; LOOKED_FOR]> = SmallVec::new();
         walks.extend(keys.iter().map(|(partition, key)| self.partition(*partition).trie().walk_to(key)));
@@ -134,7 +134,7 @@ impl Tables {
         walks.iter().map(|walk| Some(location_of(walk.end()?.0))).collect()
     }
 
-    /// Where the record of a live key lies, and its dot if the slot holds it.
+    /// The location of a live key's record, and its dot if the slot holds it.
     pub fn glance(&self, partition: PartitionId, key: &[u8]) -> Option<(Location, Option<Dot>)> {
         let slot = self.partition(partition).trie().get(key)?;
         Some((location_of(slot), self.dot_of(slot)))
@@ -152,7 +152,7 @@ impl Tables {
         if contexts.is_empty() { Seen::new() } else { contexts.get(key).cloned().unwrap_or_default() }
     }
 
-    /// Lets trie and contexts say what the record at this place says. Returns where the record before lay.
+    /// Updates the trie, contexts and expiries for the record at `location`. Returns the previous record's location.
     pub fn index(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, location: Location) -> Option<Location> {
         let old = if entry.versions().is_empty() {
             self.partition_mut(partition).trie_mut().remove(key)
@@ -166,7 +166,7 @@ impl Tables {
         self.let_go(old)
     }
 
-    /// Nothing points any more at what this slot did.
+    /// Subtracts a replaced slot's record from the live bytes and returns its location.
     #[inline]
     fn let_go(&mut self, old: Option<Slot>) -> Option<Location> {
         let old = old.map(location_of)?;
@@ -174,7 +174,8 @@ impl Tables {
         Some(old)
     }
 
-    /// The same for a plain version that has no context. `found`: where the key is, if that is known. An error if all aliases of authors are given out.
+    /// Like `index`, for a plain version without a context. `found` is the key's trie position, if known. Fails if author aliases
+    /// are exhausted.
     #[inline]
     pub fn index_plain(
         &mut self,
@@ -212,7 +213,7 @@ impl Tables {
 
     fn replace_expiry(&mut self, partition: PartitionId, key: &[u8], expiry: Option<Expiry>) {
         let expiries = &mut self.partitions[usize::from(partition.0)].expiries;
-        // A copy: the key may be a slice of a large buffer.
+        // Copy the key to avoid pinning a large buffer.
         let key = Bytes::copy_from_slice(key);
         let old = match expiry {
             Some(expiry) => expiries.insert(key.clone(), expiry),
@@ -228,7 +229,7 @@ impl Tables {
         }
     }
 
-    /// The keys of which a version expires first, in that order: when (milliseconds since 1970), and which key.
+    /// Expiring keys, ordered by their earliest expiry time in Unix milliseconds.
     pub fn due(&self) -> impl Iterator<Item = &(u64, PartitionId, Bytes)> {
         self.due.iter()
     }
@@ -238,9 +239,9 @@ impl Tables {
         self.due.range((Bound::Excluded(cursor), Bound::Unbounded)).next()
     }
 
-    /// Memory taken by keys that expire, beside their slots (bytes, about).
+    /// Approximate memory used by expiring keys in addition to their slots.
     pub fn expiry_bytes(&self) -> usize {
-        // A place in the map of the partition, one in `due`, and the key, which both share.
+        // An entry in the partition's map, one in `due`, and the key allocation they share.
         const PLACES_BYTES: usize = 184;
         self.due.len() * PLACES_BYTES + self.due_key_bytes
     }
@@ -255,7 +256,7 @@ impl Tables {
         leaf_hash(key, entry, &self.hash_key)
     }
 
-    /// The key of the hashes.
+    /// The secret key for leaf hashes.
     pub fn hash_key(&self) -> &[u8; 16] {
         &self.hash_key
     }
@@ -271,7 +272,7 @@ impl Tables {
     }
 }
 
-/// All aliases of authors are given out: the dot cannot stand in a slot.
+/// Author aliases are exhausted, so the dot cannot be stored in a slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct AuthorsUsedUp;
 

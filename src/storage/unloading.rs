@@ -1,14 +1,16 @@
-//! Keys that nobody asks for go from memory, partition by partition, and come back from their image when somebody does.
+//! Evicts the tries of idle partitions from memory and reloads them from their checkpoint files on demand.
 //!
-//! Whoever reads or writes a key needs the trie of its partition. An owner that only has to say whether it holds the same as others needs no more than
-//! the sum, which stays, and so does all else that is known of the partition. So of a store that is mostly read each peer keeps what it is asked for itself, and
-//! of one that nobody uses none keeps anything.
+//! Reading or writing a key needs the trie. Confirming that replicas match needs only the Merkle root hash, which stays in memory
+//! with the partition's other state. In a read-mostly cluster each peer therefore keeps only the tries it serves reads from, and an
+//! idle cluster keeps none.
 //!
-//! Nobody can take keys that are not in memory for keys that are not there: a partition hands its trie out only while that is loaded
-//! ([`Partition::trie`](super::partition::Partition::trie)). What needs all of them, compaction and the search for what damage has hit, loads all of them first.
+//! Unloaded keys cannot be mistaken for absent ones, because the trie is accessible only while loaded
+//! ([`Partition::trie`](super::partition::Partition::trie)). Compaction and corruption repair need all keys and load every
+//! partition first.
 //!
-//! An image that is damaged while it alone has the keys ends the start: the next one finds them in the log, or begins the partition anew and gets them from the
-//! other owners. Only a new start may have lost something, since others hold this one to what it has told them (rule `stale_takeover`).
+//! If an unloaded partition's checkpoint file is corrupt, the peer restarts. Recovery then finds the keys in the log, or resets the
+//! partition and fetches them from the other owners. Data may be lost only across generations, because other peers rely on the
+//! state that the current one has reported (mutant `stale_takeover`).
 
 use super::checkpoint::loading::read_partition;
 use super::checkpoint::{Named, PartitionInMaking};
@@ -20,7 +22,7 @@ use crate::vclock::Actor;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A partition whose keys are to be read from its image.
+/// A job that loads a partition's keys from its checkpoint file.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct LoadPartition {
     partition: PartitionId,
@@ -28,7 +30,7 @@ pub struct LoadPartition {
     actor: Actor,
 }
 
-/// What became of that.
+/// The result of loading a partition.
 pub struct PartitionLoaded {
     partition: PartitionId,
     result: Result<Box<PartitionInMaking>, String>,
@@ -40,17 +42,17 @@ impl fmt::Debug for PartitionLoaded {
     }
 }
 
-/// Whose keys are in memory, and for how long.
+/// Scheduling state for unloading and reloading.
 #[derive(Debug)]
 pub(super) struct Unloading {
-    /// Keys go when nobody has asked for any of their partition for so long, or up to twice that (milliseconds).
+    /// A partition is unloaded after being idle for one to two times this long.
     after_ms: u64,
-    /// Keys that take less memory stay (bytes).
+    /// Smaller tries are never unloaded.
     bytes_min: usize,
-    /// The partition that is looked at next, and when (monotonic milliseconds); none: that is not known yet.
+    /// The next partition to check. `next_ms` is when, in monotonic milliseconds, or `None` if not yet scheduled.
     next: usize,
     next_ms: Option<u64>,
-    /// Partitions that are to be loaded, and whether that is under way.
+    /// Partitions to load, and whether each one's job is in flight.
     wanted: BTreeMap<PartitionId, bool>,
 }
 
@@ -66,7 +68,7 @@ impl Unloading {
     }
 }
 
-/// Reads the keys of a partition from its image.
+/// Reads a partition's keys from its checkpoint file.
 pub(super) fn load<D: Disk>(disk: &D, job: &LoadPartition) -> PartitionLoaded {
     let read = read_partition(disk, job.actor, (job.partition, job.image));
     let result = read.map(Box::new).map_err(|(path, bad)| format!("{path} cannot be used: {bad}"));
@@ -74,8 +76,8 @@ pub(super) fn load<D: Disk>(disk: &D, job: &LoadPartition) -> PartitionLoaded {
 }
 
 impl Store {
-    /// True if the keys of a partition are in memory, as they have to be for whoever asks for one. If not, they are on their way, and
-    /// [`DiskEvent::Loaded`](super::DiskEvent::Loaded) tells when they have come.
+    /// Returns true if the partition is loaded, which any key access requires. Otherwise schedules a load, whose completion is
+    /// reported by [`DiskEvent::Loaded`](super::DiskEvent::Loaded).
     #[inline]
     pub fn ensure_loaded(&mut self, partition: PartitionId) -> bool {
         let place = self.tables.partition_mut(partition);
@@ -83,13 +85,12 @@ impl Store {
         place.is_loaded() || self.want(partition)
     }
 
-    /// The same of some partitions; those that there are not do not count.
+    /// Like `ensure_loaded` for several partitions, ignoring those that do not exist.
     pub fn ensure_some_loaded(&mut self, partitions: impl Iterator<Item = PartitionId>) -> bool {
-        // None is left out because another one is not there.
+        // No short-circuiting: every unloaded partition must be scheduled.
         partitions.filter(|partition| self.tables.has(*partition) && !self.ensure_loaded(*partition)).count() == 0
     }
 
-    /// The same of all partitions.
     pub(super) fn ensure_all_loaded(&mut self) -> bool {
         self.ensure_some_loaded((0..self.tables.partitions.len()).map(|index| PartitionId(index as u16)))
     }
@@ -101,7 +102,7 @@ impl Store {
         false
     }
 
-    /// True if any keys are on their way to memory.
+    /// True if any load is pending or in flight.
     pub(super) fn is_loading(&self) -> bool {
         !self.unloading.wanted.is_empty()
     }
@@ -119,12 +120,12 @@ impl Store {
         Some(LoadPartition { partition: *partition, image, actor: self.identity.actor })
     }
 
-    /// How many partitions have their keys in their image alone.
+    /// Number of unloaded partitions.
     pub fn unloaded(&self) -> usize {
         self.tables.partitions.iter().filter(|partition| !partition.is_loaded()).count()
     }
 
-    /// A partition has been read from its image. Says which one; the error is for people.
+    /// Installs a loaded partition and returns its ID, or an error message.
     pub(super) fn on_loaded(&mut self, done: PartitionLoaded) -> Result<PartitionId, String> {
         self.unloading.wanted.remove(&done.partition);
         let trie = done.result?.take_keys(&mut self.tables.authors);
@@ -134,13 +135,13 @@ impl Store {
         }
     }
 
-    /// When [`Store::unload_unused`] has something to do (monotonic milliseconds).
+    /// When [`Store::unload_unused`] is next due, in monotonic milliseconds.
     pub fn next_unload(&self) -> Option<u64> {
         self.unloading.next_ms
     }
 
-    /// Looks at the next partition, if it is time: if nobody has asked for its keys since last time, they go from memory. `may_unload`: nobody is in the middle of
-    /// something for which keys have been looked up.
+    /// If due, checks the next partition and unloads it if it has been idle since its last check. `may_unload` must be false while
+    /// an operation depends on keys it has already looked up.
     pub fn unload_unused(&mut self, monotonic_ms: u64, may_unload: bool) {
         let partitions = self.tables.partitions.len();
         if partitions == 0 || self.unloading.next_ms.is_some_and(|next_ms| monotonic_ms < next_ms) {
@@ -156,14 +157,15 @@ impl Store {
         self.unloading.next = index + 1;
         let place = &mut self.tables.partitions[index];
         let was_used = std::mem::take(&mut place.is_used);
-        // What comparisons ask of contexts needs the keys, too.
+        // Anti-entropy needs the keys to exchange explicit contexts.
         if was_used || !place.is_loaded() || place.trie_bytes() < self.unloading.bytes_min || !place.contexts.is_empty() {
             return;
         }
         if self.checkpoints.has_all_of(index + 1) {
             return place.unload();
         }
-        // To make its image costs some writing: once when writing has ended, and else only as much as a quiet store may do.
+        // The checkpoint this needs costs I/O, so force it only once writes have stopped, or within a quiet store's maintenance
+        // budget.
         let has_ended = monotonic_ms >= self.fed_ms + self.unloading.after_ms;
         if (has_ended || self.may_tidy()) && !self.checkpoints.are_due() {
             self.checkpoints.hurry();

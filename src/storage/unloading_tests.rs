@@ -1,4 +1,4 @@
-//! What goes from memory comes back as it was, and nobody takes it for gone meanwhile.
+//! Unloaded partitions reload unchanged and are never mistaken for empty.
 
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::image_path;
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use std::cell::Cell;
 
 #[test]
-fn what_has_gone_from_memory_comes_back_as_it_was_and_counts_all_the_same_meanwhile() {
+fn unloading_preserves_state_and_accounting() {
     let (unloaded, lives_seen) = (Cell::new(0), Cell::new(0));
     law(60, &vec(steps(100), 1..6), |lives| {
         let mut machine = Machine::new(1);
@@ -17,7 +17,7 @@ fn what_has_gone_from_memory_comes_back_as_it_was_and_counts_all_the_same_meanwh
         machine.unload();
         for (number, life) in lives.iter().enumerate() {
             life.iter().for_each(|step| machine.step(*step));
-            // Whatever a quiet store moves is moved now.
+            // Let idle-time compaction finish first.
             machine.rest();
             machine.load();
             let kept =
@@ -40,7 +40,7 @@ fn what_has_gone_from_memory_comes_back_as_it_was_and_counts_all_the_same_meanwh
 }
 
 #[test]
-fn keys_that_are_asked_for_stay() {
+fn partitions_in_use_stay_loaded() {
     let mut machine = with_images();
     machine.unload();
     machine.rest();
@@ -58,7 +58,7 @@ fn keys_that_are_asked_for_stay() {
 }
 
 #[test]
-fn a_damaged_image_that_alone_has_the_keys_ends_the_start_and_the_next_one_has_them() {
+fn a_restart_recovers_an_unloaded_partition_with_a_corrupt_checkpoint_file() {
     let mut machine = with_images();
     let before = state(&machine.store);
     machine.unload();

@@ -1,34 +1,34 @@
-//! How much of each segment is still needed.
+//! Live bytes per segment.
 
 use super::Location;
 
-/// Bytes of the records that something points at, by segment. Sizes are those of the classes of locations: up to an eighth too large, and the same
-/// whenever a record is asked for. A segment of which nothing is needed is not listed.
+/// Bytes of referenced records, by segment. Sizes come from the locations' size classes, so they are up to an eighth too large but
+/// constant for a given record. Segments without live records are omitted.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Usage {
-    /// In order of their numbers. A list, since every write adds to one of the last and takes from another one.
+    /// Sorted by segment ID. A vector, since every write adds to one of the last segments and subtracts from another.
     segments: Vec<(u32, u64)>,
     bytes: u64,
 }
 
 impl Usage {
-    /// Where a segment stands, or would.
+    /// The segment's index, or its insertion point.
     #[inline]
     fn place(&self, segment: u32) -> Result<usize, usize> {
         match self.segments.last() {
-            // What is written now lies in the newest.
+            // New writes go to the newest segment.
             Some((newest, _)) if *newest == segment => Ok(self.segments.len() - 1),
             _ => self.segments.binary_search_by_key(&segment, |(segment, _)| *segment),
         }
     }
 
-    /// Something points at a record.
+    /// Counts a record as live.
     #[inline]
     pub fn add(&mut self, location: Location) {
         self.add_bytes(location.segment, location.bytes_max() as u64);
     }
 
-    /// So many bytes more are needed of a segment.
+    /// Adds to a segment's live bytes.
     #[inline(always)]
     pub fn add_bytes(&mut self, segment: u32, bytes: u64) {
         if bytes == 0 {
@@ -41,7 +41,7 @@ impl Usage {
         }
     }
 
-    /// It does not any more.
+    /// Stops counting a record as live.
     #[inline(always)]
     pub fn remove(&mut self, location: Location) {
         let bytes = location.bytes_max() as u64;
@@ -54,22 +54,22 @@ impl Usage {
         }
     }
 
-    /// All that the other counts.
+    /// Adds all counts from `other`.
     pub fn absorb(&mut self, other: Usage) {
         other.segments.into_iter().for_each(|(segment, bytes)| self.add_bytes(segment, bytes));
     }
 
-    /// Bytes that are needed of a segment.
+    /// Live bytes in a segment.
     pub fn of(&self, segment: u32) -> u64 {
         self.place(segment).map_or(0, |at| self.segments[at].1)
     }
 
-    /// Bytes that are needed in all.
+    /// Total live bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The segments of which something is needed, in order.
+    /// The segments that contain live records, in order.
     pub fn segments(&self) -> impl Iterator<Item = u32> {
         self.segments.iter().map(|(segment, _)| *segment)
     }

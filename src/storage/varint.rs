@@ -1,4 +1,4 @@
-//! Numbers of varying length (LEB128: seven bits a byte, lowest first), and reading bytes with every bound checked.
+//! Varints (LEB128: seven bits per byte, least significant first) and a bounds-checked byte reader.
 
 use bytes::{BufMut, BytesMut};
 
@@ -9,7 +9,7 @@ pub(super) fn put_varint(out: &mut BytesMut, value: u64) {
     out.extend_from_slice(spelled.bytes());
 }
 
-/// A few bytes and numbers that are appended at once: what is appended has a price for each call.
+/// A 32-byte stack buffer that collects small fields, since each append to the output has a fixed cost.
 #[derive(Default)]
 pub(super) struct Spelled {
     bytes: [u8; 32],
@@ -17,26 +17,26 @@ pub(super) struct Spelled {
 }
 
 impl Spelled {
-    /// So many zeros more.
+    /// Appends `bytes` zeros.
     #[inline]
     pub fn skip(&mut self, bytes: usize) {
         self.used += bytes;
     }
 
-    /// Puts bytes in the place of those that stand there.
+    /// Overwrites four bytes at offset `at`.
     #[inline]
     pub fn set(&mut self, at: usize, bytes: [u8; 4]) {
         self.bytes[at..at + 4].copy_from_slice(&bytes);
     }
 
-    /// One byte more.
+    /// Appends a byte.
     #[inline]
     pub fn push(&mut self, byte: u8) {
         self.bytes[self.used] = byte;
         self.used += 1;
     }
 
-    /// A number more: see [`put_varint`].
+    /// Appends a varint; see [`put_varint`].
     #[inline]
     pub fn push_varint(&mut self, mut value: u64) {
         while value >= 0x80 {
@@ -46,32 +46,31 @@ impl Spelled {
         self.push(value as u8);
     }
 
-    /// All of it. Requires: it was at most 32 bytes.
+    /// The contents, which must not exceed 32 bytes.
     #[inline]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes[..self.used]
     }
 }
 
-/// Appends bytes behind their length.
+/// Appends a length-prefixed slice.
 pub(super) fn put_slice(out: &mut BytesMut, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.put_slice(bytes);
 }
 
-/// Bytes that are taken from the front. `None` always means: there are fewer than asked for, or they make no sense.
+/// A cursor over a byte slice. Reads return `None` on truncated or invalid input.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    /// Reads these.
     pub(super) fn new(bytes: &'a [u8]) -> Reader<'a> {
         Reader { rest: bytes }
     }
 
-    /// What has not been taken yet.
+    /// The unread bytes.
     pub(super) fn rest(&self) -> &'a [u8] {
         self.rest
     }
@@ -81,7 +80,7 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    /// This many bytes.
+    /// The next `count` bytes.
     pub(super) fn take(&mut self, count: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.rest.split_at_checked(count)?;
         self.rest = rest;
@@ -103,7 +102,7 @@ impl<'a> Reader<'a> {
         Some(u64::from_le_bytes(self.take(8)?.try_into().ok()?))
     }
 
-    /// A number of varying length.
+    /// An LEB128 integer.
     pub(super) fn varint(&mut self) -> Option<u64> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
@@ -120,7 +119,7 @@ impl<'a> Reader<'a> {
         None
     }
 
-    /// Bytes behind their length.
+    /// A length-prefixed slice.
     pub(super) fn slice(&mut self) -> Option<&'a [u8]> {
         let count = usize::try_from(self.varint()?).ok()?;
         self.take(count)
@@ -132,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_comes_back_as_it_was() {
+    fn varints_round_trip() {
         for value in (0..64).flat_map(|bit| [(1u64 << bit) - 1, 1 << bit, (1 << bit) + 1]).chain([u64::MAX]) {
             let mut out = BytesMut::new();
             put_varint(&mut out, value);

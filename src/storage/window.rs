@@ -1,4 +1,4 @@
-//! A file, looked at through a window that moves.
+//! A sliding read buffer over a file.
 
 use super::disk::{Disk, DiskError};
 
@@ -15,12 +15,12 @@ pub(super) struct Window<'a, D: Disk> {
 }
 
 impl<'a, D: Disk> Window<'a, D> {
-    /// Looks at the first `size` bytes of a file.
+    /// A window limited to the first `size` bytes of a file.
     pub(super) fn new(disk: &'a D, file: &'a D::File, size: u64) -> Window<'a, D> {
         Window { disk, file, size, begin: 0, bytes: Vec::new() }
     }
 
-    /// The bytes from `at` on: `count` of them, fewer only at the end.
+    /// Returns `count` bytes at offset `at`, or fewer at the end of the file.
     pub(super) fn get(&mut self, at: u64, count: usize) -> Result<&[u8], DiskError> {
         let end = at.saturating_add(count as u64).min(self.size);
         if at >= end {
