@@ -1,210 +1,211 @@
-//! Bugs that can be planted on purpose, each by breaking one rule, to see that the simulator finds them.
+//! Mutants: deliberate bugs, each breaking one rule, that the simulator must detect.
 //!
-//! Only a build with `--cfg henge_broken` can break one, chosen at run time for the whole process; in every other build
-//! [`is_broken`] is a constant `false`, and the compiler drops what depends on it. A cfg and no cargo feature: a feature of one
-//! member of a workspace leaks into the release build of the others.
+//! Only a build with `--cfg henge_broken` can enable a mutant, chosen at run time for the whole process. In other builds
+//! [`is_broken`] is a constant `false` and the compiler removes the mutated code. This is a cfg because a cargo feature of one
+//! workspace member would leak into the release build of the others.
 
-/// A rule, by what breaking it does. First those of the model of causality (`vclock`'s tests have it), then further ones, by module.
+/// A mutant. Each variant's comment describes the bug it injects. Mutants of the causality model (see the `vclock` tests) come
+/// first, then the others by module.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub enum Rule {
-    /// A new dot claims its actor's earlier dots: a context as a plain version vector.
+    /// A new dot supersedes its actor's earlier dots, as if the context were a plain version vector.
     VvOnly = 1,
-    /// Receiving an entry adds the dots of its context to the clock, not only those of its live versions.
+    /// Applying an entry adds the dots of its context to the clock, in addition to those of its live versions.
     AddContext = 2,
-    /// A stand-in speaks with a clock, though it forgets what it has paid back.
+    /// A fallback node fills contexts from a clock, although it drops hints after delivery.
     StandInClock = 3,
-    /// After a power cut the counters go on from where the disk says, under the same start number.
+    /// After a power loss, dot counters resume from their on-disk values in the same generation.
     NoStart = 4,
-    /// After a power cut the counters that the last start may have used are marked as seen.
+    /// After a power loss, dot counters that the previous generation may have used are marked as seen.
     SkipSeen = 5,
-    /// A store with a hole keeps its clock and goes on saying "seen and gone".
+    /// A store that lost records keeps its clock, so the lost versions appear deleted.
     HoleClock = 6,
-    /// The survivors of a hole are given contexts filled from the old clock.
+    /// Entries that survive a data loss get contexts filled from the old clock.
     HoleFill = 7,
-    /// A clock is taken over before every key has been compared.
+    /// A pull merges the remote clock before every key has been compared.
     EarlyTakeover = 8,
-    /// What arrived during the comparison is not looked at again before the clock is taken over.
+    /// A pull merges the remote clock without rechecking keys written during the pull.
     LateTakeover = 9,
-    /// A comparison begun with a store that was dropped or restarted since still counts.
+    /// A pull stays valid after the remote store was dropped or restarted.
     StaleTakeover = 10,
-    /// Where the live dots are equal the explicit contexts are not exchanged.
+    /// Explicit contexts are not exchanged when the live dots are equal.
     SkipContexts = 11,
-    /// Counters are forgotten with a dropped partition.
+    /// Dropping a partition resets its dot counter.
     DropCounter = 12,
     /// A patch is applied by a coordinator that has not seen the live dots that its client saw.
     BlindPatch = 13,
-    /// A patch travels with a context filled from its coordinator's clock.
+    /// A patch is replicated with a context filled from its coordinator's clock.
     FilledPatch = 14,
-    /// A write without a context covers only what its coordinator sees, not what the replicas name.
+    /// A write without a context supersedes only the coordinator's versions, ignoring those that replicas report.
     BlindDelete = 15,
-    /// Messages of a start whose gaps are being closed are still taken in.
+    /// Messages from a fenced generation are still applied while its clock gaps are being sealed.
     NoFence = 16,
-    /// The gaps of an actor are closed while a stand-in still holds its dots.
+    /// An actor's clock gaps are sealed while a fallback node still holds its dots.
     CloseEarly = 17,
-    /// A hint is let go when it is sent, not when the owed peer has it durably.
+    /// A hint is dropped when sent, before its target has stored it durably.
     HintDropped = 18,
-    /// An owner that has lost data counts for reads and for removals without a context.
+    /// An owner that has lost data counts for reads and for deletes without a context.
     IncompleteCounts = 19,
     // storage
-    /// What a promise stands on is not waited for: acknowledged before the sync.
+    /// A write is acknowledged before the WAL is synced.
     AckEarly = 20,
-    /// An answer to a fetch goes before what it tells is durable.
+    /// A fetch response is sent before the data in it is durable.
     ReadEarly = 21,
-    /// That a key is removed is told before the removal is durable.
+    /// A key is reported as absent before its delete is durable.
     AbsentEarly = 22,
-    /// The name of a new segment of the log is not synced.
+    /// The directory is not synced after a WAL segment is created.
     DirUnsynced = 23,
-    /// A new start is not synced before it is used.
+    /// A new generation is used before it is synced.
     IdentityUnsynced = 24,
-    /// A start passes over the dots that records name as seen and gone.
+    /// Replay ignores the superseded dots listed in records.
     GoneUnreplayed = 25,
-    /// A start passes over removals: what was there before is there again.
+    /// Replay ignores deletes, resurrecting the old values.
     RemovalUnreplayed = 26,
-    /// A start passes over the clocks that were taken over.
+    /// Replay ignores clocks merged by anti-entropy.
     ClockUnreplayed = 27,
-    /// A start takes partitions that have lost something for whole.
+    /// Replay treats partitions that have lost data as complete.
     StandingUnreplayed = 28,
-    /// The quick way for plain values replaces a version that the arriving one has not seen.
+    /// The fast path for plain values overwrites a version that the incoming one has not seen.
     PlainOverwrites = 29,
-    /// The quick way for plain values takes a dot in that has been seen before.
+    /// The fast path for plain values applies a dot that has already been seen.
     PlainAgain = 30,
-    /// A store that has lost something is whole when it has been compared with one other owner.
+    /// A store that has lost data becomes complete after pulling from only one other owner.
     WholeAfterOne = 31,
-    /// A hint takes the place of the one that is there, and is not merged with it.
+    /// A hint overwrites the existing hint instead of merging with it.
     HintOverwritten = 32,
-    /// Whose dots hints hold is not forgotten with the hints.
+    /// The index of actors with dots in hints is not updated when a hint is dropped.
     AuthorsStay = 33,
     // expiry
-    /// With the first version of a key that expires all of them are dropped.
+    /// All versions of a key are dropped when the first one expires.
     ExpireAll = 34,
-    /// When a plain value expires is not noted.
+    /// A plain value is left out of the expiry index.
     ExpiryUnindexed = 35,
-    /// What has expired is dropped at once, while other clocks may still show it.
+    /// Expired versions are dropped immediately, with no allowance for clock skew.
     ExpiredEarly = 36,
     // hinted_handoff
-    /// A hint that could not be handed over at the first try is not tried again.
+    /// A failed hint delivery is never retried.
     PaysOnce = 37,
     // coordinator
     /// An owner that acknowledges twice counts twice.
     AckTwice = 38,
-    /// A stand-in counts beside the owners that it stands in for, though they have acknowledged themselves.
+    /// A fallback node's ack counts even when its hint targets have acknowledged too.
     StandInBeside = 39,
-    /// A read waits for one answer less than it should.
+    /// A read waits for one response too few.
     ReadOneLess = 40,
-    /// A stand-in counts like an owner for saying that nothing is there.
+    /// A fallback node counts like an owner towards "not found".
     StandInAbsence = 41,
-    /// Stand-ins count for a removal without a context, though they do not know what there is to remove.
+    /// Fallback nodes count for a delete without a context, although they lack the versions to delete.
     StandInRemoval = 42,
-    /// A read does not look whether it has seen what its session has.
+    /// A read is not checked against its session's context.
     SessionUnchecked = 43,
-    /// Values are not asked for where one replica has sent its own, and others hold more.
+    /// After one full response, values that only other replicas hold are not fetched.
     ValuesMissing = 44,
     /// Read repair sends versions without their values.
     RepairBare = 45,
-    /// Read repair picks the newest of several siblings, and covers the others.
+    /// Read repair picks the newest sibling and supersedes the others.
     RepairPicks = 46,
-    /// Who has stored a write without a context counts as if what it covers besides were stored too.
+    /// First-round acks of a write without a context also count for its second round.
     CoverHalf = 47,
-    /// What a write without a context covers besides travels without the write.
+    /// The second round of a write without a context omits the write's versions.
     CoverAlone = 48,
-    /// A retry is taken for a new write.
+    /// A retry is treated as a new write.
     RetryForgotten = 49,
-    /// A write covers what its coordinator has seen, not only what its client has.
+    /// A write supersedes everything its coordinator has seen, beyond its client's context.
     CoversUnseen = 50,
     // vclock
-    /// Two intervals with one dot between them grow together.
+    /// Two intervals separated by one dot are coalesced.
     SeenTouches = 51,
-    /// Whether a clock has seen a set is judged by the last dot of each actor.
+    /// The subset test for dot sets compares only the last dot of each actor.
     SubsetByLast = 52,
-    /// Merging keeps arriving versions that this side has seen and does not hold.
+    /// Merging keeps incoming versions that were already superseded locally.
     MergeKeeps = 53,
-    /// Merging forgets the other context.
+    /// Merging discards the other side's context.
     ContextUnmerged = 54,
-    /// A patch covers the leaf behind the last one that it replaces too.
+    /// A patch also supersedes the leaf after the last one that it replaces.
     PatchBeside = 55,
     /// A plain version with a context is packed without its expiry.
     ExpiryUnpacked = 56,
     // gossip
-    /// Who is said to be dead repeats itself, and does not raise its incarnation.
+    /// A member that is declared dead rebroadcasts its record without raising its incarnation.
     Unrefuted = 57,
-    /// A member that was dead and lives again is not told of.
+    /// No event is emitted when a dead member comes back.
     ReturnUnnoticed = 58,
     // anti_entropy
-    /// Two partitions with as many keys count as equal.
+    /// Two partitions with the same key count are treated as equal.
     CountsAlone = 59,
-    /// Keys that the other owner does not have are not looked for.
+    /// The Merkle walk ignores keys that the remote owner lacks.
     WalkOneWay = 60,
     /// The last key of a list is not compared.
     WalkSkips = 61,
-    /// What a comparison fetches is taken in without what the other owner has seen.
+    /// Pulled entries are applied without filling their contexts from the remote clock.
     EntriesUnfilled = 62,
-    /// A gap is closed though one member has not promised yet.
+    /// A clock gap is sealed although one member has not acknowledged the fence.
     PromiseMissing = 63,
     // peer
-    /// A retry goes to any owner, not to the one that took the first try.
+    /// A retry goes to any owner instead of the coordinator of the first attempt.
     RetryElsewhere = 64,
     // ring
-    /// The last owner of a partition is the first to stand in for the others.
+    /// The last owner of a partition is also its first fallback node.
     StandInOwner = 65,
-    /// Loads are evened out whatever zone an owner is in.
+    /// Load balancing ignores zones.
     ZonesIgnored = 66,
     // wire
-    /// An answer to a fetch always says that its store has lost nothing.
+    /// A fetch response always reports its store as complete.
     CompleteSent = 67,
-    /// The incarnation of a record is lost on the way.
+    /// A member record's incarnation is lost on the wire.
     IncarnationUnsent = 68,
-    // storage, hinted_handoff, gossip: found since disks fail and fill up
-    /// A start passes over hints.
+    // storage, hinted_handoff, gossip: failing and full disks
+    /// Replay ignores hints.
     HintUnreplayed = 69,
-    /// A start does not write and sync again what it has read and no mark covers.
+    /// Startup does not rewrite and sync the WAL tail after the last sync mark.
     TailUnsynced = 70,
-    /// A record takes the place of a newer one.
+    /// A member record replaces a newer one.
     OlderRecord = 72,
-    /// A log whose write or sync has failed goes on as if nothing were.
+    /// The WAL ignores a failed write or sync.
     FailureIgnored = 73,
-    /// An owner that has handed a write on does not know it any more when it is tried again.
+    /// An owner that forwarded a write does not recognize its retry.
     HandedOnForgotten = 75,
-    /// A store whose log waits for room wants to be woken at once to sync it.
+    /// A store whose WAL is waiting for disk space busy-loops, requesting an immediate wake-up to sync.
     FullSpins = 76,
     // coordinator: increments
-    /// A fold takes up the amounts of others.
+    /// Counter compaction absorbs other actors' amounts.
     FoldsOthers = 77,
-    /// A fold takes up amounts of its own actor's earlier starts.
+    /// Counter compaction absorbs amounts from its own actor's earlier generations.
     FoldsOlder = 78,
-    /// Amounts are folded again while the own replica has not taken in the fold that took them up.
+    /// Amounts are compacted again before the local replica has applied the previous compaction.
     FoldsUnseen = 79,
     /// A coordinator edits an array without reading the other owners first.
     StaleArrayEdit = 130,
-    /// What takes up a fold that was not acknowledged does not cover what that one covers.
+    /// Absorbing an unacknowledged counter compaction does not supersede the dots that it superseded.
     FoldsAlone = 80,
-    /// An increment that is tried again is counted again.
+    /// A retried increment is counted again.
     IncrementAgain = 81,
     // storage: checkpoints
-    /// The manifest names images that are not synced.
+    /// The manifest lists checkpoint files that are not synced.
     ImageUnsynced = 82,
-    /// The manifest says that the images reflect what is not durable in the log yet.
+    /// The manifest records an LSN that is not yet durable in the WAL.
     ManifestAhead = 83,
-    /// The manifest says of each image that it reflects one record more than it does.
+    /// The manifest overstates each checkpoint file's LSN by one record.
     ReflectsMore = 84,
-    /// What has been written of a partition between its image and the manifest is taken for a part of the image.
+    /// Writes to a partition between its checkpoint file and the manifest are treated as part of the checkpoint.
     LagForgotten = 85,
-    /// Images are removed before the manifest that does not name them any more is durable.
+    /// Checkpoint files are deleted before the manifest that drops them is durable.
     ImagesRemovedEarly = 86,
-    /// What compaction copies is not synced before the log says where it lies.
+    /// Compaction logs the new location of records before syncing the copies.
     CopyUnsynced = 89,
-    /// The log does not say that records have moved.
+    /// Compaction does not log that records have moved.
     MovedUntold = 90,
-    /// A start passes over what the log says of records that have moved.
+    /// Replay ignores `Moved` records.
     MovedUnreplayed = 91,
-    /// A segment is dropped when nothing in memory needs it, whatever a start would.
+    /// A segment is dropped once nothing in memory refers to it, even if recovery still needs it.
     FreedEarly = 92,
     // peer
-    /// A retry is acknowledged though what the first try wrote lay in a record that was given up.
+    /// A retry is acknowledged although the record written by the first attempt was lost.
     LossesForgotten = 88,
     /// A write with an absolute expiry time expires a millisecond late.
     AbsoluteExpiryLate = 120,
-    /// An owner says that it holds the same of a partition without looking at its sum.
+    /// An owner confirms a digest read without checking the partition's Merkle hash.
     SumsUnread = 93,
     /// A partition that runs out of dots starts over at the first one.
     DotsWrap = 123,
@@ -215,7 +216,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// Every rule: the name by which it is called, the module in which it is broken.
+    /// Every mutant, with its name and the module it affects.
     pub const ALL: &[(&str, &str, Rule)] = &[
         ("vv_only", "coordinator", Rule::VvOnly),
         ("add_context", "storage", Rule::AddContext),
@@ -315,7 +316,7 @@ impl Rule {
     ];
 }
 
-/// True if this process breaks the rule.
+/// True if this mutant is enabled.
 #[cfg(not(henge_broken))]
 #[inline(always)]
 pub const fn is_broken(_rule: Rule) -> bool {
@@ -332,12 +333,12 @@ mod chosen {
 
     static BROKEN: AtomicU8 = AtomicU8::new(0);
 
-    /// From now on this process breaks this rule and no other; none: it keeps them all.
+    /// Enables exactly this mutant for the whole process; `None` disables all.
     pub fn break_rule(rule: Option<Rule>) {
         BROKEN.store(rule.map_or(0, |rule| rule as u8), Ordering::Relaxed);
     }
 
-    /// True if this process breaks the rule.
+    /// True if this mutant is enabled.
     #[inline]
     pub fn is_broken(rule: Rule) -> bool {
         BROKEN.load(Ordering::Relaxed) == rule as u8

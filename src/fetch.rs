@@ -1,16 +1,16 @@
-//! Asking for memory before it is needed.
+//! CPU cache prefetching.
 
 use prefetch_index::prefetch_index;
 use std::slice;
 
-/// Lets the processor bring the beginning of a value into its caches, and does not wait for it: what is asked for one after the other comes together. To look
-/// at the values instead would bring them too, but only the few at a time that the processor can look at before it has them.
+/// Prefetches the start of a value without blocking, so that consecutive cache misses overlap. Ordinary loads would overlap only as
+/// far as the CPU can execute ahead.
 #[inline(always)]
 pub fn fetch<T>(value: &T) {
     prefetch_index(slice::from_ref(value), 0);
 }
 
-/// The same for some bytes, as far as they lie in the first few lines of a cache, and for the last one. Of more the processor brings the rest by itself.
+/// Prefetches the first few cache lines and the last byte of a slice. The hardware prefetcher handles the rest.
 #[inline]
 pub fn fetch_bytes(bytes: &[u8]) {
     let Some(last) = bytes.last() else { return };
@@ -24,6 +24,6 @@ pub fn fetch_bytes(bytes: &[u8]) {
     fetch(last);
 }
 
-/// What a processor brings at once.
+/// Cache line size.
 const LINE_BYTES: usize = 64;
 const LINES_MAX: usize = 4;

@@ -1,31 +1,31 @@
-//! When to ask somebody else as well: how long an answer of somebody usually takes, and how often one may be impatient.
+//! Hedged requests: latency tracking, and a budget for extra requests.
 //!
-//! Most answers that are late are late because of one slow peer. Asking a second one after the time in which 19 of 20 answers come
-//! costs a few per cent more questions and takes the slow peer out of the tail (Dean & Barroso, *The Tail at Scale*, 2013).
-//! No clock in here: milliseconds come in, milliseconds go out.
+//! Most late responses are caused by one slow peer. Sending a second request after the 95th-percentile latency costs a few percent
+//! more requests and removes that peer from the tail (Dean & Barroso, *The Tail at Scale*, 2013). This module reads no clock;
+//! callers pass durations in milliseconds.
 
 use crate::limits::{HEDGE_BURST, HEDGE_MS_MAX, HEDGE_MS_MIN, HEDGE_MS_UNKNOWN, HEDGE_PERCENT, SLOW_MS_MAX, SLOW_MS_MIN};
 
-/// Upper bounds of the buckets, in milliseconds; what takes longer than the last one counts there too.
+/// Upper bounds of the buckets (milliseconds). The last bucket also takes all larger samples.
 const BOUNDS_MS: [u64; 20] = [0, 1, 2, 3, 4, 6, 8, 11, 16, 23, 32, 45, 64, 90, 128, 181, 256, 512, 1_024, 4_096];
 
-/// Answers after which all counts are halved: what happened some hundred answers ago fades.
+/// All counts are halved at this many samples, so that old samples decay.
 const ANSWERS_KEPT: u32 = 256;
 
-/// With fewer answers than this nothing is known.
+/// Minimum samples for an estimate.
 const ANSWERS_MIN: u32 = 8;
 
-/// How long the answers of somebody take: a histogram that forgets.
+/// A decaying histogram of one peer's response times.
 #[derive(Clone, Default, Debug)]
 pub struct Latency {
     counts: [u16; BOUNDS_MS.len()],
     answers: u32,
-    /// What follows from them: it is asked for more often than something is added.
+    /// Cached, because it is read more often than samples are added.
     p95_ms: Option<u64>,
 }
 
 impl Latency {
-    /// An answer took this long (milliseconds).
+    /// Records a response time (milliseconds).
     pub fn note(&mut self, ms: u64) {
         let bucket = BOUNDS_MS.partition_point(|bound| *bound < ms).min(BOUNDS_MS.len() - 1);
         self.counts[bucket] += 1;
@@ -37,7 +37,7 @@ impl Latency {
         self.p95_ms = self.within_which_most_come();
     }
 
-    /// The time within which 19 of 20 answers come (milliseconds, rounded up to a bucket); none while too little is known.
+    /// The 95th percentile (milliseconds, rounded up to a bucket bound), or `None` with too few samples.
     pub fn p95_ms(&self) -> Option<u64> {
         self.p95_ms
     }
@@ -56,50 +56,50 @@ impl Latency {
         BOUNDS_MS.last().copied()
     }
 
-    /// After this long (milliseconds) without an answer somebody else is asked as well.
+    /// Delay before sending a hedged request (milliseconds).
     pub fn hedge_ms(&self) -> u64 {
         self.p95_ms().map_or(HEDGE_MS_UNKNOWN, |p95| (p95 + 1).clamp(HEDGE_MS_MIN, HEDGE_MS_MAX))
     }
 
-    /// Who has owed answers for this long (milliseconds), and given none meanwhile, is slow: asked last.
+    /// A peer with outstanding requests and no response for this long (milliseconds) is slow, and is tried last.
     pub fn slow_ms(&self) -> u64 {
         self.p95_ms().map_or(SLOW_MS_MAX, |p95| (p95 * 4).clamp(SLOW_MS_MIN, SLOW_MS_MAX))
     }
 }
 
-/// How often one may ask more than is needed: in a share of all questions, and a few times at once.
+/// A token bucket that limits extra requests to a percentage of all requests, plus a burst.
 #[derive(Clone, Debug)]
 pub struct Budget {
     percent: u32,
     burst: u32,
-    /// What is left, in hundredths of a question.
+    /// Remaining tokens, in hundredths of a request.
     hundredths: u32,
 }
 
 impl Default for Budget {
-    /// That of hedges.
+    /// The budget for hedged requests.
     fn default() -> Budget {
         Budget::new(HEDGE_PERCENT, HEDGE_BURST)
     }
 }
 
 impl Budget {
-    /// So many further questions for each hundred, and so many at once.
+    /// Allows `percent` extra requests per hundred, and up to `burst` at once.
     pub fn new(percent: u32, burst: u32) -> Budget {
         Budget { percent, burst, hundredths: burst * 100 }
     }
 
-    /// A question has been asked: a small part of a further one is earned.
+    /// Credits the budget for one ordinary request.
     pub fn earn(&mut self) {
         self.hundredths = (self.hundredths + self.percent).min(self.burst * 100);
     }
 
-    /// Takes one, if there is one.
+    /// Takes one token. Returns false if there is none.
     pub fn take(&mut self) -> bool {
         self.take_all(1)
     }
 
-    /// Takes so many, if there are as many.
+    /// Takes `questions` tokens, or takes none and returns false.
     pub fn take_all(&mut self, questions: usize) -> bool {
         let left = u32::try_from(questions).ok().and_then(|questions| self.hundredths.checked_sub(questions.checked_mul(100)?));
         self.hundredths = left.unwrap_or(self.hundredths);
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_95th_percentile_follows_what_is_seen_and_forgets_what_was() {
+    fn p95_tracks_recent_samples() {
         let mut latency = Latency::default();
         assert_eq!((latency.p95_ms(), latency.hedge_ms()), (None, HEDGE_MS_UNKNOWN));
         (0..1_000).for_each(|n| latency.note(if n % 100 == 0 { 200 } else { 1 }));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn hedges_are_a_share_of_the_questions_and_a_burst_at_most() {
+    fn budget_allows_a_percentage_plus_a_burst() {
         let mut budget = Budget::default();
         let mut taken = 0;
         for _ in 0..10_000 {

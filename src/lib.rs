@@ -1,7 +1,8 @@
 //! henge: a leaderless peer-to-peer key-value and document store.
 //!
-//! The modules in layer order; each may name only those above it, as `tests/layers.rs` says. From `vclock` to `peer` they are the
-//! core: pure, no clock, socket, thread, file, async or randomness of their own. `ARCHITECTURE.md` tells how they work together.
+//! Modules are declared in layer order. Each may import only earlier ones, which `tests/layers.rs` enforces. `vclock` through
+//! `peer` form the sans-I/O core, with no clock, socket, thread, file, async or randomness of its own. See `ARCHITECTURE.md` for an
+//! overview.
 
 pub mod limits;
 

@@ -1,4 +1,4 @@
-//! Every bound and default of henge, each with its reason. Any module may read this one; it imports nothing.
+//! All limits and defaults, each with its rationale. Any module may import this one; it has no dependencies.
 
 mod http;
 mod resp;
@@ -8,250 +8,253 @@ pub use http::*;
 pub use resp::*;
 pub use server::*;
 
-/// Longest key, in bytes: a key travels in every message and stays in memory, so it must stay small.
+/// Maximum key length (bytes). Keys are sent in every message and kept in memory.
 pub const KEY_BYTES_MAX: usize = 4_096;
-/// Largest value, in bytes, until large values are streamed: one value must fit a frame and a batch of the log.
+/// Maximum value size (bytes). Values are not streamed, so one must fit in a frame and in a WAL batch.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
-/// Largest document, in bytes of its packed form: a patch re-writes it whole.
+/// Maximum packed document size (bytes). A patch rewrites the whole document.
 pub const DOCUMENT_BYTES_MAX: usize = 1 << 20;
-/// Most leaves of one document: each costs a dot and some bytes of version data.
+/// Maximum leaves per document. Each costs a dot and a few bytes of version metadata.
 pub const DOCUMENT_LEAVES_MAX: usize = 65_536;
-/// Deepest nesting of a document: far beyond what people write, far below what would hurt a stack.
+/// Maximum document nesting: far above normal use, far below a stack overflow.
 pub const DOCUMENT_DEPTH_MAX: usize = 64;
-/// Longest path of a leaf, in bytes of its encoded form: each leaf holds its whole path while it is in memory.
+/// Maximum encoded length of a leaf's path (bytes). In memory, each leaf holds its full path.
 pub const PATH_BYTES_MAX: usize = 4_096;
-/// Most bytes that the paths of one document may take, one after the other, encoded: packed they share their beginnings, in
-/// memory they do not. 256 bytes for each of the most leaves.
+/// Maximum total encoded length of a document's paths (bytes). Paths share prefixes when packed, but not in memory. Allows 256
+/// bytes per leaf at the leaf limit.
 pub const DOCUMENT_PATH_BYTES_MAX: usize = 16 << 20;
-/// Most folds of increments that a coordinator remembers because they may not have come anywhere. Beyond it an increment folds nothing.
+/// Maximum unacknowledged counter compactions that a coordinator tracks. Beyond it, increments do not compact.
 pub const FOLDS_MAX: usize = 16_384;
 /// A peer restarts itself when a partition has between half of this and this many dots left, provided that all members are up.
 pub const DOTS_LEFT_RESTART: u32 = 1 << 31;
 /// With fewer dots left it restarts even while another member is down. The rest is for the writes in flight.
 pub const DOTS_LEFT_FORCED_RESTART: u32 = 1 << 28;
-/// Most siblings of one leaf that a client may create: beyond it the client writes blindly in a loop. Repair is never refused.
+/// Maximum siblings that clients may create per leaf. More suggests blind writes in a loop. Repair is exempt.
 pub const SIBLINGS_MAX: usize = 64;
-/// Largest state of one key that a client's write may lead to, siblings included, in bytes: it must fit a frame, and a record of the log
-/// several times over. Repair is refused only where the log could not take it.
+/// Maximum size of a key's state, including siblings, after a client write (bytes). It must fit in a frame, and several times in a
+/// WAL record. Repair is limited only by the WAL record size.
 pub const KEY_STATE_BYTES_MAX: usize = 8 << 20;
-/// Largest causal context that a client may hand in, in bytes: that of the largest document, each leaf of another write, fits.
+/// Maximum size of a client's causal context (bytes). Fits the largest document with every leaf from a different write.
 pub const CONTEXT_BYTES_MAX: usize = 1 << 20;
 
-/// Largest frame, in bytes, header and payload: a value with 64 siblings is refused well before, a page of a scan fits.
+/// Maximum frame size, including the header (bytes). Fits a scan page; a value with 64 siblings is rejected well below it.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
-/// Largest frame before the hello has been accepted: a stranger gets no more of our memory.
+/// Maximum frame size before the handshake completes (bytes). Bounds the memory that an unidentified connection can use.
 pub const FRAME_BYTES_BEFORE_HELLO_MAX: usize = 64 << 10;
 
-/// Partitions of a cluster unless `form` says otherwise: Garage's 2^8 too; enough for some dozens of peers.
+/// Default partition count for `form`. Enough for a few dozen peers; Garage also uses 2^8.
 pub const PARTITIONS_DEFAULT: u16 = 256;
-/// Most partitions of a cluster: each costs some hundred bytes per peer when empty.
+/// Maximum partition count. An empty partition costs each peer a few hundred bytes.
 pub const PARTITIONS_MAX: u16 = 4_096;
 /// Index memory of one partition (bytes) above which a peer refuses new keys. A trie's handles address at most 8 GiB.
 pub const PARTITION_BYTES_MAX: usize = 6usize.saturating_mul(1 << 30);
-/// Virtual nodes of a member of weight 1 (per unit of weight): with the bound below, balance is within a few percent.
+/// Virtual nodes per unit of member weight. With bounded loads, this balances to within a few percent.
 pub const VIRTUAL_NODES_PER_WEIGHT: usize = 128;
-/// Heaviest member: bounds the ring's size.
+/// Maximum member weight. Bounds the ring's size.
 pub const WEIGHT_MAX: u16 = 64;
-/// Most weight of all members together: bounds the virtual nodes of a ring to a million, whatever a list of members says.
+/// Maximum total weight. Bounds the ring to about a million virtual nodes for any member list.
 pub const WEIGHTS_TOGETHER_MAX: u32 = 8_192;
-/// Longest name of a member, in bytes: it stands in tables that people read.
+/// Maximum member name length (bytes). Names are displayed in tables.
 pub const MEMBER_NAME_BYTES_MAX: usize = 64;
-/// Longest address of a member, in bytes: a full domain name, a colon and a port fit.
+/// Maximum member address length (bytes). Fits a full domain name, a colon and a port.
 pub const MEMBER_ADDRESS_BYTES_MAX: usize = 261;
-/// Longest name of a zone, in bytes.
+/// Maximum zone name length (bytes).
 pub const ZONE_BYTES_MAX: usize = 64;
-/// The number of the only placement rule so far.
+/// Version of the placement algorithm. Only one exists.
 pub const PLACEMENT_RULE: u16 = 1;
-/// Replicas of a key unless `form` says otherwise.
+/// Default replication factor (N) for `form`.
 pub const REPLICAS_DEFAULT: u8 = 3;
-/// Most replicas of a key.
+/// Maximum replication factor.
 pub const REPLICAS_MAX: u8 = 7;
-/// Most members of a cluster.
+/// Maximum members per cluster.
 pub const MEMBERS_MAX: usize = 1_024;
 
-/// Actors of one member that have ended and are told of: each is a damaged or lost disk. Of more, the newest are told.
+/// Maximum ended actors listed in a member's record. Each stems from a corrupt or lost disk.
 pub const ENDED_ACTORS_MAX: usize = 64;
-/// Actors of whom nobody tells that a peer asks all members about at a time: each is a lost disk that all have forgotten. The rest come when these are
-/// done with.
+/// Maximum orphaned actors that a peer queries the members about at a time; the rest wait. Each stems from a lost disk that no
+/// member has a record of.
 pub const STRANGERS_MAX: usize = 64;
-/// Bytes of news that ride on one probe, or on its answer: what a datagram would carry.
+/// Maximum broadcast bytes piggybacked on a probe or its ack: about one datagram.
 pub const NEWS_BYTES_MAX: usize = 1_200;
-/// Bytes of news in one answer to a comparison of views: some hundred records; the rest follows with the next one.
+/// Maximum bytes in a response to a gossip view comparison: a few hundred records. The next comparison carries the rest.
 pub const CATCH_UP_BYTES_MAX: usize = 32 << 10;
 
-/// A request that has not been answered after this long is answered with what is known (milliseconds).
+/// Default request deadline (milliseconds). When it passes, the coordinator responds based on the results so far.
 pub const REQUEST_DEADLINE_MS: u64 = 5_000;
-/// Longest deadline a client may ask for (milliseconds).
+/// Maximum deadline that a client may request (milliseconds).
 pub const REQUEST_DEADLINE_MS_MAX: u64 = 60_000;
-/// Requests under way at one coordinator; one more is `Overloaded`. Some 100 clients with deep pipelines fit.
+/// Maximum in-flight requests per coordinator; further ones get `Overloaded`. Fits about 100 clients with deep pipelines.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 16_384;
-/// After `Overloaded` a client waits about this long before it tries again (milliseconds).
+/// Suggested client backoff after `Overloaded` (milliseconds).
 pub const RETRY_HINT_MS: u32 = 50;
-/// A read asks a further replica no sooner than this (milliseconds): below it a timer costs more than it brings.
+/// Minimum hedge delay (milliseconds). A shorter timer costs more than it saves.
 pub const HEDGE_MS_MIN: u64 = 2;
-/// And no later than this (milliseconds): by then messages that were lost are sent again anyway.
+/// Maximum hedge delay (milliseconds). By then lost messages are resent anyway.
 pub const HEDGE_MS_MAX: u64 = 250;
-/// As long as nothing is known of how fast somebody answers (milliseconds): most networks and disks are quicker.
+/// Hedge delay without a latency estimate (milliseconds). Most networks and disks are faster.
 pub const HEDGE_MS_UNKNOWN: u64 = 25;
-/// What has had no answer for a while is asked again, in so many per cent of all requests at most: when all are late, most wait in a queue and none is lost, and
-/// to ask again would only make that longer.
+/// Budget for resends after a timeout, as a percentage of all requests. When everything is late, messages are usually queued rather
+/// than lost, and resending would lengthen the queues.
 pub const ASKED_AGAIN_PERCENT: u32 = 10;
-/// So many at once, beyond that share: what is lost when a link breaks is sent again without asking this budget.
+/// Burst size of the resend budget. Resends after a broken link bypass the budget.
 pub const ASKED_AGAIN_BURST: u32 = 1_000;
-/// Further questions of all reads, in per cent: takes the tail away, and cannot double the load of a cluster that is slow as a whole.
+/// Budget for hedged requests, as a percentage of reads. Cuts tail latency without doubling the load on a uniformly slow cluster.
 pub const HEDGE_PERCENT: u32 = 5;
-/// Further questions at once, beyond that share: a peer that stops is found slow within some milliseconds, and these fall into them.
+/// Burst size of the hedge budget. Bridges the milliseconds until a stalled peer is marked slow.
 pub const HEDGE_BURST: u32 = 100;
-/// Who owes answers for less than this is not slow (milliseconds): a disk that syncs, a turn of the scheduler.
+/// Minimum wait for a response before a peer is marked slow (milliseconds). Allows for an fsync or a scheduler time slice.
 pub const SLOW_MS_MIN: u64 = 30;
-/// Who owes answers for longer than this, and gives none, is slow, whatever he used to take (milliseconds).
+/// A peer with outstanding requests and no response for this long is slow, whatever its usual latency (milliseconds).
 pub const SLOW_MS_MAX: u64 = 250;
-/// A partition is at rest when reads have found it unchanged for this long (milliseconds): some times as long as a write takes to come to all owners. Then reads ask
-/// whether others hold the same of it as a whole, which would be in vain while a write is on its way.
+/// Reads use a whole-partition digest once they have found the partition unchanged for this long (milliseconds). This is a few
+/// times the replication latency; the digests would not match while a write is in flight.
 pub const REST_MS: u64 = 10;
-/// Who is slow is tried by one read in so long (milliseconds), to see whether he is quick again.
+/// Interval at which one read probes a slow peer for recovery (milliseconds).
 pub const SLOW_TRY_MS: u64 = 1_000;
-/// After a pause longer than this (milliseconds) a process forgets how fast others were: it may have slept, and they too.
+/// A process pause longer than this resets the latency estimates (milliseconds). This peer, and others too, may have been
+/// suspended.
 pub const PAUSE_MS: u64 = 1_000;
-/// After a pause longer than this (milliseconds) nothing is read any more that came meanwhile: all connections are made anew. Clients have given up
-/// by then, others hold the peer for dead, and what lies in the sockets may be older than what is remembered of retries.
+/// After a process pause longer than this (milliseconds), buffered input is discarded and all connections are reopened. By then
+/// clients have timed out, other peers have declared this one dead, and buffered requests may be older than the dedup table's
+/// entries.
 pub const STALE_MS: u64 = 60_000;
-/// Stand-ins that one read may ask: the first live ones on the walk have what is owed; further ones only if more were down then.
+/// Maximum fallback nodes queried per read. Hints are on the first live nodes of the preference list, and on later ones only if
+/// more nodes were down during the write.
 pub const READ_STAND_INS_MAX: usize = 8;
-/// Versions that an explanation lists at most: more than anybody reads.
+/// Maximum versions listed by `why`. A longer list would be unreadable.
 pub const WHY_VERSIONS_MAX: usize = 1_000;
-/// Requests of one client session that are remembered for retries.
+/// Maximum dedup table entries per client session.
 pub const RETRY_NUMBERS_MAX: usize = 1_024;
-/// A remembered request is forgotten after this long (milliseconds): well beyond any client's patience.
+/// Lifetime of a dedup table entry (milliseconds). Well above any client timeout.
 pub const RETRY_MEMORY_MS: u64 = 5 * 60 * 1_000;
-/// Remembered requests of all sessions together: bounds the memory that a flood of sessions can take.
+/// Maximum dedup table entries across all sessions. Bounds memory under a flood of sessions.
 pub const RETRY_MEMORY_MAX: usize = 262_144;
-/// Longest time that a client may let a value live (milliseconds): a hundred years, so that no sum overflows.
+/// Maximum TTL (milliseconds): a hundred years, so that expiry arithmetic cannot overflow.
 pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600 * 1_000;
-/// What has expired is kept, hidden, for this long (milliseconds): well over what the clocks of peers may differ.
+/// Expired versions are retained, hidden, for this long (milliseconds). Well above the expected clock skew between peers.
 pub const EXPIRED_KEPT_MS: u64 = 60_000;
 /// Expired keys reclaimed per batch of inputs. Well above [`INPUTS_PER_TURN_MAX`], so that reclaiming outpaces writes.
 pub const EXPIRED_PER_TURN: usize = 256;
-/// Most keys in one page of a scan.
+/// Maximum keys per scan page.
 pub const SCAN_PAGE_KEYS_MAX: usize = 1_000;
 
-/// A wall clock further ahead of ours than this is reported and not followed by the hybrid-logical clock (milliseconds).
+/// A remote wall clock further ahead than this (milliseconds) is reported and does not advance the hybrid logical clock.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
 
-/// Frames that one connection may have stepped before others get their turn.
+/// Maximum frames handled from one connection before yielding to others.
 pub const FRAMES_PER_TURN_MAX: usize = 128;
-/// Messages and requests that a peer takes at once, before it settles them and answers. Few enough that what they have brought is still in the
-/// processor's caches by then.
+/// Maximum messages and requests per input batch. Small enough that their data is still in the CPU cache when the batch is flushed.
 pub const INPUTS_PER_TURN_MAX: usize = 64;
-/// With fewer than these a turn costs more for itself than for them.
+/// Below this many inputs, a batch's fixed overhead exceeds the cost of its inputs.
 pub const INPUTS_WORTH_A_TURN: usize = 16;
-/// Bytes that one read of a connection takes at most, so that others get their turn.
+/// Maximum bytes per socket read, for fairness between connections.
 pub const READ_BYTES_PER_TURN: usize = 128 << 10;
-/// Largest frame of a client, in bytes: the largest value, context and key, and room for what stands around them.
+/// Maximum client frame size (bytes): the largest value, context and key, plus overhead.
 pub const REQUEST_FRAME_BYTES_MAX: usize = VALUE_BYTES_MAX + CONTEXT_BYTES_MAX + (64 << 10);
-/// Bytes handed to the log but not yet written before requests are refused as `Overloaded`.
+/// Unwritten WAL bytes above which requests are rejected as `Overloaded`.
 pub const LOG_PENDING_BYTES_MAX: usize = 64 << 20;
-/// Longest sync interval (milliseconds): a power cut must not cost more than a minute of writes.
+/// Maximum sync interval (milliseconds). A power loss must not cost more than a minute of writes.
 pub const SYNC_INTERVAL_MS_MAX: u32 = 60_000;
-/// Bytes that may wait for a log whose disk is full before it refuses what other peers send: what does not fit is of no use to them.
+/// On a full disk, unwritten WAL bytes above which writes from other peers are rejected. Buffering writes that cannot be stored
+/// would not help their senders.
 pub const LOG_PENDING_BYTES_FULL: usize = 4 << 20;
-/// A request that takes longer is told of (milliseconds): a fifth of its deadline, long after a hedge should have helped.
+/// Requests slower than this are logged (milliseconds). A fifth of the deadline, long after a hedge should have helped.
 pub const SLOW_REQUEST_MS_DEFAULT: u64 = 1_000;
 
-/// Keys of a partition for which nobody has asked in so long, or up to twice that, go from memory (milliseconds): who comes back after such a pause does not
-/// mind the few milliseconds that it takes to load them.
+/// A partition's index is unloaded after one to two times this idle period (milliseconds). After such a pause, the few milliseconds
+/// needed to reload it are acceptable.
 pub const UNLOAD_AFTER_MS: u64 = 10 * 60 * 1_000;
-/// Those of a partition that take less memory stay (bytes): all of them together are not worth it.
+/// Partition indexes smaller than this are never unloaded (bytes). Even their total is not worth reclaiming.
 pub const UNLOAD_BYTES_MIN: usize = 64 << 10;
 
-/// Hints that one peer keeps for owners that are down, in bytes of their records: beyond it a stand-in takes nothing new, and the write needs
-/// its owners. Some millions of small writes fit, and hours of an owner's absence.
+/// Maximum size of a peer's hint records (bytes). Beyond it the peer rejects new hints, so writes depend on their owners. Fits
+/// millions of small writes, or hours of an owner's downtime.
 pub const HINT_BYTES_MAX: u64 = 1 << 30;
-/// The same, in keys: each takes some 400 bytes of memory.
+/// Maximum hinted keys per peer. Each uses about 400 bytes of memory.
 pub const HINTS_MAX: usize = 1_000_000;
-/// A debt older than this is said to people as a warning (milliseconds): a peer that is restarted is back long before.
+/// Pending hints older than this raise a warning (milliseconds). A normal restart takes far less.
 pub const HINT_AGE_WARNING_MS: u64 = 60 * 60 * 1_000;
-/// Hints on their way to one owner at the most, and in bytes: enough to keep a link and a log busy, too little to crowd out requests.
+/// Maximum hints in flight per target. Keeps the link and the WAL busy without crowding out requests.
 pub const HINTS_IN_FLIGHT_MAX: usize = 256;
-/// The same in bytes; one hint alone may have more.
+/// Maximum hint bytes in flight per target. A single hint may exceed it.
 pub const HINT_BYTES_IN_FLIGHT_MAX: u64 = 4 << 20;
-/// A hint that was not acknowledged after this long is sent again (milliseconds): the slowest healthy disk is faster.
+/// Timeout before an unacknowledged hint is resent (milliseconds). Above the latency of the slowest healthy disk.
 pub const HINT_ANSWER_MS: u64 = 2_000;
-/// After a hint was refused or not answered its owner is left in peace for this long, doubling (milliseconds).
+/// Initial backoff after a hint is rejected or times out (milliseconds). Doubles on each failure.
 pub const HINT_REST_MS_MIN: u64 = 100;
-/// The longest such rest (milliseconds).
+/// Maximum hint delivery backoff (milliseconds).
 pub const HINT_REST_MS_MAX: u64 = 10_000;
-/// A version is dropped this long after its expiry (milliseconds): clocks may disagree by that much.
+/// A hinted version is dropped this long after it expires (milliseconds), to allow for clock skew.
 pub const EXPIRY_GRACE_MS: u64 = 60_000;
 
-/// The first segment of a log (bytes); each further one doubles up to `SEGMENT_BYTES_MAX`: small stores stay small.
+/// Size of the first WAL segment (bytes). Later ones double up to `SEGMENT_BYTES_MAX`, so small stores stay small.
 pub const SEGMENT_BYTES_MIN: u64 = 1 << 20;
-/// Images of all that a store holds are made at least in so many bytes of log: what a start reads of it in a second.
+/// Minimum WAL bytes per full checkpoint cycle: about one second of replay at startup.
 pub const CHECKPOINT_BYTES_MIN: u64 = 256 << 20;
-/// For each byte of images there are so many bytes of log: so they cost the disk a quarter of what the log does.
+/// WAL bytes written per checkpoint byte, so that checkpoints add a quarter to the WAL's disk writes.
 pub const CHECKPOINT_LOG_PER_IMAGE: u64 = 4;
-/// Unless it would come to more than about so many records: a start reads them in a second or two.
+/// Approximate cap on WAL records per checkpoint cycle, overriding that ratio: one or two seconds of replay.
 pub const CHECKPOINT_RECORDS_MAX: u64 = 3_000_000;
-/// After so many bytes of images, or so many images, the manifest names them: what that costs in syncs is little beside what they do.
+/// The manifest is updated after this many bytes of checkpoint files, which amortizes its syncs.
 pub const CHECKPOINT_BATCH_BYTES: u64 = 8 << 20;
-/// See there.
+/// The manifest is also updated after this many checkpoint files.
 pub const CHECKPOINT_BATCH_IMAGES: usize = 32;
-/// Records that have been replaced may take this part of what the live ones take before compaction begins: less costs ever more copying.
+/// Compaction starts when garbage exceeds the live bytes divided by this. Allowing less garbage increases write amplification.
 pub const COMPACTION_GARBAGE_SHARE: u64 = 5;
-/// The same while nothing is written.
+/// The same divisor for an idle store.
 pub const COMPACTION_GARBAGE_SHARE_AT_REST: u64 = 10;
-/// They may take so many bytes, whatever is live: small stores are left alone.
+/// Garbage that is always tolerated (bytes), so that small stores are not compacted.
 pub const COMPACTION_BYTES_MIN: u64 = 64 << 20;
-/// Less garbage at rest is worth some writing, but not to a store that is written to a little and often: only until images and copies have cost the disk this part
-/// of what the log did (percent).
+/// Extra compaction while idle stops once checkpoints and compaction have written this percentage of the WAL's bytes. Bounds write
+/// amplification under small, frequent writes.
 pub const TIDYING_PERCENT: u64 = 60;
-/// Compaction looks at so many bytes at a time, or at a part of that while a store is written to: what the core does for a thousand small records takes about a
-/// millisecond.
+/// Bytes per compaction step; a fraction of this under write load. The core spends about a millisecond per thousand small records.
 pub const COMPACTION_PIECE_BYTES: usize = 512 << 10;
-/// The largest segment (bytes): small enough to be emptied and used again soon, large enough for a sync of the folder each to cost nothing.
+/// Maximum segment size (bytes). Small enough to be compacted and reused soon, large enough to amortize a directory sync.
 pub const SEGMENT_BYTES_MAX: u64 = 32 << 20;
-/// A segment is looked through for damage in slices of so many bytes, and so is all else on the disk: a disk thread is busy with one for some milliseconds.
+/// Bytes per step when scanning segments and other files for corruption. Occupies a disk thread for a few milliseconds.
 pub const SURVEY_BYTES: u64 = 1 << 20;
-/// All that lies on the disk is looked through in about this long (milliseconds): bits rot in months, and a terabyte in a week is two slices a second.
+/// Target duration of a full scrub (milliseconds). Bit rot takes months, and a terabyte per week is two steps per second.
 pub const SCRUB_ROUND_MS: u64 = 7 * 24 * 3_600 * 1_000;
-/// But never less than a slice in so long (milliseconds): a small store is looked through in minutes, at no cost.
+/// Maximum pause between scrub steps (milliseconds). A small store is scrubbed in minutes at negligible cost.
 pub const SCRUB_PAUSE_MS_MAX: u64 = 60_000;
-/// Where no acknowledgement waits for the disk, batches of the log follow each other after this long (milliseconds), or as soon as
-/// [`LAZY_BATCH_BYTES`] wait: to hand one to the log's thread costs more than a request. What is not handed over is lost with a killed process.
+/// Interval between WAL batches when acks do not wait for the disk (milliseconds), unless [`LAZY_BATCH_BYTES`] accumulate first.
+/// Handing a batch to the WAL thread costs more than a request. A killed process loses the data not yet handed over.
 pub const LAZY_BATCH_MS: u64 = 5;
-/// A batch of so many bytes goes at once: it is no longer the handing over that costs.
+/// A WAL batch of this many bytes is written immediately, since the handoff no longer dominates its cost.
 pub const LAZY_BATCH_BYTES: usize = 256 << 10;
-/// A disk counts as full while there is room for this part of what a store holds, and for two segments: removals and compaction need it. A removed key of
-/// a thousand bytes costs some 70.
+/// Disk space reserved for deletes and compaction is the store's size divided by this, plus two segments. The disk counts as full
+/// when only the reserve is left. Deleting a 1,000-byte entry writes about 70 bytes.
 pub const ROOM_KEPT_SHARE: u64 = 32;
-/// A removal is taken on a full disk while the segments that the log has have so much room left (bytes): for the longest key, and what it says beside it.
+/// On a full disk, deletes are accepted while the allocated WAL segments have this much space (bytes): the longest key plus
+/// metadata.
 pub const REMOVAL_BYTES: u64 = 8 << 10;
-/// A log that has been idle for this long syncs an empty mark, so that its last batch is known to have been durable.
+/// After this idle time (milliseconds) the WAL syncs an empty mark, which proves that its last batch was durable.
 pub const IDLE_MARK_MS: u64 = 100;
-/// The largest record of the log (bytes): an entry merged from two of the largest frames fits, and half a segment holds it.
+/// Maximum WAL record size (bytes). Fits an entry merged from two maximum-size frames.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
 /// Threads that read cold records.
 pub const DISK_THREADS: usize = 8;
-/// Records that each of them lets the disk begin with before it waits for the first: a disk is quickest with many questions at a time, and a thread for each would
-/// mostly be put to sleep and woken.
+/// Reads that each disk thread starts before waiting for the first. Disks are fastest with a deep queue, and a thread per read
+/// would mostly be context switching.
 pub const READS_BEGUN_MAX: usize = 4;
-/// Threads for all else that the disk has to do beside the log: as many as there are kinds of it that go on at a time. Their pieces are large, and the allocator keeps
-/// some for each thread.
+/// Threads for background disk maintenance, one per kind of concurrent job. Kept low because their buffers are large and the
+/// allocator caches some per thread.
 pub const UPKEEP_THREADS: usize = 4;
-/// Segment files that one disk thread keeps open: opening one that no other thread has open costs microseconds, and those of all threads have to fit
+/// Maximum open segment files per disk thread. Reopening one takes microseconds, and the total across threads must fit in
 /// [`HANDLES_RESERVED`].
 pub const SEGMENT_FILES_OPEN_MAX: usize = 10;
 
-/// A whole round of comparisons, every partition with every other owner of it, takes about this long when nothing else is to do
-/// (milliseconds): what hints and read repair have missed is found within minutes, at a cost that nobody notices.
+/// Duration of a full anti-entropy round (every partition with every other owner) on an idle peer (milliseconds). Differences
+/// missed by hints and read repair are found within minutes at negligible cost.
 pub const COMPARE_ROUND_MS: u64 = 60_000;
-/// Comparisons are begun in bursts this far apart (milliseconds): an idle peer is not woken for each of them.
+/// Pulls start in bursts at this interval (milliseconds), so that an idle peer does not wake for each one.
 pub const COMPARE_BURST_MS: u64 = 1_000;
-/// Pulls under way at one peer: each keeps a clock, and the keys and prefixes that it has still to ask for.
+/// Maximum concurrent pulls per peer. Each holds a clock and its pending keys and prefixes.
 pub const PULLS_MAX: usize = 32;
-/// Pulls that are taken over and wait for the disk, at one peer: behind a full or a slow one there are no more, until some are durable.
+/// Maximum finished pulls waiting to become durable. Applies backpressure when the disk is full or slow.
 pub const PULLS_SETTLING_MAX: usize = 1_000;
-/// Questions of pulls that wait for an answer, all pulls together.
+/// Maximum outstanding requests across all pulls.
 pub const PULL_QUESTIONS_MAX: usize = 8;
 /// With this many operations in flight a peer counts as busy, and anti-entropy is limited to its share.
 pub const PULL_YIELDS_FROM_OPERATIONS: usize = 32;
@@ -259,36 +262,35 @@ pub const PULL_YIELDS_FROM_OPERATIONS: usize = 32;
 pub const PULL_BYTES_PER_SECOND: u64 = 32 << 20;
 /// Each requested key or prefix also uses up this much of the share (microseconds), which bounds the CPU time spent on small values.
 pub const PULL_PAUSE_US_PER_ITEM: u64 = 25;
-/// A question of a pull that has not been answered after this long is asked again (milliseconds), and once more after twice that.
+/// Timeout before a pull resends a request (milliseconds). Doubles on each attempt.
 pub const PULL_ANSWER_MS: u64 = 2_000;
-/// So many questions without an answer end a pull.
+/// A pull fails after this many unanswered attempts at one request.
 pub const PULL_TRIES_MAX: u32 = 3;
-/// After a pull has failed, the pair waits this long (milliseconds), doubling up to a round.
+/// Base backoff for a partition and partner after a failed pull (milliseconds). Doubles per failure, up to one round.
 pub const PULL_BACKOFF_MS: u64 = 500;
-/// Most prefixes in one question.
+/// Maximum prefixes per Merkle walk request.
 pub const WALK_PREFIXES_MAX: usize = 512;
-/// Bytes of an answer to them, about: what fits is answered, the rest is asked for again.
+/// Approximate maximum size of a Merkle walk response (bytes). Prefixes that do not fit are requested again.
 pub const WALK_ANSWER_BYTES: usize = 128 << 10;
-/// Most prefixes that a pull has still to look at: no two tries differ in more ways at once than their depth and width allow; a peer
-/// that says so is broken.
+/// Maximum pending prefixes per pull. Trie depth and fan-out keep real differences below this, so only a faulty peer exceeds it.
 pub const WALK_PREFIXES_OPEN_MAX: usize = 1 << 20;
-/// Sub-trees of at most this many keys may be listed instead of going on down: beyond it, sums are always less.
+/// Subtrees with at most this many keys may be listed instead of descended into. For larger ones, hashes are always smaller.
 pub const WALK_LIST_KEYS_MAX: usize = 16;
-/// Sub-trees of at most this many keys, of which the other side has none, are asked for key by key.
+/// Subtrees with at most this many keys, all missing on the remote side, are requested key by key.
 pub const WALK_ALONE_KEYS_MAX: usize = 64;
-/// Most keys in one question for entries.
+/// Maximum keys per `FetchEntries` request.
 pub const FETCH_KEYS_MAX: usize = 128;
-/// Bytes of an answer to it, about; one entry always fits.
+/// Approximate maximum size of a response to `FetchEntries` (bytes). One entry is always allowed.
 pub const FETCH_ANSWER_BYTES: usize = 1 << 20;
-/// Bytes of explicit contexts in one answer, about; the rest comes by pages.
+/// Approximate size of one page of explicit contexts (bytes).
 pub const CONTEXT_PAGE_BYTES: usize = 256 << 10;
-/// Snapshots of contexts that are kept for others at one time: each is a copy of those of a partition.
+/// Maximum context snapshots held for pulling peers. Each copies one partition's explicit contexts.
 pub const SNAPSHOTS_MAX: usize = 4;
-/// A snapshot of which no page has been asked for this long is dropped (milliseconds).
+/// Idle timeout of a context snapshot (milliseconds).
 pub const SNAPSHOT_KEPT_MS: u64 = 15_000;
-/// Questions for entries that are being answered at one time; they may wait for the disk.
+/// Maximum `FetchEntries` requests served concurrently. They may be waiting for the disk.
 pub const ANSWERS_MAX: usize = 16;
-/// Keys that arrive during a pull and have to be asked for again; beyond it, the pull walks once more instead.
+/// Maximum keys tracked for refetching because they were written during a pull. Beyond it, the pull repeats its Merkle walk.
 pub const LATE_KEYS_MAX: usize = 16_384;
-/// Bytes of keys or of half bytes in one front-coded row, as they come out.
+/// Maximum decoded size of a front-coded list of keys or nibbles (bytes).
 pub const FRONT_CODED_BYTES_MAX: usize = 4 << 20;

@@ -1,6 +1,6 @@
-//! The command line of henge.
+//! The `henge` binary.
 
-/// Requests make many small allocations; this allocator takes a fraction of the system's time for them.
+/// Requests make many small allocations, which mimalloc serves much faster than the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -10,7 +10,7 @@ fn main() -> std::process::ExitCode {
     std::process::ExitCode::from(henge::cli::main())
 }
 
-/// In the build with bugs: plants the one that the environment names.
+/// Enables the mutant named by `HENGE_BROKEN`.
 #[cfg(henge_broken)]
 fn break_what_is_named() {
     use henge::broken::{Rule, break_rule};
