@@ -1,4 +1,4 @@
-//! Turning outcomes into what a client reads.
+//! Builds client responses from read and write results.
 
 use super::read::Merged;
 use super::write::{Shown, Written};
@@ -7,11 +7,11 @@ use crate::vclock::{Entry, Kind, Path, Plain, SealKeys, Sealed, Seen, render};
 use bytes::Bytes;
 use smallvec::smallvec;
 
-/// The answer to a get: what lies at and below the path, or that nothing does.
+/// The response to a get: the value at `path`, or "not found". It has a context only if `seal` provides signing keys.
 ///
-/// The context of a whole read covers all that was seen of the key. That of a path covers only what the answer shows: with it, a
-/// write of the whole key must not sweep away the leaves that the client did not read. Without keys to seal it with there is none.
-/// An array is one version, so the context of an element covers its whole array.
+/// The context of a whole-key read includes every dot seen for the key. That of a path read includes only the returned versions, so
+/// that a whole-key write with it cannot supersede leaves the client did not read. An array is one version, so an element's context
+/// includes its whole array.
 pub fn found_or_missing(merged: &Merged, key: &[u8], path: &Path, wall_ms: u64, lww: bool, seal: Option<SealKeys>) -> Reply {
     let rendered = render(&merged.entry, path, wall_ms, lww);
     let context = seal.map(|seal| {
@@ -36,8 +36,8 @@ pub fn found_or_missing(merged: &Merged, key: &[u8], path: &Path, wall_ms: u64, 
     }
 }
 
-/// What [`found_or_missing`] says of a key that holds one plain version, to who reads all of it and wants no context: most reads, at once. None if it is
-/// anything else but bytes, or has expired.
+/// Fast path of [`found_or_missing`] for the common case: a whole-key read of one plain version, with no context requested. Returns
+/// `None` if the value is not bytes or has expired.
 pub fn plain_found(plain: &Plain, value: Bytes, answered: u8, wall_ms: u64) -> Option<Reply> {
     if plain.kind != Kind::Bytes || (plain.expiry_ms != 0 && plain.expiry_ms <= wall_ms) {
         return None;
@@ -55,7 +55,7 @@ pub fn plain_found(plain: &Plain, value: Bytes, answered: u8, wall_ms: u64) -> O
     }))
 }
 
-/// The answer to a write. Without keys to seal it with there is no context.
+/// The response to a write. It has a context only if `seal` provides signing keys.
 pub fn receipt(written: Written, coordinator: Attempt, key: &[u8], seal: Option<SealKeys>) -> Receipt {
     let Written { acks, stood_in, dots, covered, shown } = written;
     let context = seal.map(|seal| {
@@ -80,7 +80,7 @@ mod tests {
     use crate::vclock::{Actor, Dot, Timestamp, Version, pack, plain};
 
     #[test]
-    fn a_plain_value_is_answered_at_once_as_it_is_in_the_end() {
+    fn fast_path_response_matches_the_general_path() {
         const NOW_MS: u64 = 10;
         for (kind, expiry_ms, is_at_once) in
             [(Kind::Bytes, 0, true), (Kind::Bytes, 11, true), (Kind::Bytes, NOW_MS, false), (Kind::Scalar, 0, false)]

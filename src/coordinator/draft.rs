@@ -1,4 +1,4 @@
-//! Drawing up a write: which leaves it makes, which dots it covers, what the replicas are asked to name.
+//! Prepares a write: the leaves it creates, the dots it supersedes, and the scope in which replicas report siblings.
 
 use super::write::{Plan, Shown};
 use crate::broken::{Rule, is_broken};
@@ -12,54 +12,54 @@ use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
-/// Leaves: mostly one, which then takes no memory of its own.
+/// The usual single leaf is stored inline.
 type Leaves = SmallVec<[Leaf; 1]>;
 
-/// What a client wants a key to become.
+/// The change that a client requests for a key.
 #[derive(Clone, Debug)]
 pub enum Intent {
-    /// These leaves and nothing else. No leaves: the key is removed.
+    /// Replaces the whole value with these leaves. An empty list deletes the key.
     Whole(Leaves),
-    /// Changes of some paths.
+    /// Changes individual paths.
     Changes(Vec<Change>),
-    /// An amount is added at a path.
+    /// Increments a counter.
     Increment {
-        /// Where.
+        /// The counter's path.
         path: Path,
-        /// How much.
+        /// The amount to add.
         amount: i64,
-        /// True: the counter gets a term as well.
+        /// Whether to also set the counter's TTL (a `Kind::Term` version).
         ends: bool,
     },
-    /// What the key holds expires. True: never.
+    /// Sets or clears the key's expiry.
     Expire {
-        /// True if it shall never expire.
+        /// True to clear the expiry.
         never: bool,
     },
 }
 
-/// The coordinator's own view of a key.
+/// The coordinator's local state of a key.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    /// What it holds; the context is explicit, not filled. Values may be left out.
+    /// The local entry, with its explicit context only (not filled from the clock). Values may be omitted.
     pub entry: &'a Entry,
-    /// The clock of the partition.
+    /// The partition clock.
     pub clock: &'a Seen,
-    /// An increment may fold the amounts that this dot's actor has made behind it; none if it may fold nothing.
+    /// An increment may compact amounts that this dot's actor issued after this dot. `None` disables compaction.
     pub folds: Option<Dot>,
     /// The coordinator's time (milliseconds since 1970).
     pub wall_ms: u64,
-    /// The time that the write will bear.
+    /// The write's timestamp.
     pub time: Timestamp,
 }
 
-/// Why a write cannot be drawn up. Nothing was done.
+/// Why a write cannot be prepared. Nothing was written.
 #[derive(Debug, thiserror::Error)]
 pub enum DraftError {
-    /// The JSON is wrong or over a limit.
+    /// The JSON is invalid or exceeds a limit.
     #[error(transparent)]
     Document(#[from] DocumentError),
-    /// The path is wrong.
+    /// The path is invalid.
     #[error(transparent)]
     Path(#[from] PathError),
     /// The value is too large.
@@ -81,40 +81,40 @@ pub enum DraftError {
         "the path `{0}` has {SIBLINGS_MAX} siblings that nobody has reconciled: read the key, and write with the context of that answer"
     )]
     TooManySiblings(String),
-    /// The siblings of the key would get too large together.
+    /// The total size of the key's siblings would exceed the limit.
     #[error(
         "the key would hold {0} bytes of siblings and may hold {KEY_STATE_BYTES_MAX}: read the key, and write with the context of that answer"
     )]
     SiblingsTooLarge(usize),
-    /// This replica has not seen what the client saw, so it cannot tell which leaf each of those dots belongs to.
+    /// This replica has not seen all live dots of the client's context, so it cannot map them to leaves.
     #[error("this replica is behind what the context has seen")]
     Behind,
-    /// A change of a set changes nothing.
+    /// A set update lists no members.
     #[error("no member is named: name at least one to put in or to take out")]
     NoMember,
-    /// There are more members in a change than a document may have leaves.
+    /// A set update lists more members than the document leaf limit.
     #[error("{0} members are named, and at most {DOCUMENT_LEAVES_MAX} can be changed at once: name fewer")]
     TooManyMembers(usize),
 }
 
-/// A write, drawn up but without dots yet.
+/// A prepared write whose dots are not assigned yet.
 #[derive(Debug)]
 pub struct Draft {
     leaves: Leaves,
-    /// For each leaf the time that it keeps; of those that are not listed and of the others it is that of the write.
+    /// Timestamp to preserve for each leaf. If missing or `None`, the write's timestamp is used.
     times: Vec<Option<Timestamp>>,
     context: Seen,
     covered: Dots,
     naming: Option<Scope>,
     receipt: Seen,
-    /// What the client had seen live, and a patch leaves where it is.
+    /// Live dots of the client's context that the patch does not supersede.
     left: Seen,
     /// Overrides the expiry of the request (milliseconds since 1970; 0: never).
     expiry_ms: Option<u64>,
 }
 
 impl Intent {
-    /// What a put means.
+    /// The intent of a put. Fails if the value is invalid or too large.
     pub fn put(body: &Body) -> Result<Intent, DraftError> {
         match body {
             Body::Bytes(bytes) if bytes.len() > VALUE_BYTES_MAX => Err(DraftError::ValueTooLarge(bytes.len())),
@@ -127,13 +127,13 @@ impl Intent {
         }
     }
 
-    /// What a removal means.
+    /// The intent of a delete. Fails if the path is invalid.
     pub fn remove(path: &str) -> Result<Intent, DraftError> {
         let path = Path::parse(path)?;
         Ok(if path.is_root() { Intent::Whole(Leaves::new()) } else { Intent::Changes(remove(path)) })
     }
 
-    /// What an update means. `expires`: what it sets does.
+    /// The intent of an update; `expires` is true if it has a TTL. Fails if the patch is invalid or exceeds a limit.
     pub fn update(patch: &PatchBody, expires: bool) -> Result<Intent, DraftError> {
         Ok(Intent::Changes(match patch {
             PatchBody::Set { path, json } => set(Path::parse(path)?, json)?,
@@ -149,17 +149,17 @@ impl Intent {
         }))
     }
 
-    /// True if it is drawn up from what the coordinator's replica holds, so that an owner has to.
+    /// True if preparing the write needs the stored entry, so the coordinator must be an owner.
     pub fn needs_view(&self) -> bool {
         matches!(self, Intent::Changes(_) | Intent::Expire { .. })
     }
 
-    /// True if drawing it up takes paths and values, and not dots alone.
+    /// True if preparing the write needs paths and values as well as dots.
     pub fn needs_values(&self) -> bool {
         !matches!(self, Intent::Whole(_))
     }
 
-    /// True if it removes something, be it beside other changes.
+    /// True if any part of the write is a delete.
     pub fn removes(&self) -> bool {
         match self {
             Intent::Whole(leaves) => leaves.is_empty(),
@@ -170,7 +170,7 @@ impl Intent {
         }
     }
 
-    /// True if it does nothing but remove.
+    /// True if the write only deletes.
     pub fn only_removes(&self) -> bool {
         match self {
             Intent::Whole(leaves) => leaves.is_empty(),
@@ -181,16 +181,17 @@ impl Intent {
         }
     }
 
-    /// Draws the write up against the coordinator's own view.
+    /// Prepares the write against the coordinator's local state.
     ///
-    /// With a context it covers what that context has seen, without one what the coordinator sees; the replicas then name the rest.
-    /// A whole write travels with the filled context, a patch with the explicit one of what it replaces (rule `filled_patch`).
+    /// With a context, the write supersedes the dots in that context. Without one, it supersedes the local versions and the
+    /// replicas report any others. A whole-value write carries the filled context; a patch carries only the dots it replaces
+    /// (mutant `filled_patch`).
     pub fn draw_up(&self, view: View<'_>, sealed: Option<&Sealed>) -> Result<Draft, DraftError> {
         let drawn = match self {
             Intent::Whole(leaves) => draw_up_whole(leaves, view, sealed),
             Intent::Changes(changes) => draw_up_patch(changes, view, sealed)?,
             Intent::Increment { path, amount, ends } => draw_up_increment((path, *amount), *ends, view, sealed),
-            // It makes nothing larger.
+            // The value does not grow, so the size checks are skipped.
             Intent::Expire { never } => return draw_up_expiry(*never, view, sealed),
         };
         drawn.check(view, !matches!(self, Intent::Whole(_)))?;
@@ -257,8 +258,9 @@ pub(super) fn check_seen(view: View<'_>, sealed: Option<&Sealed>) -> Result<(), 
     if unseen.is_empty() { Ok(()) } else { Err(DraftError::Behind) }
 }
 
-/// An amount of its own, into which go those that this very copy of the partition has made, and holds: nobody else gives them new dots,
-/// nor has it done so before (rules `folds_others`, `folds_older`). Nothing else is covered, and nothing is named.
+/// Prepares a new amount that absorbs the live amounts issued by this copy of the partition. Only those are safe to compact,
+/// because no other peer or earlier generation can have reissued them under new dots (mutants `folds_others`, `folds_older`). No
+/// other amount is superseded, and replicas report no siblings.
 fn draw_up_increment((path, amount): (&Path, i64), ends: bool, view: View<'_>, sealed: Option<&Sealed>) -> Draft {
     let here = || versions_at(view.entry, path);
     let (mut sum, mut covered) = (amount, Dots::new());
@@ -266,7 +268,7 @@ fn draw_up_increment((path, amount): (&Path, i64), ends: bool, view: View<'_>, s
     if ends {
         covered.extend(running.iter().map(|term| term.dot));
     }
-    // What one term ends and another one does not must stay apart.
+    // Amounts with different expiry times must not be compacted together.
     let left: Vec<Version> = if ends { over } else { terms(here()).cloned().collect() };
     let ends_with_it = |version: &Version| term_of(&left, path, version.time) == term_of(&left, path, view.time);
     let is_own = |dot: Dot| {
@@ -277,7 +279,7 @@ fn draw_up_increment((path, amount): (&Path, i64), ends: bool, view: View<'_>, s
         view.folds.is_some_and(is_behind)
     };
     for version in here().filter(|version| version.kind == Kind::Amount && is_own(version.dot) && ends_with_it(version)) {
-        // What would not fit stays beside it.
+        // An amount that would overflow the sum stays separate.
         let amount = version.value[..].try_into().map(i64::from_le_bytes).ok();
         if let Some(total) = amount.and_then(|amount| sum.checked_add(amount)) {
             sum = total;
@@ -290,7 +292,7 @@ fn draw_up_increment((path, amount): (&Path, i64), ends: bool, view: View<'_>, s
     let mut receipt = context.clone();
     let mut left = Seen::new();
     if let Some(sealed) = sealed {
-        // Nothing is asked of what the client has seen: it goes on to whoever gets the receipt's context.
+        // An increment does not depend on the client's context, which is only passed through to the receipt.
         receipt.union_with(&sealed.context);
         receipt.union_with(&sealed.live);
         left = sealed.live.clone();
@@ -308,7 +310,8 @@ fn draw_up_increment((path, amount): (&Path, i64), ends: bool, view: View<'_>, s
     }
 }
 
-/// All that is live gets new dots, and keeps its time; amounts get a term instead, since those of others must not get new dots.
+/// Rewrites all live versions with new dots and their original timestamps. Counters get a TTL version (`Kind::Term`) instead,
+/// because other actors' amounts must keep their dots.
 fn draw_up_expiry(never: bool, view: View<'_>, sealed: Option<&Sealed>) -> Result<Draft, DraftError> {
     check_seen(view, sealed)?;
     let is_live = |version: &&Version| {
@@ -356,30 +359,30 @@ fn term_leaf(path: &Path) -> Leaf {
     Leaf { path: path.clone(), kind: Kind::Term, value: Bytes::new() }
 }
 
-/// The live dots that a client has seen and that a patch does not cover. Its receipt lists them again: whoever takes the next patch under that
-/// receipt must know which leaf each of them belongs to (rule `blind_patch`).
+/// The client's live dots that a patch does not supersede. The receipt repeats them, because the coordinator of the next patch with
+/// that context must be able to map each to its leaf (mutant `blind_patch`).
 fn left_alone(entry: &Entry, sealed: &Sealed, covered: &Seen) -> Seen {
     entry.dots().filter(|dot| sealed.live.contains(*dot) && !covered.contains(*dot)).collect()
 }
 
 impl Draft {
-    /// How many dots the write takes: one for each leaf.
+    /// Number of dots needed: one per leaf.
     pub fn dots(&self) -> u32 {
         self.leaves.len() as u32
     }
 
-    /// The explicit context with which it travels.
+    /// The explicit context sent with the write.
     pub fn covers(&self) -> &Seen {
         &self.context
     }
 
-    /// It covers these too: what was folded into what it folds, by writes that may not have come anywhere.
+    /// Also supersedes these dots, which were absorbed by earlier counter compactions that may not have reached the replicas.
     pub fn cover_too(&mut self, folded: &Seen) {
         self.context.union_with(folded);
         self.receipt.union_with(folded);
     }
 
-    /// It has covered these before, in an earlier try.
+    /// Also supersedes the dots that an earlier attempt superseded.
     pub fn cover_again(&mut self, covered: &Seen) {
         self.cover_too(covered);
         let more: Dots = covered.dots().filter(|dot| !self.covered.contains(dot)).collect();
@@ -394,7 +397,7 @@ impl Draft {
         self
     }
 
-    /// Carries the client's context over to the receipt of a write that was drawn up under a narrower one.
+    /// Carries the client's context over to the receipt of a write that was prepared under a narrower one.
     pub(super) fn continuing(mut self, entry: &Entry, sealed: Option<&Sealed>) -> Draft {
         if let Some(sealed) = sealed {
             self.receipt.union_with(&sealed.context);
@@ -404,17 +407,17 @@ impl Draft {
         self
     }
 
-    /// What the replicas are to be asked about, for a write without a context.
+    /// The scope in which replicas report siblings, for a write without a context.
     pub fn scope(self) -> Option<Scope> {
         self.naming
     }
 
-    /// What the write replaces, as far as its coordinator sees.
+    /// The local versions that the write supersedes.
     pub fn covered(&self) -> &[Dot] {
         &self.covered
     }
 
-    /// Refuses what would go over a limit. Only a client's write is refused, never repair.
+    /// Enforces the size and sibling limits. They apply only to client writes, never to repair.
     fn check(&self, view: View<'_>, is_patch: bool) -> Result<(), DraftError> {
         if view.entry.versions().len() == self.covered.len() && !is_patch {
             return Ok(());
@@ -429,7 +432,7 @@ impl Draft {
         if bytes > KEY_STATE_BYTES_MAX {
             return Err(DraftError::SiblingsTooLarge(bytes));
         }
-        // Amounts at one path are no siblings, however many there are, and nor are terms.
+        // Counter amounts and counter TTLs do not count as siblings.
         let counts = |version: &&Version| !matches!(version.kind, Kind::Amount | Kind::Term);
         let mut siblings = kept().filter(counts).map(|version| &version.path).peekable();
         for leaf in &self.leaves {
@@ -442,8 +445,8 @@ impl Draft {
         Ok(())
     }
 
-    /// The plan of the write under these dots: `first` and those that follow it, one per leaf in path order.
-    /// `expiry_ms`: when its versions expire, in milliseconds since 1970; 0: never.
+    /// Builds the plan, assigning consecutive dots from `first`, one per leaf in path order. `expiry_ms` is in milliseconds since
+    /// 1970; 0 means never.
     pub fn plan(self, key: Bytes, first: Dot, time: Timestamp, expiry_ms: u64) -> Plan {
         let dot_of = |n: usize| Dot { actor: first.actor, counter: first.counter + n as u64 };
         let dots: Dots = (0..self.leaves.len()).map(dot_of).collect();

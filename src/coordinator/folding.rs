@@ -1,11 +1,12 @@
-//! Increments that fold others, as long as they may not have come anywhere.
+//! Tracks counter compactions that may not have reached the replicas yet.
 //!
-//! A fold covers the amounts that it takes up. Two things can go wrong on the way, and each counts an amount twice:
+//! A *fold* is an increment that compacts a counter: it absorbs earlier amounts and supersedes them. Two races would count an
+//! amount twice:
 //!
-//! * The coordinator's own replica has not taken the fold in yet (it waits for its disk), and still shows what was folded. Another fold would
-//!   take it up again, for ever. So as long as a fold of a key is not seen here, nothing of that key is folded.
-//! * A fold that was not acknowledged is itself folded. The second one covers the first; whoever never got the first still shows what that one had
-//!   taken up, beside the second. So until a fold is acknowledged, whatever takes it up covers what it covers too.
+//! * The local replica has not applied the fold yet (it is waiting for the disk) and still holds the absorbed amounts. A second
+//!   fold would absorb them again, permanently. So a key is not compacted while a fold of it is unapplied locally.
+//! * An unacknowledged fold is itself absorbed. A replica that missed the first fold would keep the original amounts alongside the
+//!   second. So absorbing an unacknowledged fold also supersedes every dot that it superseded.
 
 use crate::broken::{Rule, is_broken};
 use crate::limits::FOLDS_MAX;
@@ -13,29 +14,29 @@ use crate::vclock::{Dot, Seen};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// What a coordinator remembers of the folds of its present start.
+/// A coordinator's pending counter compactions (folds) in the current generation.
 #[derive(Debug, Default)]
 pub struct Folding {
     keys: BTreeMap<Bytes, Folds>,
-    /// How many folds there are in `keys`.
+    /// Number of unacknowledged folds in `keys`.
     count: usize,
     /// Increments left until the next sweep.
     sweep_in: usize,
 }
 
-/// The fewest increments between two sweeps.
+/// Minimum increments between sweeps.
 const SWEEP_INTERVAL_MIN: usize = 256;
 
 #[derive(Debug, Default)]
 struct Folds {
-    /// Folds that the own replica may not have taken in.
+    /// Folds that the local replica may not have applied.
     on_their_way: Vec<Dot>,
-    /// Folds that have not been acknowledged, and what each of them covers.
+    /// Unacknowledged folds, each with the dots it supersedes.
     open: BTreeMap<Dot, Seen>,
 }
 
 impl Folding {
-    /// True if amounts of this key may be folded. `has_seen`: whether the own replica has seen a dot.
+    /// True if this key's amounts may be compacted. `has_seen` tests whether the local replica has seen a dot.
     pub fn may_fold(&mut self, key: &[u8], has_seen: impl Fn(Dot) -> bool) -> bool {
         if let Some(folds) = self.keys.get_mut(key) {
             folds.on_their_way.retain(|dot| !has_seen(*dot));
@@ -67,7 +68,7 @@ impl Folding {
         self.keys.len()
     }
 
-    /// What these folded dots had covered themselves, as far as it may not be known everywhere.
+    /// The dots superseded by any unacknowledged folds among `folded`.
     pub fn below(&self, key: &[u8], folded: &[Dot]) -> Seen {
         let mut below = Seen::new();
         if let Some(folds) = self.keys.get(key).filter(|_| !is_broken(Rule::FoldsAlone)) {
@@ -76,7 +77,7 @@ impl Folding {
         below
     }
 
-    /// A fold begins.
+    /// Registers a fold that supersedes `covers`.
     pub fn begin(&mut self, key: &Bytes, fold: Dot, covers: Seen) {
         // A copy, because the key may be a slice of a large receive buffer.
         let folds = self.keys.entry(Bytes::copy_from_slice(key)).or_default();
@@ -85,7 +86,7 @@ impl Folding {
         self.count += 1;
     }
 
-    /// A write of this key was acknowledged. If it is a fold, all that it took up is known to be covered.
+    /// Records that a write was acknowledged. If it is a fold, neither it nor the folds it absorbed remain open.
     pub fn acknowledge(&mut self, key: &[u8], dots: &[Dot]) {
         let Some(folds) = self.keys.get_mut(key) else { return };
         let before = folds.open.len();
@@ -100,7 +101,8 @@ impl Folding {
         }
     }
 
-    /// Makes room: of folds that the own replica has seen only a read that meets nobody who knows them could show too much, for a while.
+    /// Evicts folds that the local replica has applied. At worst, a read that reaches no replica with such a fold overcounts
+    /// temporarily.
     fn forget_the_seen(&mut self) {
         self.keys.retain(|_, folds| !folds.on_their_way.is_empty());
         self.count = self.keys.values().map(|folds| folds.open.len()).sum();
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_a_key_is_folded_as_long_as_a_fold_of_it_is_not_seen_here() {
+    fn compaction_waits_until_the_previous_one_is_applied_locally() {
         let mut folding = Folding::default();
         assert!(folding.may_fold(&KEY, |_| false), "there is none");
         folding.begin(&KEY, dot(2), seen(&[1]));
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_up_a_fold_covers_what_that_one_covers_until_one_of_them_is_acknowledged() {
+    fn compaction_inherits_superseded_dots_until_acknowledged() {
         let mut folding = Folding::default();
         folding.begin(&KEY, dot(2), seen(&[1]));
         assert_eq!(folding.below(&KEY, &[dot(2)]), seen(&[1]));
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_memory_forgets_what_is_seen_and_then_folds_nothing() {
+    fn full_table_evicts_applied_entries_or_disables_compaction() {
         let mut folding = Folding::default();
         for n in 0..FOLDS_MAX as u64 {
             folding.begin(&Bytes::from(n.to_be_bytes().to_vec()), dot(n + 1), Seen::new());

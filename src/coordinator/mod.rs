@@ -1,7 +1,7 @@
-//! Quorum machines: one for writes, one for reads, one for scans. Whoever a client asks runs them; everybody else is a replica.
+//! Quorum state machines for writes, reads and scans, run by the peer that coordinates a client's request.
 //!
-//! A machine is told what arrived and answers with messages to send and, in the end, an outcome. It never sees storage: the
-//! coordinator's own replica is just a recipient named like itself (Dynamo, SOSP 2007, §4.5 and §5).
+//! Each consumes responses and produces outgoing messages and finally an outcome. None accesses storage: the coordinator addresses
+//! its local replica like any other (Dynamo, SOSP 2007, §4.5 and §5).
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -34,10 +34,10 @@ use crate::message::{Apply, Message, Recipients};
 use crate::ring::MemberId;
 use smallvec::smallvec;
 
-/// What a machine wants sent.
+/// Outgoing messages of a state machine.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Recipients and messages, in order. A recipient that cannot be reached is skipped: the machine asks again in time.
+    /// Recipients and messages, in order. Unreachable recipients are skipped; the state machine resends later.
     pub sends: Vec<(Recipients, Message)>,
 }
 
@@ -47,7 +47,8 @@ impl Effects {
         self.send_to_all(smallvec![to], message);
     }
 
-    /// Sends an entry to be taken in: together with those that go to the same members and have not left yet, if each says what most do.
+    /// Replicates an entry. It is batched with the previous message if the recipients match and both carry small entries that
+    /// satisfy `Apply::is_usual`.
     pub fn send_entry(&mut self, to: Recipients, apply: Apply) {
         let joins = |apply: &Apply| apply.is_usual() && apply.entry.len() <= JOINED_ENTRY_BYTES_MAX;
         if let Some((last_to, last)) = self.sends.last_mut()
@@ -74,18 +75,18 @@ impl Effects {
     }
 }
 
-/// So many entries go in one message at most: as many as a peer takes in one turn.
+/// Maximum entries per `ApplyAll`: one input batch at the receiver.
 const JOINED_ENTRIES_MAX: usize = INPUTS_PER_TURN_MAX;
-/// Larger entries go by themselves (bytes), so that a message stays small.
+/// Larger entries (bytes) are not batched, to keep messages small.
 const JOINED_ENTRY_BYTES_MAX: usize = 4 << 10;
 
-/// How far a machine has come.
+/// The result of advancing a state machine.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome<T> {
-    /// It waits for answers.
+    /// Waiting for responses.
     Pending,
-    /// It begins another round, and wants to be sent under a new operation id, so that late answers find nobody.
+    /// Another round is needed. Send it under a new operation id, so that late responses are ignored.
     Again,
-    /// It is done.
+    /// Finished.
     Done(T),
 }

@@ -10,7 +10,7 @@ use crate::vclock::{
 };
 use bytes::Bytes;
 
-/// Why a write is refused. Nothing was done.
+/// Why a write is rejected. Nothing was written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PrepareError {
     #[error(transparent)]

@@ -1,12 +1,12 @@
-//! A read: ask R owners, merge what they say, fetch the values that are missing, answer, repair whoever was behind.
+//! Quorum read: query R owners, merge their responses, fetch missing values, respond, and repair stale replicas.
 //!
-//! Where fewer than R owners are live, stand-ins fill up R *for what is found* (Dynamo, §4.6). They speak for what they owe and for
-//! nothing else, so **absence, of a key or of a leaf, needs R complete owners**; else the answer is *unreachable*, never *not found*.
-//! An owner that is not complete counts like a stand-in.
+//! With fewer than R live owners, fallback nodes count towards R, but only if a value is found (Dynamo, §4.6). They hold nothing
+//! but hints, so **reporting a key or leaf as absent requires R complete owners**. Otherwise the result is *unreachable*, never
+//! *not found*. An incomplete owner (one that has lost data) counts like a fallback node.
 //!
-//! The coordinator's own replica is read before anybody is asked, if it is an owner and can be read at once. The others are then told the hash of what
-//! it holds, and whoever holds the same only agrees, as they mostly do. But what has been seen of a key, and not only what is live, decides when
-//! replicas differ: then those who have agreed are asked for that too.
+//! If the coordinator is an owner and its entry is available immediately, it reads locally first and sends the others a digest
+//! read. Usually they match and respond with just `Agreed`. Resolving a mismatch needs causal contexts as well as live versions, so
+//! the replicas that matched are then queried again for their contexts.
 
 use super::{Effects, Outcome};
 use crate::broken::{Rule, is_broken};
@@ -16,60 +16,60 @@ use crate::vclock::{Dot, Entry, Kind, Path, Seen, Version, pack, pack_bare, unpa
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-/// Who can be asked for a key, as its coordinator sees it.
+/// The reachability of a key's replicas, from the coordinator's view.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Reach {
     /// The owners.
     pub owners: OwnerPaces,
-    /// The stand-ins that are live, in the order of the walk; needed only while an owner is down, or for a session.
+    /// Live fallback nodes in preference list order. Needed only while an owner is down, or for a session read.
     pub stand_ins: Vec<MemberId>,
 }
 
-/// The owners of a key, and how well each can be reached.
+/// The owners of a key, each with its responsiveness.
 pub type OwnerPaces = SmallVec<[(MemberId, Pace); 3]>;
 
-/// How well an owner can be reached, best first.
+/// An owner's responsiveness, ordered best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Pace {
-    /// As usual.
+    /// Responding normally.
     Quick,
-    /// It owes answers for longer than usual.
+    /// Responses are overdue.
     Slow,
-    /// Not at all.
+    /// Unreachable.
     Down,
 }
 
-/// A read under way.
+/// An in-flight read.
 #[derive(Debug)]
 pub struct Read {
     key: Bytes,
     question: Question,
     needed: usize,
-    /// The owners, in the order in which they are asked; behind them the stand-ins.
+    /// The owners in query order, followed by the fallback nodes.
     replicas: Vec<Replica>,
-    /// Dots that the answer must have seen (a session).
+    /// Dots that the result must have seen, for session guarantees.
     must_see: Seen,
-    /// The hash of what the coordinator's own replica holds, which is then the first; 0: whoever is asked tells all.
+    /// Digest of the local entry, which is then in `replicas[0]`. 0 disables digest reads.
     hash: u64,
 }
 
-/// What the coordinator's own replica, that of an owner, holds.
+/// The result of a local read on a coordinator that owns the key.
 #[derive(Debug)]
 pub struct Own {
-    /// The entry, its context filled.
+    /// The entry, with its context filled from the partition clock.
     pub entry: Entry,
-    /// The hash of its live state; 0: there is none.
+    /// Hash of the live state; 0 if there is none.
     pub hash: u64,
-    /// True if its store has lost nothing.
+    /// True if the local store has lost no data.
     pub complete: bool,
 }
 
-/// What is asked for: versions at and below this path that have not expired at this time (milliseconds since 1970).
+/// Selects the unexpired versions at or below a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Question {
     /// The path.
     pub path: Path,
-    /// The time.
+    /// The time at which expiry is evaluated (milliseconds since 1970).
     pub wall_ms: u64,
 }
 
@@ -78,85 +78,84 @@ struct Replica {
     member: MemberId,
     is_owner: bool,
     pace: Pace,
-    /// When it was first asked (monotonic milliseconds), if it was, and for how much.
+    /// Time (monotonic milliseconds) and mode of the first request, if any.
     asked: Option<(u64, FetchMode)>,
     answer: Option<Answer>,
 }
 
 #[derive(Debug)]
 struct Answer {
-    /// None: it holds what the coordinator's own replica does.
+    /// `None` for a digest match with the local entry.
     entry: Option<Box<Entry>>,
     mode: FetchMode,
-    /// True if it counts for absence.
+    /// True if the response counts towards "not found".
     complete: bool,
 }
 
-/// What the replicas hold together.
+/// The merged result of a read.
 #[derive(Debug)]
 pub struct Merged {
-    /// The merge of all answers, those of owners with their filled contexts.
+    /// The merge of all responses. Owners contribute filled contexts.
     pub entry: Entry,
-    /// How many replicas answered.
+    /// Number of replicas that responded.
     pub answered: u8,
     /// How many of them held exactly the merged versions.
     pub agreed: u8,
-    /// How many of those that answered count only for what is found: stand-ins, and owners that are not complete. 0 if there were enough
-    /// others.
+    /// Number of responses from fallback nodes and incomplete owners; 0 if enough complete owners responded.
     pub stood_in: u8,
-    /// The owners that were behind.
+    /// Stale owners, which need read repair.
     pub behind: Vec<MemberId>,
 }
 
-/// Why a read cannot be answered, for people.
+/// Why a read failed, for error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadFailure {
     /// Too few replicas can be reached.
     TooFew {
-        /// How many answered.
+        /// Responses received.
         answered: usize,
-        /// How many must.
+        /// Responses required.
         needed: usize,
     },
-    /// Enough have answered, but too few of them are complete owners, and what they hold does not count as found.
+    /// Enough replicas responded, but too few are complete owners, and their data does not qualify as found.
     Unsure {
-        /// How many complete owners answered.
+        /// Responses from complete owners.
         complete: usize,
-        /// How many it takes to say that nothing is there.
+        /// Complete owners required for "not found".
         needed: usize,
     },
-    /// All owners that can be reached have not yet seen what the session has.
+    /// No reachable owner has caught up with the session.
     SessionAhead,
 }
 
-/// What a number of answers is worth.
+/// The conclusion that a set of responses supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Something is there.
+    /// A value exists.
     Found,
-    /// Nothing is there.
+    /// No value exists.
     Missing,
-    /// Neither can be said.
+    /// The responses are inconclusive.
     Unreachable,
 }
 
 impl Question {
-    /// What the merge of `complete` answers of complete owners and `others` is worth, of which `needed` must be.
+    /// Evaluates the merged responses of `complete` complete owners and `others` other replicas against a quorum of `needed`.
     ///
-    /// Nothing is there only if `needed` complete owners say so. With one complete owner among enough answers, what is found counts;
-    /// without any only a plain value does: of a document stand-ins may hold some leaves alone, of siblings one.
+    /// "Not found" requires `needed` complete owners. A quorum with at least one complete owner may return any value. A quorum with
+    /// none may return only a plain value, because fallback nodes may hold just part of a document or of a set of siblings.
     pub fn judge(&self, merged: &Entry, (complete, others): (usize, usize), needed: usize) -> Verdict {
         let is_shown = self.shows_any(merged);
         let is_plain = matches!(merged.versions(), [only] if is_plain_version(only));
         verdict((is_shown, is_plain), (complete, others), needed)
     }
 
-    /// True if anything of an entry belongs to the answer.
+    /// True if any version of the entry is part of the result.
     pub fn shows_any(&self, entry: &Entry) -> bool {
         entry.versions().iter().any(|version| self.shows(version, entry.expiry_of(version)))
     }
 
-    /// True if a live version belongs to the answer that is hidden at this time (milliseconds since 1970); 0: never.
+    /// True if a live version that expires at `expiry_ms` (milliseconds since 1970; 0: never) is part of the result.
     pub(super) fn shows(&self, version: &Version, expiry_ms: u64) -> bool {
         self.selects(version) && version.kind != Kind::Term && (expiry_ms == 0 || expiry_ms > self.wall_ms)
     }
@@ -177,14 +176,14 @@ pub(super) fn verdict((is_shown, is_plain): (bool, bool), (complete, others): (u
     }
 }
 
-/// A version that is a value of its own if it is the only one. An empty object, an amount and an element are parts of something.
+/// True if the version alone is a whole value. Empty objects, counter amounts and set elements are only parts of one.
 pub(super) fn is_plain_version(version: &Version) -> bool {
     version.path.is_root() && matches!(version.kind, Kind::Bytes | Kind::Typed | Kind::Scalar | Kind::Array)
 }
 
 impl Read {
-    /// A read that waits for `needed` of the owners, or for those who stand in for them. `me` is asked first if it is an owner; of the others the
-    /// quicker ones first, and else in the order in which they are given.
+    /// Creates a read that needs `needed` responses from owners or fallback nodes. `me` is queried first if it is an owner, then
+    /// the others by responsiveness, with ties in the given order.
     pub fn new((key, question): (Bytes, Question), reach: Reach, (needed, must_see): (usize, Seen), me: MemberId) -> Read {
         let Reach { mut owners, stand_ins } = reach;
         owners.sort_by_key(|(owner, pace)| (*pace == Pace::Down, *owner != me, *pace));
@@ -202,21 +201,21 @@ impl Read {
         &self.key
     }
 
-    /// The value that the coordinator's own replica holds, or the first of them, if it was at hand.
+    /// The first value of the local entry, if it has been read.
     pub fn at_hand(&self) -> Option<&[u8]> {
         let own = self.replicas.first()?.answer.as_ref()?.entry.as_ref()?;
         own.versions().first().map(|version| &version.value[..])
     }
 
-    /// What follows is judged by this time (milliseconds since 1970): what has expired since the read began does not count as found, as it is
-    /// not shown either.
+    /// Updates the time at which expiry is evaluated (milliseconds since 1970). A version that expires during the read is hidden,
+    /// so it must not count as found.
     pub fn judge_at(&mut self, wall_ms: u64) {
         self.question.wall_ms = wall_ms;
     }
 
-    /// Begins with what the coordinator's own replica holds, if that is known, and asks as many as must answer besides.
+    /// Starts the read with the local entry, if available, and queries enough other replicas for the quorum.
     pub fn begin(&mut self, id: OperationId, now_ms: u64, own: Option<Own>, effects: &mut Effects) -> Outcome<Merged> {
-        // An owner that coordinates stands first.
+        // A coordinator that is an owner is sorted first.
         if let (Some(Own { entry, hash, complete }), Some(replica)) = (own, self.replicas.first_mut()) {
             let knows_enough = self.must_see.is_empty() || is_seen(&self.must_see, &entry);
             self.hash = if knows_enough { hash } else { 0 };
@@ -226,7 +225,7 @@ impl Read {
         self.advance(id, now_ms, effects)
     }
 
-    /// Asks again whoever has not answered.
+    /// Resends outstanding requests and queries one more owner.
     pub fn again(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
         for replica in self.replicas.iter().filter(|replica| replica.answer.is_none()) {
             if let Some((_, mode)) = replica.asked {
@@ -239,7 +238,7 @@ impl Read {
         }
     }
 
-    /// The members can be reached otherwise than before: others may have to be asked, or what has come may have to do.
+    /// Handles a change in reachability, by querying other replicas or finishing with the responses so far.
     pub fn look(&mut self, id: OperationId, now_ms: u64, reach: &Reach, effects: &mut Effects) -> Outcome<Merged> {
         for replica in &mut self.replicas {
             let known = reach.owners.iter().find(|(member, _)| *member == replica.member).map(|(_, pace)| *pace);
@@ -254,31 +253,31 @@ impl Read {
         self.advance(id, now_ms, effects)
     }
 
-    /// Asks one owner more than it takes, if there is one: the others are late.
+    /// Hedges by querying one more owner, if there is one.
     pub fn ask_another(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
         if let Some(at) = self.next_owner() {
             self.ask(at, id, now_ms, effects);
         }
     }
 
-    /// True if there is an owner that could be asked and has not been.
+    /// True if a reachable owner has not been queried yet.
     pub fn has_another(&self) -> bool {
         self.next_owner().is_some()
     }
 
-    /// The owners that have been asked and have not answered, and since when (monotonic milliseconds).
+    /// Owners with an outstanding request, and when it was sent (monotonic milliseconds).
     pub fn waits_for(&self) -> impl Iterator<Item = (MemberId, u64)> {
         let open = self.replicas.iter().filter(|replica| replica.is_owner && replica.is_open());
         open.filter_map(|replica| replica.asked.map(|(since, _)| (replica.member, since)))
     }
 
-    /// How long the first answer of a member has taken that answers now (milliseconds); none if it is not its first.
+    /// Latency of a response arriving now from `member` (milliseconds), or `None` unless it is that member's first.
     pub fn took_ms(&self, member: MemberId, now_ms: u64) -> Option<u64> {
         let replica = self.replicas.iter().find(|replica| replica.member == member && replica.answer.is_none())?;
         replica.asked.map(|(since, _)| now_ms.saturating_sub(since))
     }
 
-    /// A replica has answered.
+    /// Handles a replica's response.
     pub fn on_fetched(
         &mut self,
         id: OperationId,
@@ -286,7 +285,7 @@ impl Read {
         (from, fetched): (MemberId, &Fetched),
         effects: &mut Effects,
     ) -> Outcome<Merged> {
-        // An empty answer means that the owner holds the key and cannot read it; what cannot be decoded is worth no more.
+        // An empty response means that the owner holds the key but cannot read it. An undecodable one is treated the same.
         let entry = (!fetched.entry.is_empty()).then(|| unpack(&fetched.entry).ok()).flatten();
         let Some(replica) = self.replicas.iter_mut().find(|replica| replica.member == from && replica.asked.is_some()) else {
             return Outcome::Pending;
@@ -303,7 +302,7 @@ impl Read {
         };
         let answer = Answer { entry: Some(Box::new(entry)), mode: fetched.mode, complete };
         match &mut replica.answer {
-            // A late answer to a question for dots must not replace the values that came since.
+            // A late dots-only response must not replace a full one.
             Some(old) if old.mode == FetchMode::Full && answer.mode == FetchMode::Dots => return Outcome::Pending,
             place => *place = Some(answer),
         }
@@ -313,9 +312,9 @@ impl Read {
         self.advance(id, now_ms, effects)
     }
 
-    /// A replica holds what the coordinator's own one does.
+    /// Handles a digest match.
     pub fn on_agreed(&mut self, now_ms: u64, (from, agreed): (MemberId, Agreed), effects: &mut Effects) -> Outcome<Merged> {
-        // Owners alone are asked for dots. It may have been asked for more since.
+        // Only owners get digest reads. Ignore the match if more has been requested since.
         let may_agree = |replica: &&mut Replica| matches!(replica.asked, Some((_, FetchMode::Dots))) && replica.answer.is_none();
         let replica = self.replicas.iter_mut().find(|replica| replica.member == from);
         if let Some(replica) = replica.filter(may_agree).filter(|_| self.hash != 0) {
@@ -324,13 +323,14 @@ impl Read {
         self.advance(agreed.operation, now_ms, effects)
     }
 
-    /// True if two replicas have told of different live versions.
+    /// True if two responses have different live versions.
     fn differ(&self) -> bool {
         let mut entries = self.answers().map(|(_, answer)| self.entry_of(answer));
         entries.next().is_some_and(|first| entries.any(|entry| !same_dots(first, entry)))
     }
 
-    /// Asks those who have agreed, or may be about to, for their contexts: another one holds something that they may have seen go.
+    /// Requests contexts from replicas whose digest matched or is pending. They may have superseded a version that another replica
+    /// still holds.
     fn ask_all_for_contexts(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
         self.hash = 0;
         let has_told = |replica: &Replica| replica.answer.as_ref().is_some_and(|answer| answer.entry.is_some());
@@ -343,14 +343,14 @@ impl Read {
         }
     }
 
-    /// The time is over: what has come, if it counts.
+    /// Called at the deadline. Returns the responses so far, merged, if they suffice.
     pub fn settle(&self) -> Option<Merged> {
         let merged = self.merge();
         let counts = self.verdict(&merged) != Verdict::Unreachable;
         (counts && self.without_value(&merged).is_empty() && self.session_is_seen(&merged)).then(|| self.finish(merged))
     }
 
-    /// Why there is no answer so far.
+    /// Why the read has no result yet.
     pub fn failure(&self) -> ReadFailure {
         let (complete, others) = self.counts();
         let needed = self.needed;
@@ -361,12 +361,12 @@ impl Read {
         }
     }
 
-    /// True if whoever can be reached has answered, so that waiting is of no use.
+    /// True if every reachable replica has responded, so waiting cannot help.
     pub fn is_exhausted(&self) -> bool {
         let is_anybody_left =
             self.replicas.iter().any(Replica::is_open) || self.next_owner().or_else(|| self.next_stand_in()).is_some();
         let (complete, others) = self.counts();
-        // A value that is still to come is of use only if enough have answered, and if it can come.
+        // A missing value is worth waiting for only if the quorum is met and a holder is reachable.
         let is_coming = |dot: &Dot| self.holders(*dot).any(|holder| holder.pace != Pace::Down);
         let waits_for_value = complete + others >= self.needed && self.without_value(&self.merge()).iter().any(is_coming);
         !is_anybody_left && !waits_for_value
@@ -377,7 +377,7 @@ impl Read {
         if complete < self.needed {
             self.ask_enough(id, now_ms, effects);
         }
-        // While an owner may still answer, those who count only for what is found do not fill up.
+        // Fallback nodes and incomplete owners do not fill the quorum while an owner may still respond.
         let waits = complete < self.needed && (complete + others < self.needed || self.waits_for().next().is_some());
         if waits {
             return Outcome::Pending;
@@ -400,7 +400,7 @@ impl Read {
         Outcome::Pending
     }
 
-    /// Asks until those who have answered, and count, and those who may still answer are enough.
+    /// Queries replicas until usable responses plus outstanding requests can meet the quorum.
     fn ask_enough(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
         let (complete, others) = self.counts();
         let mut open_owners = self.waits_for().count();
@@ -426,8 +426,8 @@ impl Read {
         self.replicas.iter().position(|replica| replica.is_owner && replica.may_be_asked())
     }
 
-    /// Stand-ins are asked when too few owners are live, and for a session that has seen what no live owner has: they may not have handed
-    /// it over yet, also when all owners are back.
+    /// Fallback nodes are queried when too few owners are live, or when the session is ahead of all live owners. Hints may be
+    /// undelivered even after all owners are back.
     fn next_stand_in(&self) -> Option<usize> {
         let is_up = |replica: &&Replica| replica.is_owner && (replica.pace != Pace::Down || replica.answer.is_some());
         let up = self.replicas.iter().filter(is_up).count();
@@ -437,7 +437,8 @@ impl Read {
     }
 
     fn ask(&mut self, at: usize, id: OperationId, now_ms: u64, effects: &mut Effects) {
-        // One full answer, the rest versions only; of a stand-in there is little, and nobody else may have it.
+        // One owner sends values, the others only dots. Fallback nodes always send values: they hold little, and may have the only
+        // copy.
         let has_full = self.replicas.iter().any(|replica| match (&replica.answer, replica.asked) {
             (Some(answer), _) => answer.mode == FetchMode::Full,
             (None, Some((since, mode))) => mode == FetchMode::Full && replica.is_open() && since == now_ms,
@@ -449,7 +450,7 @@ impl Read {
         effects.send(replica.member, fetch(id, &self.key, mode, self.hash));
     }
 
-    /// Complete owners that have answered, and all others that have.
+    /// Response counts: (complete owners, others).
     fn counts(&self) -> (usize, usize) {
         let (mut complete, mut others) = (0, 0);
         for answer in self.replicas.iter().filter_map(|replica| replica.answer.as_ref()) {
@@ -466,7 +467,7 @@ impl Read {
         self.replicas.iter().filter_map(|replica| Some((replica, replica.answer.as_ref()?)))
     }
 
-    /// What a replica has said that it holds.
+    /// The entry of a response; for a digest match, the local entry.
     fn entry_of<'a>(&'a self, answer: &'a Answer) -> &'a Entry {
         let own = || self.replicas.first().and_then(|own| own.answer.as_ref()?.entry.as_deref());
         answer.entry.as_deref().or_else(own).expect("only who holds what the coordinator does has not told it")
@@ -479,7 +480,7 @@ impl Read {
         merged
     }
 
-    /// The live dots that nobody has sent the value of.
+    /// Live dots whose values have not been received.
     fn without_value(&self, merged: &Entry) -> Vec<Dot> {
         let full = || self.answers().map(|(_, answer)| answer).filter(|answer| answer.mode == FetchMode::Full);
         if full().any(|answer| same_dots(self.entry_of(answer), merged) || is_broken(Rule::ValuesMissing)) {
@@ -495,7 +496,7 @@ impl Read {
     }
 
     fn fetch_value(&self, id: OperationId, dot: Dot, effects: &mut Effects) {
-        // Of several holders one that can be reached, the quickest first.
+        // Prefer the most responsive holder.
         if let Some(holder) = self.holders(dot).min_by_key(|holder| holder.pace) {
             let asked_already = effects.sends.iter().any(|(to, message)| {
                 to.contains(&holder.member) && matches!(message, Message::Fetch(fetch) if fetch.mode == FetchMode::Full)
@@ -510,7 +511,7 @@ impl Read {
         self.has_session() && !self.session_is_seen(&self.merge())
     }
 
-    /// True if there is something that the answer must have seen.
+    /// True if the read must satisfy a session context.
     pub fn has_session(&self) -> bool {
         !self.must_see.is_empty()
     }
@@ -549,13 +550,13 @@ fn stand_in(member: MemberId) -> Replica {
     Replica { member, is_owner: false, pace: Pace::Quick, asked: None, answer: None }
 }
 
-/// `hash`: of what whoever asks for dots holds.
+/// `hash` is the digest of the local entry.
 fn fetch(id: OperationId, key: &Bytes, mode: FetchMode, hash: u64) -> Message {
     let hash = if mode == FetchMode::Dots { hash } else { 0 };
     Message::Fetch(Fetch { operation: id, key: key.clone(), mode, hash })
 }
 
-/// What brings those who were behind up to date: the merged entry, by the one message by which values arrive anywhere.
+/// Read repair: sends the merged entry to stale owners as an ordinary `Apply`.
 pub fn repair(key: &Bytes, merged: &Merged, operation: OperationId, effects: &mut Effects) {
     if merged.behind.is_empty() {
         return;

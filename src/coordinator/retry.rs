@@ -1,4 +1,4 @@
-//! What a coordinator remembers of its writes, so that a retry does not become a second write.
+//! The dedup table, which keeps a retried write from being applied twice.
 
 use super::write::Demand;
 use crate::broken::{Rule, is_broken};
@@ -8,44 +8,44 @@ use crate::vclock::{Dot, Dots, Seen};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// A write that was begun here.
+/// A dedup table entry for a write coordinated by this peer.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Remembered {
-    /// Tells whether the retry is the same request.
+    /// Request digest, to check that a retry is the same request.
     pub digest: u64,
-    /// The first of the write's dots; the others follow it without a gap. Meaningless if there are none.
+    /// The first of the write's consecutive dots. Meaningless if `count` is 0.
     pub first: Dot,
-    /// How many dots the write made.
+    /// Number of dots that the write created.
     pub count: u32,
-    /// What it replaced, as far as its coordinator saw when it began.
+    /// The dots it superseded on the coordinator when it started.
     pub covered: Seen,
-    /// Until when its first try may be under way (monotonic milliseconds); 0: it was begun in an earlier start.
+    /// Deadline of the first attempt (monotonic milliseconds); 0 if it started in an earlier generation.
     pub until_ms: u64,
-    /// How it was acknowledged; kept only of a removal without a context that made no dot.
+    /// The result. Stored only for a delete without a context that created no dot.
     pub acknowledged: Option<Arc<Acknowledged>>,
 }
 
-/// How a removal was acknowledged.
+/// The stored result of a delete.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Acknowledged {
-    /// What was asked of those who did.
+    /// The write concern it satisfied.
     pub demand: Demand,
-    /// What its client was told.
+    /// The receipt sent to the client.
     pub receipt: Receipt,
 }
 
-/// What has become of the first try of a removal without a context.
+/// The status of the first attempt of a delete without a context.
 ///
-/// Such a removal covers whatever its replicas hold and makes no dot of its own. So nothing tells a version that was there before it from one
-/// that was written after it: not a dot, and not a time, since clocks differ. Therefore it is done once, by one try, and a retry adds nothing:
-/// what it covered besides might have been acknowledged after the removal, and what it left might have been before.
+/// Such a delete supersedes whatever the replicas hold and creates no dot. Versions written before it therefore cannot be
+/// distinguished from later ones, either by dot or, given clock skew, by timestamp. So only the first attempt executes. A retry
+/// could delete a write acknowledged after the delete, or keep one acknowledged before it.
 #[derive(Clone, PartialEq, Debug)]
 pub enum FirstTry {
-    /// It still goes on: its end is the retry's.
+    /// Still in flight. The retry shares its result.
     UnderWay,
-    /// It was acknowledged, by as many as the retry asks for.
+    /// Acknowledged with at least the retry's write concern.
     Acknowledged(Arc<Acknowledged>),
-    /// It ended without that, or with the start in which it was begun.
+    /// Ended without such an acknowledgement, or interrupted by a restart.
     Unknown,
 }
 
@@ -55,7 +55,7 @@ impl Remembered {
         (0..u64::from(self.count)).map(|n| Dot { actor: self.first.actor, counter: self.first.counter + n }).collect()
     }
 
-    /// What has become of the first try, of a removal without a context.
+    /// The status of the first attempt, for a delete without a context.
     pub fn first_try(&self, monotonic_ms: u64, demand: Demand) -> FirstTry {
         match &self.acknowledged {
             Some(acknowledged) if acknowledged.demand.is_at_least(demand) => FirstTry::Acknowledged(acknowledged.clone()),
@@ -65,22 +65,22 @@ impl Remembered {
     }
 }
 
-/// The memory: for each client session its last writes, for some minutes.
+/// The dedup table: each client session's recent writes, kept for a few minutes.
 #[derive(Debug, Default)]
 pub struct RetryMemory {
     sessions: BTreeMap<u64, VecDeque<(u64, Remembered)>>,
-    /// In the order in which they came: monotonic time, session, number.
+    /// Eviction queue of (monotonic time, session, request number), oldest first.
     order: VecDeque<(u64, u64, u64)>,
-    /// Writes that were handed on, by session and number: a retry must go where the first try went.
+    /// Forwarded writes by session and request number. A retry must reach the same coordinator as the first attempt.
     handed_on: BTreeMap<(u64, u64), Attempt>,
-    /// As `order`.
+    /// Eviction queue for `handed_on`, laid out like `order`.
     handed_order: VecDeque<(u64, u64, u64)>,
     /// When the most recently evicted write began (monotonic milliseconds).
     evicted_ms: Option<u64>,
 }
 
 impl RetryMemory {
-    /// Looks for a write of this session and number.
+    /// Looks up a write by session and request number.
     pub fn get(&self, session: u64, number: u64) -> Option<&Remembered> {
         let writes = self.sessions.get(&session).filter(|_| !is_broken(Rule::RetryForgotten))?;
         place_of(writes, number).ok().map(|at| &writes[at].1)
@@ -97,13 +97,13 @@ impl RetryMemory {
         }
     }
 
-    /// Remembers a write that begins now.
+    /// Records a write that starts now.
     pub fn insert(&mut self, monotonic_ms: u64, session: u64, number: u64, write: Remembered) {
         let writes = self.sessions.entry(session).or_default();
         match place_of(writes, number) {
             Ok(at) => writes[at].1 = write,
             Err(at) => {
-                // The oldest goes first: a queue that had room for one more would take twice as much.
+                // Evict before inserting, or the deque would double its capacity.
                 let is_full = writes.len() >= RETRY_NUMBERS_MAX && writes.pop_front().is_some();
                 writes.insert(at.saturating_sub(usize::from(is_full)), (number, write));
             }
@@ -116,7 +116,7 @@ impl RetryMemory {
         }
     }
 
-    /// Notes how a write of this session and number was acknowledged.
+    /// Stores the result of a write.
     pub fn acknowledge(&mut self, session: u64, number: u64, acknowledged: Acknowledged) {
         if let Some(writes) = self.sessions.get_mut(&session)
             && let Ok(at) = place_of(writes, number)
@@ -125,7 +125,7 @@ impl RetryMemory {
         }
     }
 
-    /// Remembers that a write is handed on to another owner, which coordinates it in the place of this peer.
+    /// Records that a write was forwarded to another owner to coordinate.
     pub fn hand_on(&mut self, monotonic_ms: u64, retry: &Retry, to: Attempt) {
         self.handed_on.insert((retry.session, retry.number), to);
         self.handed_order.push_back((monotonic_ms, retry.session, retry.number));
@@ -138,12 +138,12 @@ impl RetryMemory {
         }
     }
 
-    /// Whoever was handed that write has refused it, and nothing was done.
+    /// Removes a forwarded write that the other owner rejected without applying it.
     pub fn take_back(&mut self, session: u64, number: u64) {
         self.handed_on.remove(&(session, number));
     }
 
-    /// To whom a write of this session and number was handed on.
+    /// The owner to which a write was forwarded.
     pub fn handed_on(&self, session: u64, number: u64) -> Option<Attempt> {
         self.handed_on.get(&(session, number)).copied().filter(|_| !is_broken(Rule::HandedOnForgotten))
     }
@@ -160,25 +160,25 @@ impl RetryMemory {
         }
     }
 
-    /// What it takes (bytes, about): queues have room for half as much again.
+    /// Approximate memory use (bytes), assuming 50% spare capacity in the queues.
     pub fn bytes(&self) -> usize {
         let each = size_of::<(u64, Remembered)>() + size_of::<(u64, u64, u64)>();
         let handed = size_of::<((u64, u64), Attempt)>() + size_of::<(u64, u64, u64)>();
         (self.order.len() * each + self.handed_order.len() * handed) * 3 / 2
     }
 
-    /// How many writes are remembered.
+    /// Number of writes in the table.
     pub fn len(&self) -> usize {
         self.sessions.values().map(VecDeque::len).sum()
     }
 
-    /// True if nothing is remembered.
+    /// True if the table holds no writes.
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 }
 
-/// Where a number is, or belongs. Most are new, and greater than all others, or the oldest: then the rest is not looked at.
+/// Binary search by request number, with shortcuts for the common cases: a new highest number, and the oldest entry.
 fn place_of(writes: &VecDeque<(u64, Remembered)>, number: u64) -> Result<usize, usize> {
     match (writes.front(), writes.back()) {
         (_, Some(newest)) if newest.0 < number => Err(writes.len()),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_is_under_way_until_its_deadline_acknowledged_for_ever_after_and_unknown_else() {
+    fn delete_status_depends_on_deadline_and_write_concern() {
         let mut memory = RetryMemory::default();
         memory.insert(1_000, 7, 1, Remembered { until_ms: 6_000, count: 0, ..write(1) });
         let first_try = |memory: &RetryMemory, at, demand| memory.get(7, 1).map(|write| write.first_try(at, demand));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_numbers_of_a_session_are_remembered_and_no_more() {
+    fn keeps_only_the_latest_writes_of_a_session() {
         let mut memory = RetryMemory::default();
         for n in 0..RETRY_NUMBERS_MAX as u64 + 5 {
             memory.insert(1_000, 7, n, write(n));
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_forgotten_after_some_minutes() {
+    fn old_entries_expire() {
         let mut memory = RetryMemory::default();
         memory.insert(1_000, 7, 1, write(1));
         memory.insert(1_001 + RETRY_MEMORY_MS, 8, 1, write(2));
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_may_come_in_any_order() {
+    fn request_numbers_may_arrive_out_of_order() {
         let mut memory = RetryMemory::default();
         [5, 1, 3, 1].into_iter().for_each(|n| memory.insert(0, 7, n, write(n)));
         assert!([1, 3, 5].into_iter().all(|n| memory.get(7, n) == Some(&write(n))));

@@ -1,4 +1,4 @@
-//! A page of a scan: R owners of every partition list what they hold; where they differ, the key is read.
+//! One page of a scan: R owners of every partition list their keys, and a quorum read resolves each key on which they differ.
 
 use super::{Effects, Outcome};
 use crate::limits::SCAN_PAGE_KEYS_MAX;
@@ -7,7 +7,7 @@ use crate::ring::MemberId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A scan under way.
+/// An in-flight scan.
 #[derive(Debug)]
 pub struct Scan {
     prefix: Bytes,
@@ -15,37 +15,37 @@ pub struct Scan {
     limit: usize,
     /// The partitions, each with its owners that were live at the beginning.
     partitions: Vec<(u16, Vec<MemberId>)>,
-    /// How many owners of each have to answer.
+    /// Responses required per partition (R).
     needed: usize,
     me: MemberId,
-    /// Who has lost something of which partition: what it does not list there means nothing.
+    /// Incomplete replicas. A key missing from their listing may still exist.
     excluded: BTreeSet<(MemberId, u16)>,
-    /// Who has been asked for which partitions, in order.
+    /// The partitions requested from each member, sorted.
     asked: BTreeMap<MemberId, Vec<u16>>,
     pages: BTreeMap<MemberId, ScanPage>,
-    /// The keys of the page once all have answered: true if live, none while that is being found out.
+    /// The page's keys once all members have responded: whether each is live, or `None` while it is being read.
     verdicts: BTreeMap<Bytes, Option<bool>>,
-    /// Set with the verdicts: where the next page begins, if there is one.
+    /// Cursor for the next page, if any. Set together with `verdicts`.
     resume_after: Option<Bytes>,
 }
 
-/// What a scan needs next.
+/// The next step of a scan.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ScanStep {
-    /// The owners of these keys do not agree: read them, and say what was found.
+    /// The owners disagree on these keys. Read them and pass each result to `on_read`.
     Read(Vec<Bytes>),
-    /// The page: keys in order, and where to go on if there is more.
+    /// The finished page, in key order.
     Page {
         /// The live keys.
         keys: Vec<Bytes>,
-        /// The last key that was looked at, if there may be more behind it.
+        /// The last key examined, if more may follow.
         resume_after: Option<Bytes>,
     },
 }
 
 impl Scan {
-    /// A scan of these partitions: each with its owners that are live, in the order of preference.
-    /// An error names a partition with fewer than `needed` of them.
+    /// Creates a scan of these partitions, each with its live owners in preference order. If one has fewer than `needed` owners,
+    /// the error is that partition and its owner count.
     pub fn new(
         (prefix, after, limit): (Bytes, Bytes, usize),
         partitions: impl IntoIterator<Item = (u16, Vec<MemberId>)>,
@@ -69,7 +69,7 @@ impl Scan {
         Ok(scan)
     }
 
-    /// Chooses who is asked for what.
+    /// Chooses the owners to query for each partition.
     fn assign(&mut self) -> Result<(), (u16, usize)> {
         let mut asked: BTreeMap<MemberId, Vec<u16>> = BTreeMap::new();
         for (partition, owners) in &self.partitions {
@@ -78,7 +78,7 @@ impl Scan {
             if owners.len() < self.needed {
                 return Err((*partition, owners.len()));
             }
-            // Whoever is asked anyway is asked for this one too: the fewer peers, the fewer messages.
+            // Prefer members that are already being queried, to save messages.
             owners.sort_by_key(|owner| (*owner != self.me, !asked.contains_key(owner)));
             for owner in owners.into_iter().take(self.needed) {
                 asked.entry(owner).or_default().push(*partition);
@@ -88,7 +88,7 @@ impl Scan {
         Ok(())
     }
 
-    /// Asks everybody who has not answered.
+    /// Sends the request to all members that have not responded.
     pub fn send(&self, id: OperationId, effects: &mut Effects) {
         for (member, partitions) in self.asked.iter().filter(|(member, _)| !self.pages.contains_key(*member)) {
             let ask = ScanAsk {
@@ -102,13 +102,12 @@ impl Scan {
         }
     }
 
-    /// True if the member still owes a page.
+    /// True if this member's page is outstanding.
     pub fn waits_for(&self, member: MemberId) -> bool {
         self.asked.contains_key(&member) && !self.pages.contains_key(&member)
     }
 
-    /// A member has answered. `partition_of` says where a key lies.
-    /// `wall_ms`: what has expired by then is left out.
+    /// Handles a member's page. `partition_of` maps a key to its partition. Keys expired at `wall_ms` are omitted.
     pub fn on_page(
         &mut self,
         from: MemberId,
@@ -131,14 +130,14 @@ impl Scan {
         if unclear.is_empty() { Outcome::Done(self.page()) } else { Outcome::Done(ScanStep::Read(unclear)) }
     }
 
-    /// A member has lost something of some partitions: others are asked for them. Everybody is asked anew, under a new id, because a
-    /// page says of all partitions together where it ends.
+    /// Reassigns the partitions in which a member has lost data. All members are queried again under a new id, because a page has a
+    /// single end position for all of its partitions.
     fn exclude(&mut self, member: MemberId, incomplete: &[u16]) -> Outcome<ScanStep> {
         let before = self.excluded.len();
         let asked = self.asked.get(&member).map_or(&[][..], Vec::as_slice);
         let lost = incomplete.iter().filter(|partition| asked.binary_search(partition).is_ok());
         self.excluded.extend(lost.map(|partition| (member, *partition)));
-        // Without anybody to ask in its place the scan waits: it may have become whole when it is asked again.
+        // With no replacement available, wait: the member may be complete by the next resend.
         if self.excluded.len() == before || self.assign().is_err() {
             self.excluded.retain(|(excluded, _)| *excluded != member);
             return Outcome::Pending;
@@ -158,7 +157,7 @@ impl Scan {
         is_assigned
     }
 
-    /// A key that was unclear has been read.
+    /// Records the result of reading a key on which the owners disagreed.
     pub fn on_read(&mut self, key: &Bytes, is_live: bool) -> Outcome<ScanStep> {
         if let Some(verdict) = self.verdicts.get_mut(key) {
             *verdict = Some(is_live);
@@ -166,13 +165,13 @@ impl Scan {
         if self.verdicts.values().any(Option::is_none) { Outcome::Pending } else { Outcome::Done(self.page()) }
     }
 
-    /// How many members have answered, of how many.
+    /// Returns (members that responded, members queried).
     pub fn progress(&self) -> (usize, usize) {
         (self.pages.len(), self.asked.len())
     }
 
     fn compare(&mut self, partition_of: &dyn Fn(&[u8]) -> u16, wall_ms: u64) {
-        // Nobody has looked behind the last key of a page that is not its last one.
+        // The listings are comparable only up to the earliest end of a truncated page.
         let cut = self.pages.values().filter(|page| page.more).filter_map(|page| page.items.last()).map(|item| &item.key).min();
         let within = |key: &Bytes| cut.is_none_or(|cut| key <= cut);
         let mut listed: BTreeMap<&Bytes, Vec<(u64, u64)>> = BTreeMap::new();

@@ -1,43 +1,44 @@
-//! Who stands in for owners that are down: the next live members on the walk (Dynamo, SOSP 2007, §4.6, "sloppy quorum").
+//! Chooses fallback nodes for owners that are down: the next live members of the preference list (Dynamo, SOSP 2007, §4.6, "sloppy
+//! quorum").
 
 use crate::broken::{Rule, is_broken};
 use crate::message::StoodIn;
 use crate::ring::MemberId;
 use std::collections::BTreeMap;
 
-/// Who can be reached of a partition's preference list.
+/// The reachability of a partition's preference list.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Walk {
-    /// The owners that are down. A slow one is not.
+    /// Owners that are down. Slow owners are not included.
     pub down: Vec<MemberId>,
-    /// If any is: the live members that are no owners, in the order of the walk.
+    /// Live non-owners in preference list order. Filled only if an owner is down.
     pub stand_ins: Vec<MemberId>,
 }
 
-/// The stand-ins of one write.
+/// The fallback nodes of one write.
 #[derive(Debug, Default)]
 pub(super) struct StandIns {
     chosen: Vec<StandIn>,
-    /// Those that have refused.
+    /// Members that rejected the hint.
     unwilling: Vec<MemberId>,
-    /// To whom each member has been told that it owes it. An acknowledgement may answer any of these messages, and says nothing of the others:
-    /// they may still be under way, or lost.
+    /// Every list of hint targets sent to each member. An ack may belong to any one of these messages; the others may be in flight
+    /// or lost.
     sent: BTreeMap<MemberId, Vec<Vec<MemberId>>>,
 }
 
 #[derive(Debug)]
 struct StandIn {
     member: MemberId,
-    /// The owners for which it stands in, in order.
+    /// Hint targets, sorted.
     owed: Vec<MemberId>,
     acked: bool,
-    /// It has been sent all that it owes.
+    /// True if the current hint targets have been sent.
     told: bool,
 }
 
 impl StandIns {
-    /// Lets somebody stand in for every owner that is down and has not acknowledged. A stand-in that went down itself before it
-    /// acknowledged, or whose owners are all back, is needed no more.
+    /// Assigns a fallback node to every owner that is down and has not acknowledged. A fallback node that has not acknowledged is
+    /// dropped if it went down or all its targets are back.
     pub fn arrange(&mut self, walk: &Walk, has_acked: impl Fn(MemberId) -> bool) {
         if walk.down.is_empty() && self.chosen.is_empty() {
             return;
@@ -53,7 +54,7 @@ impl StandIns {
         }
     }
 
-    /// The next member on the walk that does not stand in already; if there is none, one that does owes it to this owner too.
+    /// Picks the next unused member of the preference list. If there is none, adds `owner` to an existing fallback node's targets.
     fn choose_for(&mut self, owner: MemberId, walk: &Walk) {
         let is_free = |member: &&MemberId| !self.unwilling.contains(member) && !self.chosen.iter().any(|at| at.member == **member);
         if let Some(member) = walk.stand_ins.iter().find(is_free) {
@@ -65,7 +66,8 @@ impl StandIns {
         }
     }
 
-    /// Whom to send it, with the owners to whom it will be owed: those who have not acknowledged, or only those who have not been told.
+    /// The fallback nodes to send to, with their hint targets: those with unsent targets and, unless `only_new`, those that have
+    /// not acknowledged.
     pub fn due(&mut self, only_new: bool) -> impl Iterator<Item = (MemberId, &[MemberId])> {
         let sent = &mut self.sent;
         self.chosen.iter_mut().filter_map(move |chosen| {
@@ -82,13 +84,13 @@ impl StandIns {
         })
     }
 
-    /// A member has stored it. True if it stands in, and this is new.
+    /// Counts an ack. Returns true if it is the first from a chosen fallback node.
     pub fn count(&mut self, from: MemberId) -> bool {
         let Some(chosen) = self.chosen.iter_mut().find(|chosen| chosen.member == from) else { return false };
         !std::mem::replace(&mut chosen.acked, true)
     }
 
-    /// A member refuses to stand in. False if it does not.
+    /// Records a rejection. Returns false unless it is from a fallback node whose ack is pending.
     pub fn refuse(&mut self, from: MemberId) -> bool {
         let before = self.chosen.len();
         self.chosen.retain(|chosen| chosen.member != from || chosen.acked);
@@ -99,16 +101,16 @@ impl StandIns {
         has_refused
     }
 
-    /// How many acknowledgements count beside those of the owners that have acknowledged. One that may be owed to these alone does not: the stand-in
-    /// hands it over and forgets it, and then the owner's copy is the only one of the two.
+    /// Number of fallback acks that count in addition to the owners' acks. A hint that may target only owners that have
+    /// acknowledged does not count: it is dropped after delivery, leaving one copy instead of two.
     pub fn acks_beside(&self, has_acked: impl Fn(MemberId) -> bool) -> usize {
         let is_needed = |owed: &[MemberId]| !owed.iter().all(|owner| has_acked(*owner)) || is_broken(Rule::StandInBeside);
         let surely = |chosen: &StandIn| self.told_of(chosen).iter().all(|owed| is_needed(owed));
         self.chosen.iter().filter(|chosen| chosen.acked && surely(chosen)).count()
     }
 
-    /// Those who have acknowledged, and for whom they surely keep it. Where that is nobody who lacks it, because a stand-in was told of one owner
-    /// and of another, and keeps it for one of the two: for whom they were last asked to.
+    /// The fallback nodes that have acknowledged, each with the hint targets common to all messages sent to it. If none of those
+    /// targets lacks the write (the messages differed, and any one may have arrived), reports the latest targets instead.
     pub fn stood_in(&self, has_acked: impl Fn(MemberId) -> bool) -> Vec<StoodIn> {
         let acked = self.chosen.iter().filter(|chosen| chosen.acked);
         let surely = |chosen: &StandIn| {
@@ -123,7 +125,7 @@ impl StandIns {
         self.sent.get(&chosen.member).map_or(&[], Vec::as_slice)
     }
 
-    /// Begins anew with the same stand-ins, under a number of its own: what was told before is not what they acknowledge now.
+    /// Starts a new round with the same fallback nodes. It has a new operation id, so acks cannot refer to earlier messages.
     pub fn clear(&mut self) {
         self.sent.clear();
         for chosen in &mut self.chosen {
@@ -150,14 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_stands_in_for_a_live_owner() {
+    fn live_owners_get_no_fallback() {
         let mut stand_ins = StandIns::default();
         stand_ins.arrange(&walk(&[], &[]), |_| false);
         assert_eq!(told(&mut stand_ins, false), []);
     }
 
     #[test]
-    fn each_owner_that_is_down_gets_the_next_member_and_the_last_one_owes_to_the_rest() {
+    fn fallbacks_are_assigned_in_order_and_shared_when_exhausted() {
         let mut stand_ins = StandIns::default();
         stand_ins.arrange(&walk(&[1, 2, 3], &[7, 5]), |owner| owner == MemberId(2));
         assert_eq!(told(&mut stand_ins, true), [(7, vec![1]), (5, vec![3])]);
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_refuses_or_goes_down_is_replaced_and_whoever_is_back_needs_nobody() {
+    fn fallback_is_replaced_on_failure_and_dropped_when_the_owner_returns() {
         let mut stand_ins = StandIns::default();
         stand_ins.arrange(&walk(&[1], &[5, 6, 7]), |_| false);
         assert!(stand_ins.refuse(MemberId(5)) && !stand_ins.refuse(MemberId(9)));
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stand_in_that_has_stored_it_stays_when_it_goes_down() {
+    fn fallback_ack_still_counts_after_the_node_goes_down() {
         let mut stand_ins = StandIns::default();
         stand_ins.arrange(&walk(&[1], &[5, 6]), |_| false);
         stand_ins.count(MemberId(5));
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_says_nothing_of_an_owner_that_was_named_after_the_first_message() {
+    fn ack_does_not_confirm_hint_targets_added_later() {
         let mut stand_ins = StandIns::default();
         let acks_beside = |stand_ins: &StandIns, acked: &[u128]| stand_ins.acks_beside(|owner| members(acked).contains(&owner));
         let owed_but = |stand_ins: &StandIns, acked: &[u128]| {
@@ -214,7 +216,7 @@ mod tests {
         assert_eq!((acks_beside(&stand_ins, &[]), acks_beside(&stand_ins, &[2])), (1, 1));
         assert_eq!(acks_beside(&stand_ins, &[1]), 0, "what it acknowledged may be owed to 1 alone");
         assert_eq!(owed(&stand_ins), [1]);
-        // It goes away and comes back: an answer to what it was told before may still be under way.
+        // The fallback node goes down and returns. An ack for the earlier message may still be in flight.
         let mut stand_ins = StandIns::default();
         for (down, live) in [(1, &[5][..]), (1, &[]), (2, &[5])] {
             stand_ins.arrange(&walk(&[down], live), |_| false);
@@ -222,13 +224,13 @@ mod tests {
         }
         stand_ins.count(MemberId(5));
         assert_eq!((acks_beside(&stand_ins, &[1]), acks_beside(&stand_ins, &[3])), (0, 1));
-        // Under another number it is told of both at once.
+        // A new round sends both targets in one message.
         stand_ins.clear();
         stand_ins.arrange(&walk(&[1, 2], &[5]), |_| false);
         assert_eq!(told(&mut stand_ins, true), [(5, vec![1, 2])]);
         stand_ins.count(MemberId(5));
         assert_eq!((acks_beside(&stand_ins, &[1]), owed(&stand_ins)), (1, vec![1, 2]));
-        // Told of 1 and 2, and then of 1 and 3, it keeps it for 2 or for 3, whatever becomes of 1.
+        // After messages with targets {1, 2} and {1, 3}, the node holds a hint for 2 or 3, whether or not 1 acknowledges.
         let mut stand_ins = StandIns::default();
         for (down, live) in [(&[1, 2][..], &[5][..]), (&[], &[]), (&[1, 3], &[5])] {
             stand_ins.arrange(&walk(down, live), |_| false);
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stand_in_counts_for_one_owner_that_has_not_acknowledged_itself() {
+    fn fallback_counts_once_while_a_hint_target_has_not_acked() {
         let mut stand_ins = StandIns::default();
         stand_ins.arrange(&walk(&[1, 2], &[5]), |_| false);
         told(&mut stand_ins, true);

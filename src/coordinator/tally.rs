@@ -1,13 +1,13 @@
-//! Counting answers towards a quorum.
+//! Counts responses towards a quorum.
 
 use crate::broken::{Rule, is_broken};
 use crate::message::Quorum;
 use crate::ring::MemberId;
 use smallvec::SmallVec;
 
-/// How many of `replicas` a quorum asks for; an error for people if it cannot be.
+/// The size of a quorum among `replicas`, or a user-facing error if it is out of range.
 ///
-/// The default is a majority: with R and W majorities each read meets each write (Gifford 1979; Dynamo §4.5).
+/// The default is a majority, so that read and write quorums intersect (Gifford 1979; Dynamo §4.5).
 pub fn quorum_size(quorum: Quorum, replicas: usize, name: &str) -> Result<usize, String> {
     match quorum {
         Quorum::Default => Ok(replicas / 2 + 1),
@@ -19,7 +19,7 @@ pub fn quorum_size(quorum: Quorum, replicas: usize, name: &str) -> Result<usize,
     }
 }
 
-/// Who of a fixed group has answered. A member counts once, whatever the network repeats.
+/// Tracks which members of a fixed group have responded. Duplicate responses count once.
 #[derive(Clone, Debug)]
 pub struct Tally {
     group: SmallVec<[MemberId; 3]>,
@@ -28,13 +28,13 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Waits for `needed` of `group`. Requires: at most 64 members, `needed` of them at most.
+    /// Waits for `needed` members of `group`. Panics if the group has more than 64 members or fewer than `needed`.
     pub fn new(group: &[MemberId], needed: usize) -> Tally {
         assert!(group.len() <= 64 && needed <= group.len(), "a quorum is a part of its group");
         Tally { group: SmallVec::from_slice(group), answered: 0, needed }
     }
 
-    /// Counts an answer. False if the member is not of the group or has answered before.
+    /// Counts a response. Returns false for a duplicate or a member outside the group.
     pub fn count(&mut self, from: MemberId) -> bool {
         let Some(at) = self.group.iter().position(|member| *member == from) else { return false };
         let new = self.answered & (1 << at) == 0;
@@ -42,17 +42,17 @@ impl Tally {
         new || is_broken(Rule::AckTwice)
     }
 
-    /// True once enough have answered.
+    /// True once the quorum is met.
     pub fn is_met(&self) -> bool {
         self.answers() >= self.needed
     }
 
-    /// How many have answered.
+    /// Number of members that have responded.
     pub fn answers(&self) -> usize {
         self.answered.count_ones() as usize
     }
 
-    /// How many answers are needed.
+    /// The quorum size.
     pub fn needed(&self) -> usize {
         self.needed
     }
@@ -62,17 +62,17 @@ impl Tally {
         &self.group
     }
 
-    /// True if a member of the group has answered.
+    /// True if `member` has responded.
     pub fn has_answered(&self, member: MemberId) -> bool {
         self.group.iter().enumerate().any(|(at, other)| *other == member && self.answered & (1 << at) != 0)
     }
 
-    /// Those who have not answered yet, in order.
+    /// Members that have not responded, in order.
     pub fn missing(&self) -> impl Iterator<Item = MemberId> {
         self.group.iter().enumerate().filter(|(at, _)| self.answered & (1 << at) == 0).map(|(_, member)| *member)
     }
 
-    /// Begins anew with the same group.
+    /// Discards all responses.
     pub fn clear(&mut self) {
         self.answered = 0;
     }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_counts_once_and_a_stranger_never() {
+    fn duplicates_and_non_members_are_not_counted() {
         let members = [MemberId(1), MemberId(2), MemberId(3)];
         let mut tally = Tally::new(&members, 2);
         assert!(tally.count(MemberId(2)) && !tally.count(MemberId(2)) && !tally.count(MemberId(9)));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn two_default_quorums_always_meet() {
+    fn default_quorums_intersect() {
         for replicas in 1..=7 {
             let size = quorum_size(Quorum::Default, replicas, "R").expect("a majority exists");
             assert!(2 * size > replicas && 2 * (size - 1) <= replicas);

@@ -1,4 +1,4 @@
-//! Why a read of a key says what it says: everybody who can be reached is asked, and what they hold is set side by side.
+//! The `why` request: explains a read's result by querying all reachable members and comparing their versions.
 
 use super::read::{Question, Verdict, is_plain_version, verdict};
 use super::{Effects, Outcome};
@@ -9,41 +9,41 @@ use crate::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Typed, Version, unpack}
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// An explanation under way.
+/// An in-flight `why` request.
 #[derive(Debug)]
 pub struct Inquiry {
     key: Bytes,
     question: Question,
-    /// The owners in their order, then the others.
+    /// The owners in order, then the other members.
     members: Vec<MemberId>,
     owners: usize,
-    /// Who is waited for.
+    /// Members with an outstanding request.
     open: Vec<MemberId>,
     answers: BTreeMap<MemberId, Answer>,
 }
 
 #[derive(Debug)]
 struct Answer {
-    /// None: held, and not to be read.
+    /// `None` if the member holds the key but cannot read it.
     entry: Option<Entry>,
     complete: bool,
     holding: Holding,
 }
 
-/// What has been found out.
+/// The result of a `why` request.
 #[derive(Debug)]
 pub struct Finding {
-    /// What each member said, in the order in which they were given; none if it did not answer.
+    /// Each member's state, in the order given; `None` if it did not respond.
     pub held: Vec<Option<Held>>,
     /// The versions at and below the path.
     pub versions: Vec<Judged>,
-    /// So many more are not listed.
+    /// Number of versions omitted from the list.
     pub more: u32,
-    /// What reads would have said.
+    /// The result that a read would return for each R.
     pub quorums: Vec<Would>,
 }
 
-/// A version, who holds it and for whom it is gone: one bit for each of the replicas.
+/// A version, with bitmasks of the replicas on which it is live and superseded (`gone`).
 struct Weighed<'a> {
     version: &'a Version,
     live: u64,
@@ -51,14 +51,14 @@ struct Weighed<'a> {
 }
 
 impl Weighed<'_> {
-    /// True if these replicas together hold it: a dot is unknown, live or gone to each of them, and the greater counts.
+    /// True if the version survives a merge of these replicas. Superseded overrides live, which overrides unknown.
     fn is_live_among(&self, replicas: u64) -> bool {
         self.live & replicas != 0 && self.gone & replicas == 0
     }
 }
 
 impl Inquiry {
-    /// Asks all owners and others that are live. The owners come first among `members`.
+    /// Creates a request to all live `members`, of which the first `owners` are the owners.
     pub fn new(
         (key, question): (Bytes, Question),
         (members, owners): (Vec<MemberId>, usize),
@@ -68,7 +68,7 @@ impl Inquiry {
         Inquiry { key, question, members, owners, open, answers: BTreeMap::new() }
     }
 
-    /// True if nobody is waited for.
+    /// True if no response is outstanding.
     pub fn is_done(&self) -> bool {
         self.open.is_empty()
     }
@@ -83,7 +83,7 @@ impl Inquiry {
         self.members.split_at(self.owners)
     }
 
-    /// Asks whoever has not answered; again when there was no answer for a while.
+    /// Sends or resends the request to members that have not responded.
     pub fn send(&self, id: OperationId, effects: &mut Effects) {
         for member in &self.open {
             effects
@@ -91,7 +91,7 @@ impl Inquiry {
         }
     }
 
-    /// A member has answered.
+    /// Handles a member's response.
     pub fn on_fetched(&mut self, from: MemberId, fetched: &Fetched) -> Outcome<()> {
         let entry = (!fetched.entry.is_empty()).then(|| unpack(&fetched.entry).ok()).flatten();
         let is_owner = self.members[..self.owners].contains(&from);
@@ -102,13 +102,13 @@ impl Inquiry {
         self.give_up(from)
     }
 
-    /// A member can be waited for no more.
+    /// Stops waiting for a member.
     pub fn give_up(&mut self, member: MemberId) -> Outcome<()> {
         self.open.retain(|open| *open != member);
         if self.open.is_empty() { Outcome::Done(()) } else { Outcome::Pending }
     }
 
-    /// What has been found out so far. `author` names the member behind an actor.
+    /// The result so far. `author` maps an actor to its member.
     pub fn finding(&self, author: impl Fn(Actor) -> Option<MemberId>) -> Finding {
         let weighed = self.weigh();
         let shown: Vec<&Weighed<'_>> = weighed.iter().filter(|weighed| self.question.selects(weighed.version)).collect();
@@ -125,7 +125,8 @@ impl Inquiry {
         }
     }
 
-    /// Those who answered with what can be read, in order; of others than owners only who holds something. One bit for each.
+    /// Members with a readable response, in order, omitting non-owners that hold nothing. The index is the member's bit in the
+    /// masks.
     fn speakers(&self) -> Vec<(MemberId, &Answer, &Entry)> {
         let speaks = |(at, member): (usize, &MemberId)| {
             let answer = self.answers.get(member)?;
@@ -135,7 +136,7 @@ impl Inquiry {
         self.members.iter().enumerate().filter_map(speaks).take(u64::BITS as usize).collect()
     }
 
-    /// Every version that anybody holds, in (path, dot) order.
+    /// Every version on any replica, in (path, dot) order.
     fn weigh(&self) -> Vec<Weighed<'_>> {
         let speakers = self.speakers();
         let mut weighed: BTreeMap<(&Path, Dot), Weighed<'_>> = BTreeMap::new();
@@ -182,17 +183,17 @@ impl Inquiry {
         }
     }
 
-    /// What a read with this R would have said, for every choice of owners that answered.
+    /// The result of a read for every combination of `r` owners that responded.
     fn choices(&self, r: usize, weighed: &[Weighed<'_>]) -> Vec<Choice> {
         let speakers = self.speakers();
         let owners: Vec<usize> =
             (0..speakers.len()).filter(|bit| self.members[..self.owners].contains(&speakers[*bit].0)).collect();
         let mut masks: Vec<u64> = (0..1_u64 << owners.len()).filter(|mask| mask.count_ones() as usize == r).collect();
-        // Bits are counted among the owners that answered; those come first among the speakers.
+        // The masks index the owners that responded, which come first in `speakers`.
         let mut silent = Vec::new();
         if owners.len() < r {
             let all = (0..speakers.len()).take(r).fold(0, |mask, bit| mask | 1 << bit);
-            // Who holds nothing for the owners answers too.
+            // A fallback node without a hint also counts as a response.
             let holds_nothing =
                 |member: &&MemberId| self.answers.contains_key(*member) && !speakers.iter().any(|speaker| speaker.0 == **member);
             let missing = r.saturating_sub(speakers.len());
@@ -207,7 +208,7 @@ impl Inquiry {
             let others = chosen().count() - complete + silent.len();
             let live = self.live_among(mask, weighed);
             let is_shown = !live.is_empty();
-            // Of the whole key, not of the path.
+            // Whether the value is plain depends on the whole key, regardless of the path.
             let whole: Vec<&Weighed<'_>> = weighed.iter().filter(|weighed| weighed.is_live_among(mask)).collect();
             let is_plain = matches!(whole.as_slice(), [only] if is_plain_version(only.version));
             let says = match verdict((is_shown, is_plain), (complete, others), r) {
@@ -222,7 +223,7 @@ impl Inquiry {
         masks.into_iter().map(choice).collect()
     }
 
-    /// What a read of the path shows if these replicas answer.
+    /// The versions that a read of the path returns if these replicas respond.
     fn live_among<'a, 'w>(&self, replicas: u64, weighed: &'w [Weighed<'a>]) -> Vec<&'w Weighed<'a>> {
         let live: Vec<&Weighed<'_>> = weighed.iter().filter(|weighed| weighed.is_live_among(replicas)).collect();
         let state = state_of(live.iter().map(|weighed| weighed.version));
@@ -230,7 +231,7 @@ impl Inquiry {
     }
 }
 
-/// What is live of these versions, as an entry: it knows when each of them is hidden.
+/// The live versions as an entry, from which their expiry times can be computed.
 fn live_state(versions: &[&Weighed<'_>]) -> Entry {
     state_of(versions.iter().filter(|weighed| weighed.gone == 0).map(|weighed| weighed.version))
 }
@@ -253,12 +254,12 @@ fn held(answer: &Answer) -> Held {
     }
 }
 
-/// What became of each version, and which live ones stand in its place or beside it.
+/// Each version's status, with the live versions that replaced it or conflict with it.
 fn fates(versions: &[&Weighed<'_>], state: &Entry, wall_ms: u64) -> Vec<(Fate, Vec<Dot>)> {
     let expires = |version: &Version| Some(state.expiry_of(version)).filter(|expiry_ms| *expiry_ms != 0);
     let is_live = |weighed: &Weighed<'_>| weighed.gone == 0 && expires(weighed.version).is_none_or(|expiry_ms| expiry_ms > wall_ms);
     let live: Vec<&Version> = versions.iter().filter(|weighed| is_live(weighed)).map(|weighed| weighed.version).collect();
-    // What lies below a leaf quarrels with it: the place of a quarrel is that of its topmost leaf.
+    // A leaf conflicts with the leaves below it. Conflicts are grouped under the path of their topmost leaf.
     let mut leaves: BTreeMap<&Path, ()> = BTreeMap::new();
     leaves.extend(
         live.iter().filter(|version| !matches!(version.kind, Kind::EmptyMap | Kind::Term)).map(|version| (&version.path, ())),
@@ -289,14 +290,14 @@ fn fates(versions: &[&Weighed<'_>], state: &Entry, wall_ms: u64) -> Vec<(Fate, V
             return (Fate::Shown, others);
         }
         let newest = beside.iter().max_by_key(|version| (version.time, version.dot)).expect("it is one of them");
-        // An object is shown by its newest leaf, as a whole.
+        // An object wins as a whole if it contains the newest leaf.
         let wins = newest.dot == version.dot || (newest.path != at && version.path != at);
         (if wins { Fate::SiblingNewest } else { Fate::SiblingOlder }, others)
     };
     versions.iter().map(fate).collect()
 }
 
-/// The size of a value as it is shown: without its content type.
+/// The size of a value without its content type.
 fn shown_bytes(version: &Version) -> usize {
     match version.kind {
         Kind::Typed => Typed::from_packed(version.value.clone()).map_or(version.value.len(), |typed| typed.bytes().len()),
@@ -304,12 +305,12 @@ fn shown_bytes(version: &Version) -> usize {
     }
 }
 
-/// Versions that are named beside another one, at most: of a large object that was replaced there may be many.
+/// Maximum related versions listed per version. Replacing a large object can involve many.
 const BESIDE_MAX: usize = 16;
 
-/// True if two live versions cannot both be the value: they differ at one path, or one lies below the other.
+/// True if two live versions conflict: they differ at one path, or one lies below the other.
 fn quarrel(a: &Version, b: &Version) -> bool {
-    // A term says when amounts end, and is nothing besides.
+    // A counter TTL is only metadata and never conflicts.
     if a.dot == b.dot || a.kind == Kind::Term || b.kind == Kind::Term {
         return false;
     }

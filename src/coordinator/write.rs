@@ -1,12 +1,13 @@
-//! A write of any kind: spread one entry to the owners, cover what they name, answer after W of them.
+//! Quorum write: replicate an entry to the owners, supersede the siblings they report, and respond after W acks.
 //!
-//! 1. *Spreading*: the entry goes to every owner that is live. Each acknowledges it once it is stored as safely as its
-//!    sync mode says. For a write without a context each also names the live dots that the write does not cover.
-//! 2. *Covering*, only if something was named: the same entry, its context grown by the named dots, goes the same way.
-//!    So a write without a context replaces what its replicas hold, and not only what its coordinator happens to see.
+//! 1. The entry is sent to every live owner, which acknowledges once it is as durable as its sync mode requires. For a write
+//!    without a context, each owner also reports the live dots that the write does not supersede.
+//! 2. If any dots were reported, a second round sends the same entry with those dots added to its context. A write without a
+//!    context thus replaces the replicas' versions even if its coordinator is stale.
 //!
-//! For an owner that is down the next live member on the walk stands in: it stores the entry, owes it to that owner, and counts for W. It
-//! names nothing, since it does not know what the key holds; so a removal without a context needs W owners that have lost nothing.
+//! If an owner is down, the next live member of the preference list acts as its fallback: it stores a hint and counts towards W. A
+//! fallback node lacks the key's state and reports no siblings, so a delete without a context needs W complete owners (owners that
+//! have lost no data).
 
 use super::stand_ins::{StandIns, Walk};
 use super::tally::Tally;
@@ -18,107 +19,107 @@ use crate::ring::MemberId;
 use crate::vclock::{Dot, Dots, Entry, Seen, pack, unpack};
 use bytes::Bytes;
 
-/// What a write does, drawn up by its coordinator.
+/// A prepared write, ready for replication.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The key.
     pub key: Bytes,
-    /// The packed entry that every owner takes in.
+    /// The packed entry that every owner applies.
     pub entry: Bytes,
-    /// What the owners are to name.
+    /// Which siblings the owners must report.
     pub naming: Naming,
-    /// The dots that the write made.
+    /// The dots that the write created.
     pub dots: Dots,
-    /// The dots that it replaced, as far as its coordinator saw.
+    /// The dots it superseded on the coordinator.
     pub covered: Dots,
-    /// What the context of the receipt is made of; none if nobody wants one.
+    /// Inputs for the receipt's context; `None` if no context is wanted.
     pub shown: Option<Box<Shown>>,
 }
 
-/// What the context of a receipt covers beside the dots of the write.
+/// The parts of a receipt's context other than the write's own dots.
 #[derive(Clone, Default, Debug)]
 pub struct Shown {
-    /// What the write covers.
+    /// The write's causal context.
     pub context: Seen,
-    /// What its client had seen live and the write leaves where it is.
+    /// Live dots of the client's context that the write does not supersede.
     pub left: Seen,
 }
 
-/// What a write asks of those who acknowledge it.
+/// The write concern: which acks a write needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Demand {
-    /// How many must acknowledge it.
+    /// Number of acks required.
     pub w: usize,
-    /// True: nobody stands in for an owner.
+    /// Disables fallback nodes (strict quorum).
     pub strict: bool,
-    /// True: W of them must be owners that have lost nothing. What is removed without a context only they know.
+    /// Requires W acks from complete owners. Only they hold the versions that a delete without a context must supersede.
     pub needs_owners: bool,
 }
 
 impl Demand {
-    /// True if what meets this one meets another one too.
+    /// True if satisfying `self` also satisfies `other`.
     pub fn is_at_least(self, other: Demand) -> bool {
         self.w >= other.w && (self.strict || !other.strict) && (self.needs_owners || !other.needs_owners)
     }
 }
 
-/// A write under way. Thousands are, so what most have no use for lies elsewhere.
+/// An in-flight write. There can be thousands, so rarely used state is boxed.
 #[derive(Debug)]
 pub struct Write {
     plan: Plan,
     demand: Demand,
-    /// The owners.
+    /// Acks from owners.
     tally: Tally,
-    /// Acknowledgements of owners that have lost nothing.
+    /// Number of acks from complete owners.
     complete: usize,
     acks: Acks,
     covering: bool,
     trouble: Option<Box<Trouble>>,
 }
 
-/// What a write has to do beside being stored by its owners.
+/// State for the uncommon cases: fallback nodes, reported siblings and rejections.
 #[derive(Default, Debug)]
 struct Trouble {
     stand_ins: StandIns,
     named: Dots,
     refusals: Vec<String>,
-    /// Owners that have refused, and not taken it since.
+    /// Owners that rejected the write and have not accepted it since.
     refusing: Vec<MemberId>,
 }
 
-/// How a write went, once W have acknowledged it.
+/// The result of a write that reached W acks.
 #[derive(Debug)]
 pub struct Written {
-    /// Who had acknowledged it.
+    /// The acks received.
     pub acks: Acks,
-    /// Who of them stood in for whom.
+    /// The fallback nodes among them, with their hint targets.
     pub stood_in: Vec<StoodIn>,
-    /// Its dots.
+    /// The dots that the write created.
     pub dots: Dots,
-    /// What it replaced, the named dots included.
+    /// The dots it superseded, including those reported by replicas.
     pub covered: Dots,
-    /// What the context of the receipt is made of, if there is to be one.
+    /// Inputs for the receipt's context, if one is wanted.
     pub shown: Option<Box<Shown>>,
 }
 
 impl Write {
-    /// A write to these owners, or whoever stands in for them.
+    /// Creates a write to these owners or their fallback nodes.
     pub fn new(plan: Plan, owners: &[MemberId], demand: Demand) -> Write {
         let (tally, acks) = (Tally::new(owners, demand.w), Acks::new());
         Write { plan, demand, tally, complete: 0, acks, covering: false, trouble: None }
     }
 
-    /// What it writes to.
+    /// The key being written.
     pub fn key(&self) -> &Bytes {
         &self.plan.key
     }
 
-    /// What it asks of those who acknowledge it.
+    /// The write concern.
     pub fn demand(&self) -> Demand {
         self.demand
     }
 
-    /// Asks for what an acknowledgement will need from memory.
+    /// Prefetches the fields needed to handle an ack.
     pub fn fetch(&self) {
         fetch(&self.plan.key);
         fetch(&self.plan.dots);
@@ -127,7 +128,7 @@ impl Write {
         fetch(&self.acks);
     }
 
-    /// Sends the entry to every owner that has not acknowledged it, and to those who stand in; again when there was no answer for a while.
+    /// Sends the entry to all owners and fallback nodes that have not acknowledged it. Also used to resend after a timeout.
     pub fn send(&mut self, id: OperationId, walk: &Walk, effects: &mut Effects) {
         let missing: Recipients = self.tally.missing().collect();
         if !missing.is_empty() {
@@ -136,15 +137,15 @@ impl Write {
         self.send_to_stand_ins(id, walk, false, effects);
     }
 
-    /// Sends the entry to every owner but this one, which has it. Requires: all can be reached.
+    /// Sends the entry to every owner except `me`, which has already applied it. All owners must be reachable.
     pub fn send_to_others(&self, me: MemberId, id: OperationId, effects: &mut Effects) {
         let mut others: Recipients = self.tally.group().iter().copied().filter(|owner| *owner != me).collect();
-        // In one order, whatever the partition: what goes to the same members goes together.
+        // Sorted, so that writes to different partitions with the same owners can be batched.
         others.sort_unstable();
         effects.send_entry(others, self.apply(id, &[]));
     }
 
-    /// Sends it to whoever stands in from now on: an owner has gone down meanwhile, or a stand-in has refused.
+    /// Sends the entry to newly assigned fallback nodes, after an owner went down or a fallback node rejected it.
     pub fn send_to_new(&mut self, id: OperationId, walk: &Walk, effects: &mut Effects) {
         self.send_to_stand_ins(id, walk, true, effects);
     }
@@ -166,7 +167,7 @@ impl Write {
         Apply { operation, key: self.plan.key.clone(), entry: self.plan.entry.clone(), naming, owed: owed.to_vec(), relief: false }
     }
 
-    /// An owner or a stand-in has answered.
+    /// Handles a response from an owner or fallback node.
     pub fn on_applied(&mut self, from: MemberId, applied: &Applied) -> Outcome<Written> {
         if let Some(reason) = &applied.refused {
             let is_owner = self.tally.group().contains(&from);
@@ -204,7 +205,7 @@ impl Write {
         Outcome::Again
     }
 
-    /// Somebody has it, `complete`ly if as an owner that has lost nothing. False if that was known, or does not count.
+    /// Counts an ack; `complete` is true for an owner that has lost no data. Returns false for a duplicate or an unexpected sender.
     pub fn count(&mut self, from: MemberId, sync: SyncMode, complete: bool) -> bool {
         if self.tally.count(from) {
             self.complete += usize::from(complete);
@@ -220,7 +221,7 @@ impl Write {
         self.answers() >= w && (!needs_owners || self.complete >= w || is_broken(Rule::StandInRemoval))
     }
 
-    /// How many disks it will be on whatever is handed over: a stand-in and the owner that it stands in for are one.
+    /// Number of copies that remain after hint delivery: a fallback node and its hint target count as one.
     fn answers(&self) -> usize {
         let beside = |trouble: &Trouble| trouble.stand_ins.acks_beside(|owner| self.tally.has_answered(owner));
         self.tally.answers() + self.trouble.as_deref().map_or(0, beside)
@@ -230,13 +231,13 @@ impl Write {
         self.trouble.as_ref().map_or(&[], |trouble| &trouble.named)
     }
 
-    /// True if so many owners refuse it that waiting is of no use.
+    /// True if too many owners have rejected the write for it to reach W.
     pub fn is_hopeless(&self) -> bool {
         let refusing = self.trouble.as_ref().map_or(0, |trouble| trouble.refusing.len());
         self.tally.group().len() - refusing < self.demand.w
     }
 
-    /// How many have acknowledged, of those that count, how many must, and why some refused.
+    /// Returns the acks that count, the acks required, and the reasons for rejections.
     pub fn progress(&self) -> (usize, usize, &[String]) {
         let answers = if self.demand.needs_owners { self.complete } else { self.answers() };
         (answers, self.demand.w, self.trouble.as_ref().map_or(&[], |trouble| &trouble.refusals))
@@ -244,10 +245,10 @@ impl Write {
 
     fn cover(&mut self) {
         let named: Seen = self.named().iter().copied().collect();
-        // With the versions of the write: a replica that the first round has not reached must not lose what is covered and have
-        // nothing in its place.
+        // Include the write's versions. Otherwise a replica that missed the first round would lose the old value without getting
+        // the new one.
         let (mut versions, mut context) = unpack(&self.plan.entry).expect("what was packed here").into_parts();
-        // A retry spreads all that the key holds now; what is covered must not travel as live.
+        // A retry replicates the key's whole current state, which may include versions that are now superseded.
         versions.retain(|version| !named.contains(version.dot) && !is_broken(Rule::CoverAlone));
         context.union_with(&named);
         self.plan.entry = pack(&Entry::new(versions, context));

@@ -3,12 +3,12 @@ use crate::message::Recipients;
 use crate::vclock::{Actor, Timestamp, Version, pack_bare};
 
 const ID: OperationId = OperationId(1);
-/// Three owners; 4 and 5 stand in.
+/// Members 4 and 5 are the fallback nodes.
 const OWNERS: [u128; 3] = [1, 2, 3];
-/// Of what member 1 holds.
+/// Digest of member 1's entry.
 const HASH: u64 = 77;
 
-/// A read by member 1, and what it has sent.
+/// A read coordinated by member 1, with its outgoing messages.
 struct Scene {
     read: Read,
     effects: Effects,
@@ -38,7 +38,7 @@ fn scene_of(r: usize, reach: Reach, path: Path, must_see: Seen) -> Scene {
     scene
 }
 
-/// The same, and the coordinator's own replica has been read.
+/// Starts a read with `own` as the result of the local read.
 fn scene_with(r: usize, own: &Entry, must_see: Seen) -> (Scene, Option<Merged>) {
     let question = Question { path: Path::ROOT, wall_ms: 1_000 };
     let read = Read::new((Bytes::from_static(b"k"), question), reach(&[], &[]), (r, must_see), MemberId(1));
@@ -52,7 +52,7 @@ impl Scene {
         self.outcome(|scene| scene.read.begin(ID, scene.now_ms, own, &mut scene.effects))
     }
 
-    /// Who has been asked for dots since the last look, and which hash was told.
+    /// Drains the dots-only requests as (recipient, digest).
     fn hashes(&mut self) -> Vec<(u128, u64)> {
         let hash = |(to, message): (Recipients, Message)| match message {
             Message::Fetch(Fetch { hash, mode: FetchMode::Dots, .. }) => (to[0].0, hash),
@@ -66,7 +66,7 @@ impl Scene {
         self.outcome(|scene| scene.read.on_agreed(scene.now_ms, (MemberId(from), agreed), &mut scene.effects))
     }
 
-    /// Who has been asked since the last look, and for how much.
+    /// Drains the requests as (recipient, mode).
     fn asked(&mut self) -> Vec<(u128, FetchMode)> {
         let asked = self.effects.sends.drain(..).map(|(to, message)| match message {
             Message::Fetch(fetch) => (to[0].0, fetch.mode),
@@ -130,7 +130,7 @@ fn nothing() -> Entry {
 }
 
 #[test]
-fn one_owner_is_asked_for_everything_and_the_others_for_dots() {
+fn one_owner_sends_values_and_the_others_dots() {
     let mut scene = scene(2, reach(&[], &[]));
     assert_eq!(scene.asked(), [(1, FetchMode::Full), (2, FetchMode::Dots)]);
     assert!(scene.full(1, &holds(&[(1, "")])).is_none());
@@ -139,7 +139,7 @@ fn one_owner_is_asked_for_everything_and_the_others_for_dots() {
 }
 
 #[test]
-fn who_holds_what_the_coordinator_does_only_agrees() {
+fn digest_match_completes_the_read() {
     let (mut scene, merged) = scene_with(1, &holds(&[(1, "")]), Seen::new());
     assert!(merged.is_some() && scene.hashes().is_empty(), "nobody else is needed");
     let (mut scene, merged) = scene_with(2, &holds(&[(1, "")]), Seen::new());
@@ -151,8 +151,8 @@ fn who_holds_what_the_coordinator_does_only_agrees() {
 }
 
 #[test]
-fn where_replicas_differ_it_counts_what_those_have_seen_who_agreed() {
-    // Member 2 knows that dot 5 was removed; member 3 still holds it.
+fn digest_mismatch_fetches_contexts_from_matching_replicas() {
+    // Member 2 has deleted dot 5; member 3 still holds it.
     let (mut scene, _) = scene_with(3, &holds(&[(1, "")]), Seen::new());
     assert_eq!(scene.hashes(), [(2, HASH), (3, HASH)]);
     assert!(scene.agree(2).is_none());
@@ -164,7 +164,7 @@ fn where_replicas_differ_it_counts_what_those_have_seen_who_agreed() {
     assert_eq!(merged.entry.versions(), holds(&[(1, "")]).versions());
     assert_eq!(merged.behind, [MemberId(3)]);
 
-    // The other way round: the one who will agree has not answered yet.
+    // Reverse order: the mismatch arrives before the match.
     let (mut scene, _) = scene_with(3, &holds(&[(1, "")]), Seen::new());
     scene.effects.sends.clear();
     assert!(scene.dots(3, &holds(&[(1, ""), (5, "")])).is_none());
@@ -172,7 +172,7 @@ fn where_replicas_differ_it_counts_what_those_have_seen_who_agreed() {
 }
 
 #[test]
-fn for_a_session_that_is_ahead_of_the_coordinator_all_say_what_they_have_seen() {
+fn session_ahead_of_the_coordinator_disables_digest_reads() {
     let must_see: Seen = [dot(2)].into_iter().collect();
     let (mut scene, _) = scene_with(2, &holds(&[(1, "")]), must_see.clone());
     assert_eq!(scene.hashes(), [(2, 0)]);
@@ -181,7 +181,7 @@ fn for_a_session_that_is_ahead_of_the_coordinator_all_say_what_they_have_seen() 
 }
 
 #[test]
-fn a_slow_owner_is_asked_last_and_one_that_is_down_not_at_all() {
+fn slow_owners_are_queried_last_and_down_owners_skipped() {
     assert_eq!(scene(2, reach(&[], &[2])).asked_members(), [1, 3]);
     assert_eq!(scene(3, reach(&[], &[2])).asked_members(), [1, 3, 2]);
     assert_eq!(scene(2, reach(&[2], &[])).asked_members(), [1, 3], "two owners are enough, nobody stands in");
@@ -189,7 +189,7 @@ fn a_slow_owner_is_asked_last_and_one_that_is_down_not_at_all() {
 }
 
 #[test]
-fn one_more_is_asked_for_the_values_if_they_have_not_come() {
+fn hedge_requests_values_if_none_have_arrived() {
     let mut scene = scene(2, reach(&[1], &[]));
     assert_eq!(scene.asked(), [(2, FetchMode::Full), (3, FetchMode::Dots)]);
     let mut late = scene_of(1, reach(&[], &[]), Path::ROOT, Seen::new());
@@ -201,7 +201,7 @@ fn one_more_is_asked_for_the_values_if_they_have_not_come() {
 }
 
 #[test]
-fn a_plain_value_that_only_stand_ins_hold_is_found_and_the_answer_says_so() {
+fn fallbacks_alone_can_return_a_plain_value() {
     let mut scene = scene(2, reach(&[1, 2, 3], &[]));
     assert_eq!(scene.asked(), [(4, FetchMode::Full), (5, FetchMode::Full)]);
     assert!(scene.full(4, &holds(&[(1, "")])).is_none());
@@ -211,7 +211,7 @@ fn a_plain_value_that_only_stand_ins_hold_is_found_and_the_answer_says_so() {
 }
 
 #[test]
-fn one_owner_and_one_stand_in_find_what_either_holds_and_never_say_that_nothing_is_there() {
+fn sloppy_quorum_finds_values_but_never_reports_absence() {
     for (owner, stand_in) in [(holds(&[(1, "")]), nothing()), (nothing(), holds(&[(1, "a"), (2, "b")]))] {
         let mut scene = scene(2, reach(&[2, 3], &[]));
         assert_eq!(scene.asked_members(), [1, 4]);
@@ -231,7 +231,7 @@ fn one_owner_and_one_stand_in_find_what_either_holds_and_never_say_that_nothing_
 }
 
 #[test]
-fn without_a_complete_owner_no_document_no_sibling_and_no_path_is_found() {
+fn documents_siblings_and_paths_need_a_complete_owner() {
     let path = Path::parse("a").expect("a path");
     for (held, path) in [
         (holds(&[(1, "a")]), Path::ROOT),
@@ -249,7 +249,7 @@ fn without_a_complete_owner_no_document_no_sibling_and_no_path_is_found() {
 }
 
 #[test]
-fn a_leaf_that_is_missing_in_what_was_found_needs_enough_complete_owners_too() {
+fn absent_leaf_needs_r_complete_owners() {
     let path = Path::parse("b").expect("a path");
     let mut scene = scene_of(2, reach(&[2, 3], &[]), path.clone(), Seen::new());
     assert!(scene.full(1, &holds(&[(1, "a")])).is_none() && scene.full(4, &nothing()).is_none());
@@ -260,7 +260,7 @@ fn a_leaf_that_is_missing_in_what_was_found_needs_enough_complete_owners_too() {
 }
 
 #[test]
-fn an_incomplete_owner_counts_for_what_is_found_once_no_other_is_left_and_is_repaired() {
+fn incomplete_owner_counts_as_a_last_resort_and_is_repaired() {
     let mut scene = scene(2, reach(&[], &[]));
     assert_eq!(scene.asked_members(), [1, 2]);
     assert!(scene.full(1, &holds(&[(1, "")])).is_none());
@@ -277,7 +277,7 @@ fn an_incomplete_owner_counts_for_what_is_found_once_no_other_is_left_and_is_rep
 }
 
 #[test]
-fn whoever_is_live_and_late_is_waited_for_before_less_has_to_do() {
+fn late_owner_gets_no_fallback_until_it_is_down() {
     let mut scene = scene(2, reach(&[3], &[]));
     assert_eq!(scene.asked_members(), [1, 2]);
     assert!(scene.full(1, &holds(&[(1, "")])).is_none());
@@ -289,7 +289,7 @@ fn whoever_is_live_and_late_is_waited_for_before_less_has_to_do() {
 }
 
 #[test]
-fn at_the_end_what_has_come_counts_if_it_is_found() {
+fn incomplete_owner_counts_for_a_found_value_at_the_deadline() {
     let mut scene = scene(2, reach(&[], &[]));
     assert!(scene.full(1, &holds(&[(1, "")])).is_none());
     assert!(scene.read.settle().is_none(), "one answer is too few");
@@ -298,7 +298,7 @@ fn at_the_end_what_has_come_counts_if_it_is_found() {
 }
 
 #[test]
-fn what_expires_while_a_read_waits_is_not_found_and_its_absence_takes_as_many_as_ever() {
+fn value_expiring_during_a_read_needs_the_quorum_for_absence() {
     let expiring = || {
         let lives = Version { expiry_ms: 1_500, ..version(1, "") };
         Entry::new(vec![lives], Seen::new())
@@ -317,7 +317,7 @@ fn what_expires_while_a_read_waits_is_not_found_and_its_absence_takes_as_many_as
 }
 
 #[test]
-fn a_session_also_asks_those_who_stand_in() {
+fn session_read_queries_fallbacks() {
     let mut scene = scene_of(1, reach(&[3], &[]), Path::ROOT, [dot(9)].into_iter().collect());
     assert_eq!(scene.asked_members(), [1]);
     assert!(scene.full(1, &holds(&[(1, "")])).is_none());
@@ -334,7 +334,7 @@ fn a_session_also_asks_those_who_stand_in() {
 }
 
 #[test]
-fn a_session_asks_those_who_stand_in_when_all_owners_are_back_and_only_if_it_lacks_something() {
+fn session_read_with_all_owners_up_queries_fallbacks_only_for_unseen_dots() {
     let all = || Reach { stand_ins: vec![MemberId(4), MemberId(5)], ..reach(&[], &[]) };
     let must_see = || [dot(9)].into_iter().collect::<Seen>();
     let mut scene = scene_of(2, all(), Path::ROOT, must_see());
@@ -363,9 +363,9 @@ fn a_session_asks_those_who_stand_in_when_all_owners_are_back_and_only_if_it_lac
     assert_eq!(seen.asked_members(), [1, 2]);
 }
 
-/// Whatever three owners and two stand-ins hold, and whoever is down or incomplete: *not found* needs R complete owners.
+/// Tries all combinations of three owners and two fallback nodes being down, incomplete, empty or holding the key.
 #[test]
-fn not_found_is_never_said_by_too_few() {
+fn not_found_needs_r_complete_owners() {
     let mut said = [0; 3];
     for case in 0..3_u32.pow(5) * 8 * 3 {
         let (r, masks) = (1 + (case % 3) as usize, case / 3);
@@ -374,7 +374,7 @@ fn not_found_is_never_said_by_too_few() {
         let down: Vec<u128> = (1..=5).filter(|member| kind(*member) == 0).collect();
         let mut scene = scene(r, reach(&down, &[]));
         let (mut complete, mut done) = (std::collections::BTreeSet::new(), None);
-        // Whoever is asked answers, one after the other.
+        // Every queried replica responds, one at a time.
         for _ in 0..10 {
             for (member, mode) in scene.asked() {
                 let is_complete = member <= 3 && incomplete >> (member - 1) & 1 == 0;

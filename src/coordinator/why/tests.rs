@@ -17,7 +17,7 @@ fn holds(versions: &[Version], gone: &[u64]) -> Entry {
     Entry::new(versions.to_vec(), gone.iter().map(|n| dot(*n)).collect::<Seen>())
 }
 
-/// Members 1 to 3 own the key, 4 and 5 may stand in; those without an entry are down.
+/// Members 1 to 3 own the key; 4 and 5 are fallback nodes. Members without an entry are down.
 fn finding(path: &str, entries: [Option<Entry>; 5]) -> Finding {
     let question = Question { path: Path::parse(path).expect("a path"), wall_ms: 1_000 };
     let members: Vec<MemberId> = (1..=5).map(MemberId).collect();
@@ -45,7 +45,7 @@ fn fate(finding: &Finding, n: u64) -> (Fate, Vec<Dot>) {
 }
 
 #[test]
-fn who_is_behind_and_who_won_is_said_and_what_each_choice_of_owners_would_have_said() {
+fn reports_stale_replicas_and_the_result_of_each_quorum() {
     let (old, new) = (version(1, ""), version(2, ""));
     let current = || Some(holds(std::slice::from_ref(&new), &[1]));
     let found = finding("", [current(), current(), Some(holds(std::slice::from_ref(&old), &[])), Some(holds(&[], &[])), None]);
@@ -61,7 +61,7 @@ fn who_is_behind_and_who_won_is_said_and_what_each_choice_of_owners_would_have_s
 }
 
 #[test]
-fn siblings_are_told_from_leaves_that_stand_beside_each_other() {
+fn distinguishes_siblings_from_independent_leaves() {
     let both = holds(&[version(1, "a"), version(2, "a"), version(3, "b")], &[]);
     let found = finding("", [Some(both.clone()), Some(both), None, None, None]);
     assert_eq!(fate(&found, 1), (Fate::SiblingOlder, vec![dot(2)]));
@@ -75,7 +75,7 @@ fn siblings_are_told_from_leaves_that_stand_beside_each_other() {
 }
 
 #[test]
-fn a_path_is_explained_alone_and_what_has_expired_is_hidden() {
+fn filters_by_path_and_reports_expired_versions() {
     let held = || Some(holds(&[version(1, "a"), Version { expiry_ms: 900, ..version(2, "b") }], &[]));
     let found = finding("b", [held(), held(), held(), None, None]);
     assert_eq!((found.versions.len(), fate(&found, 2).0), (1, Fate::Expired));
@@ -83,7 +83,7 @@ fn a_path_is_explained_alone_and_what_has_expired_is_hidden() {
 }
 
 #[test]
-fn a_key_that_nobody_holds_has_no_versions_and_owners_that_are_down_make_it_unreachable() {
+fn absent_key_is_missing_with_a_quorum_and_unreachable_without() {
     let empty = || Some(holds(&[], &[]));
     let found = finding("", [empty(), empty(), empty(), empty(), empty()]);
     assert!(found.versions.is_empty());
@@ -94,7 +94,7 @@ fn a_key_that_nobody_holds_has_no_versions_and_owners_that_are_down_make_it_unre
 }
 
 #[test]
-fn what_only_stand_ins_hold_is_shown_with_whom_they_owe_it() {
+fn reports_hints_with_their_targets() {
     let hint = || Some(holds(&[version(1, "")], &[]));
     let found = finding("", [None, None, None, hint(), Some(holds(&[], &[]))]);
     assert_eq!(found.held[3].as_ref().map(|held| &held.owed[..]), Some(&[MemberId(1)][..]));
