@@ -1,9 +1,12 @@
-//! Closing gaps: dots of starts that are over, of which nobody can know any more whether they were ever issued.
+//! Seals clock gaps: dot ranges of past generations that may or may not have been issued.
 //!
-//! An unclean stop leaves a gap in every clock: the store itself must not mark what it may have forgotten as seen, since others may
-//! hold it (rule `skip_seen`). An owner closes it for all. It asks every member to refuse from now on what that start said, durably
-//! (`no_fence`); each also says whether a hint of its own still holds a dot of it (`close_early`). Then it pulls from every other owner,
-//! and what is missing after that exists nowhere: it is marked as seen. Comparisons carry that on.
+//! An unclean shutdown leaves a gap in every partition clock. The store must not mark the range as seen by itself, because other
+//! peers may hold writes that it lost (mutant `skip_seen`). Instead, one owner seals the gap for all:
+//!
+//! 1. Every member durably fences the generation, rejecting its messages from then on (mutant `no_fence`), and reports whether it
+//!    still holds hints with dots from it (mutant `close_early`).
+//! 2. The owner pulls from every other owner.
+//! 3. Dots that are still missing exist nowhere, and are marked as seen. Anti-entropy propagates the result.
 
 use crate::broken::{Rule, is_broken};
 use crate::coordinator::Effects;
@@ -12,29 +15,29 @@ use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{Actor, Interval, Seen, Start};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Everything that an actor has issued in starts below this one.
+/// An actor's dot range for all generations before `below`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Gap {
     /// The actor.
     pub actor: Actor,
-    /// The member whose actor it is; 0 if it is nobody's any more.
+    /// The member that the actor belongs to; 0 if it is orphaned.
     pub member: MemberId,
-    /// The first start that is not over. `Start(u32::MAX)` for an actor that has ended.
+    /// The first generation that has not ended; `Start(u32::MAX)` for an ended actor.
     pub below: Start,
 }
 
 impl Gap {
-    /// The last counter in it.
+    /// The last dot counter in the range.
     pub fn end(self) -> u64 {
         self.below.base()
     }
 
-    /// The dots in it.
+    /// The dot range.
     pub fn range(self) -> Interval {
         Interval { actor: self.actor, first: 1, last: self.end() }
     }
 
-    /// True if a clock has seen some of it and not all; or if one of the explicit contexts beside it speaks of it.
+    /// True if the clock lacks part of the range, and the clock or an explicit context contains a dot in it.
     pub fn is_open<'c>(self, clock: &Seen, contexts: impl IntoIterator<Item = &'c Seen>) -> bool {
         if self.end() == 0 {
             return false;
@@ -46,13 +49,13 @@ impl Gap {
     }
 }
 
-/// The gaps that this peer is closing at present, all at once.
+/// The gap sealing state machine. One round seals all of its gaps together.
 #[derive(Debug)]
 pub struct Closing {
     round: Option<Round>,
-    /// When to look for open gaps next (monotonic milliseconds).
+    /// Time of the next check for open gaps (monotonic milliseconds).
     look_ms: u64,
-    /// Since when nobody has come or gone (monotonic milliseconds).
+    /// When a member last came up or went down (monotonic milliseconds).
     quiet_ms: u64,
     closed: u64,
 }
@@ -61,9 +64,9 @@ pub struct Closing {
 struct Round {
     operation: OperationId,
     gaps: BTreeMap<Actor, Asking>,
-    /// What has to be pulled, once all have promised: of each partition, from whom, and the number of the wish.
+    /// Pending pulls per partition, as (partner, ticket from `Rounds::want`). `None` until all fences are acknowledged.
     pulls: Option<BTreeMap<PartitionId, Vec<(MemberId, u64)>>>,
-    /// When it is asked again, or given up (monotonic milliseconds).
+    /// When to resend fence requests and, in `end_ms`, when to abort (monotonic milliseconds).
     ask_ms: u64,
     end_ms: u64,
 }
@@ -75,36 +78,36 @@ struct Asking {
     missing: BTreeSet<MemberId>,
 }
 
-/// The slow steady look (milliseconds): nothing waits for it but memory.
+/// Interval of the periodic check (milliseconds). It can be long, because an open gap only costs memory.
 const LOOK_MS: u64 = 30_000;
-/// After somebody has come: long enough for all of a cluster that starts to find each other (milliseconds).
+/// Delay after a member comes up (milliseconds). Lets all peers of a starting cluster connect.
 const SETTLE_MS: u64 = 2_000;
-/// A lost question is asked again after this long (milliseconds).
+/// Resend interval for fence requests (milliseconds).
 const ASK_AGAIN_MS: u64 = 2_000;
-/// A round without progress is given up, and the next look begins another (milliseconds).
+/// A round without progress for this long is aborted (milliseconds). The next check starts another.
 const STALLED_MS: u64 = 60_000;
-/// The second owner of a partition leaves it to the first for so long, the third for twice as long (milliseconds). The first may be
-/// incomplete, which it alone knows.
+/// The second owner defers to the first for this long, the third for twice as long (milliseconds). They must act eventually,
+/// because the first may be incomplete without their knowledge.
 const PRECEDENCE_MS: u64 = 10_000;
 
 impl Closing {
-    /// A peer that begins now (monotonic milliseconds) looks soon: its own start has left a gap.
+    /// Schedules an early first check, because the restart itself left a gap. `now_ms` is monotonic.
     pub fn new(now_ms: u64) -> Closing {
         Closing { round: None, look_ms: now_ms + SETTLE_MS, quiet_ms: now_ms, closed: 0 }
     }
 
-    /// A member has come, or a partition has become whole: look soon.
+    /// Schedules an early check after a member came up or a partition became complete.
     pub fn look_soon(&mut self, now_ms: u64) {
         self.quiet_ms = now_ms;
         self.look_again(now_ms);
     }
 
-    /// More is known of what is open: look soon. Nobody has come or gone.
+    /// Schedules an early check without restarting the delay by which owners defer to each other.
     pub fn look_again(&mut self, now_ms: u64) {
         self.look_ms = self.look_ms.min(now_ms + SETTLE_MS);
     }
 
-    /// A member has gone: what it was asked for will not come.
+    /// Aborts the round if it is waiting for this member's fence ack.
     pub fn on_member_down(&mut self, now_ms: u64, member: MemberId) {
         let waits = |round: &Round| round.pulls.is_none() && round.gaps.values().any(|asking| asking.missing.contains(&member));
         if self.round.as_ref().is_some_and(waits) {
@@ -113,7 +116,7 @@ impl Closing {
         self.look_soon(now_ms);
     }
 
-    /// When it wants to be woken (monotonic milliseconds).
+    /// The next timer deadline (monotonic milliseconds).
     pub fn next_wake(&self) -> u64 {
         match &self.round {
             None => self.look_ms,
@@ -122,7 +125,7 @@ impl Closing {
         }
     }
 
-    /// True if it is time to look for open gaps. The next look is a while off.
+    /// True if a check for open gaps is due, in which case the next one is scheduled.
     pub fn is_due(&mut self, now_ms: u64) -> bool {
         if self.round.as_ref().is_some_and(|round| now_ms >= round.end_ms) {
             self.round = None;
@@ -134,17 +137,17 @@ impl Closing {
         due
     }
 
-    /// Whether the owner that is the `rank`-th of those that can be reached takes care of a partition by now.
+    /// True if the owner at index `rank` among the reachable owners has waited long enough to seal a partition.
     pub fn may_care(&self, now_ms: u64, rank: usize) -> bool {
         now_ms >= self.quiet_ms + PRECEDENCE_MS * rank as u64
     }
 
-    /// When the owners of all ranks up to this one take care.
+    /// Schedules a check for when the owner at index `rank` may seal.
     pub fn look_for_rank(&mut self, rank: usize) {
         self.look_ms = self.look_ms.min(self.quiet_ms + PRECEDENCE_MS * rank as u64);
     }
 
-    /// Begins to close these gaps, each in these partitions, asking these members. Requires: none is being closed.
+    /// Starts sealing each gap in its partitions, with fences on `members`. No round may be in progress.
     pub fn begin(
         &mut self,
         now_ms: u64,
@@ -157,7 +160,7 @@ impl Closing {
         self.round = Some(Round { operation, gaps, pulls: None, ask_ms: now_ms, end_ms: now_ms + STALLED_MS });
     }
 
-    /// Asks whoever has not promised yet, now and then.
+    /// Sends or resends unacknowledged fence requests when they are due.
     pub fn ask(&mut self, now_ms: u64, effects: &mut Effects) {
         let Some(round) = self.round.as_mut().filter(|round| round.pulls.is_none() && now_ms >= round.ask_ms) else { return };
         round.ask_ms = now_ms + ASK_AGAIN_MS;
@@ -167,7 +170,7 @@ impl Closing {
         }
     }
 
-    /// A member has promised. When all have, for all gaps: the partitions to pull, from every other owner.
+    /// Handles a fence ack. Once all members have fenced all gaps, returns the partitions to pull from every other owner.
     pub fn on_promise(&mut self, now_ms: u64, from: MemberId, promise: &FencePromise) -> Vec<PartitionId> {
         let Some(round) = self.round.as_mut().filter(|round| round.operation == promise.operation && round.pulls.is_none()) else {
             return Vec::new();
@@ -191,15 +194,15 @@ impl Closing {
         partitions.into_iter().collect()
     }
 
-    /// From whom a partition is pulled, and which number the wish has. Of a partition with no other owner: nobody.
+    /// Registers the pulls that a partition waits for, as (partner, ticket). The list is empty if it has no other owner.
     pub fn wait_for(&mut self, partition: PartitionId, wishes: Vec<(MemberId, u64)>) {
         if let Some(pulls) = self.round.as_mut().and_then(|round| round.pulls.as_mut()) {
             pulls.insert(partition, wishes);
         }
     }
 
-    /// What is to be marked as seen now, because all that was wished for of these partitions has been pulled. `finished`: the greatest
-    /// number of a wish that has been fulfilled, by partition and partner.
+    /// Returns the dots to mark as seen in each partition whose pulls have all finished. `finished` gives the highest completed
+    /// ticket for a partition and partner.
     pub fn take_closed(&mut self, now_ms: u64, finished: &dyn Fn(PartitionId, MemberId) -> u64) -> Vec<(PartitionId, Seen)> {
         let Some(round) = &mut self.round else { return Vec::new() };
         let Some(pulls) = &mut round.pulls else { return Vec::new() };
@@ -219,14 +222,14 @@ impl Closing {
         }
         self.closed += closed.len() as u64;
         if pulls.is_empty() {
-            // What was open meanwhile, or held back by a hint, is looked for again before long.
+            // Check again soon for gaps that opened meanwhile or were blocked by a hint.
             self.round = None;
             self.look_ms = self.look_ms.min(now_ms + PRECEDENCE_MS);
         }
         closed
     }
 
-    /// Gives up what is under way in a partition: it is not this peer's to close any more.
+    /// Removes from the round a partition that this peer may no longer seal.
     pub fn give_up(&mut self, partition: PartitionId) {
         if let Some(round) = &mut self.round {
             round.gaps.values_mut().for_each(|asking| _ = asking.partitions.remove(&partition));
@@ -234,7 +237,7 @@ impl Closing {
         }
     }
 
-    /// Partitions in which gaps have been closed since the start.
+    /// Number of times a partition's gaps have been sealed since startup.
     pub fn closed(&self) -> u64 {
         self.closed
     }
@@ -273,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_open_while_something_below_its_end_is_missing_and_something_speaks_of_it() {
+    fn gap_is_open_while_its_range_is_partly_seen() {
         let (third, fourth) = (Start(3).base(), Start(4).base());
         let is_open = |ranges: &[(u64, u64)]| gap(4).is_open(&seen(ranges), []);
         assert!(!is_open(&[]), "an actor of which nothing is known has no gap");
@@ -287,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_closed_before_every_member_has_promised_and_every_pull_has_finished() {
+    fn sealing_waits_for_all_fences_and_pulls() {
         let mut closing = begun(&[4, 9]);
         let mut effects = Effects::default();
         closing.ask(0, &mut effects);
@@ -309,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_for_which_somebody_holds_a_hint_stays_open() {
+    fn pending_hint_blocks_sealing_its_partition() {
         let mut closing = begun(&[4, 9]);
         closing.on_promise(1, ME, &promise(&[]));
         closing.on_promise(1, OTHER, &promise(&[9]));
@@ -320,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_goes_while_asked_ends_the_round_and_a_lost_question_is_asked_again() {
+    fn fence_request_is_resent_until_the_member_acks_or_goes_down() {
         let mut closing = begun(&[4]);
         let mut effects = Effects::default();
         closing.ask(0, &mut effects);
@@ -339,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_of_an_earlier_round_or_of_less_does_not_count() {
+    fn fence_ack_for_an_earlier_round_or_generation_is_ignored() {
         let mut closing = begun(&[4]);
         let late = FencePromise { operation: OperationId(4), ..promise(&[]) };
         let less = FencePromise { below: Start(3), ..promise(&[]) };

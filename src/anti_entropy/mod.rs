@@ -1,16 +1,17 @@
-//! Comparing tries with other owners, exchanging what differs, and closing the gaps of starts that are over.
+//! Anti-entropy: compares Merkle tries between owners, fetches the differences, and seals the clock gaps of past generations.
 //!
-//! A comparison is a *pull*: one owner, a, learns from another, b, about one partition. Both directions are two pulls that know
-//! nothing of each other.
+//! The unit of work is a *pull*, in which one owner updates one partition from another owner, its *partner*. A two-way exchange is
+//! two independent pulls.
 //!
-//! | file | what is in it |
+//! | Module | Purpose |
 //! |---|---|
-//! | `pull` | a's side of one pull: what is asked next, and what an answer means |
-//! | `walk` | where two tries differ: b tells sums or keys, a holds them against its own |
-//! | `serve` | b's side: snapshots of contexts, and answers that wait for the disk |
-//! | `rounds` | when to pull what from whom, and what came of it |
-//! | `closing` | the gaps of starts that are over: who has promised, what is pulled |
-//! | `strangers` | actors of whom nobody tells: who has said that they are none of its own |
+//! | `pull` | The requesting side of a pull |
+//! | `walk` | The Merkle walk, which finds the keys that differ |
+//! | `serve` | The responding side: context snapshots, and responses waiting for disk reads |
+//! | `rounds` | Pull scheduling and results |
+//! | `throttle` | Rate limiting under client load |
+//! | `closing` | Clock gap sealing |
+//! | `strangers` | Detection of orphaned actors |
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -1,16 +1,17 @@
-//! One pull: a takes from b what b has, and in the end b's clock as it was at the beginning.
+//! The requesting side of a pull: fetches the partner's differing entries, then merges the clock it had when the pull started.
 //!
-//! What must hold when the clock is taken over: every live dot here that it has seen was compared with what b held *at the time of that clock or
-//! later*, and every context that b kept beside that clock has been merged. Then whatever the clock has seen and this store does not hold is gone.
+//! Invariant at the merge: every local live dot in that clock has been compared with the partner's state *at the time of the clock
+//! or later*, and all explicit contexts that accompanied the clock have been merged. Any dot in the clock that is not live locally
+//! has then been superseded.
 //!
-//! 1. b tells root, clock (T0) and explicit contexts, read in one step. From here on, what arrives here by another way and T0 has seen is
-//!    noted (`Store::watch`).
-//! 2. Contexts: where the live state of the key is the one that b had, they are merged (rule `skip_contexts`), else the key is fetched.
-//! 3. If the roots differ: the walk. Every key below what differs is fetched, whoever of the two has it.
-//! 4. What was noted is fetched as well, until there is nothing (rule `late_takeover`).
-//! 5. T0 is taken over, not what b's clock is by now (rule `early_takeover`).
+//! 1. The partner sends its root, clock (T0) and explicit contexts, read atomically. From then on the store tracks keys that
+//!    receive a dot in T0 by any other route (`Store::watch`).
+//! 2. Each context is merged if its key's live state matches the partner's (mutant `skip_contexts`). Otherwise the key is fetched.
+//! 3. If the roots differ, a Merkle walk finds the differing keys. All are fetched, whichever side holds them.
+//! 4. The tracked keys are fetched too, until none remain (mutant `late_takeover`).
+//! 5. T0 is merged, never the partner's current clock (mutant `early_takeover`).
 //!
-//! One question is under way at a time: it is asked again if no answer comes, and answers to anything else are not listened to.
+//! One request is in flight at a time and is resent on timeout. Responses to any other request are ignored.
 
 use super::walk::{self, Found};
 use crate::broken::{Rule, is_broken};
@@ -23,19 +24,19 @@ use crate::vclock::{Seen, Start, pack, unpack};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-/// What a pull has moved.
+/// Transfer metrics of a pull.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Figures {
     /// Keys whose entries were fetched.
     pub fetched: u64,
-    /// Bytes of questions, about.
+    /// Approximate request bytes.
     pub sent_bytes: u64,
-    /// Bytes of answers, about.
+    /// Approximate response bytes.
     pub received_bytes: u64,
 }
 
 impl Figures {
-    /// Adds others.
+    /// Adds `other` to these totals.
     pub fn add(&mut self, other: Figures) {
         self.fetched += other.fetched;
         self.sent_bytes += other.sent_bytes;
@@ -43,19 +44,19 @@ impl Figures {
     }
 }
 
-/// Something to be taken into the store, in order with everything else on its key.
+/// Pulled data to apply to the store, in order with other operations on its key.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Taking {
-    /// If the live state of the key has this hash: its context.
+    /// A context to merge if the key's live state still matches.
     Context {
         /// The key.
         key: Bytes,
-        /// The hash.
+        /// Expected hash of the live state.
         hash: u64,
         /// The context.
         context: Seen,
     },
-    /// The other owner's packed entry, its context filled.
+    /// The partner's packed entry, with its context filled from the partner's clock.
     Entry {
         /// The key.
         key: Bytes,
@@ -73,20 +74,20 @@ impl Taking {
     }
 }
 
-/// What a pull does next.
+/// The next action of a pull.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Next {
-    /// Ask this, about so many things.
+    /// Send this request. The number counts its keys or prefixes, for throttling.
     Ask(Comparing, u64),
-    /// Wait for an answer, or for the disk.
+    /// Wait for a response or for the disk.
     Wait,
-    /// Everything has been compared: take the clock over.
+    /// Everything has been compared; merge the clock.
     Finish,
-    /// It cannot be finished; for people.
+    /// Abort with this error message.
     Fail(String),
 }
 
-/// a's side of a pull.
+/// The requesting side of a pull.
 #[derive(Debug)]
 pub struct Pull {
     id: OperationId,
@@ -95,9 +96,9 @@ pub struct Pull {
     start: Start,
     known: u64,
     first: Option<First>,
-    /// A clock of b that is at hand, and its digest.
+    /// Digest and value of the latest clock received from the partner.
     base: Option<(u64, Seen)>,
-    /// The snapshot and its page that is to be asked for.
+    /// Snapshot id and page number of the next contexts to request.
     page: Option<(u64, u32)>,
     open: Vec<Nibbles>,
     fetch: BTreeSet<Bytes>,
@@ -108,29 +109,29 @@ pub struct Pull {
     figures: Figures,
 }
 
-/// What b said first.
+/// The partner's first response.
 #[derive(Debug)]
 struct First {
-    /// Its clock; none if it is known, and so part of the clock here.
+    /// `None` if this clock has already been merged.
     clock: Option<Seen>,
     digest: u64,
     complete: bool,
     was_equal: bool,
 }
 
-/// A question without an answer.
+/// The outstanding request.
 #[derive(Debug)]
 struct Question {
     ask: u32,
     message: Comparing,
-    /// What is asked about, beside the message itself.
+    /// The requested prefixes, for a walk request.
     prefixes: Vec<Nibbles>,
     sent_ms: u64,
     tries: u32,
 }
 
 impl Pull {
-    /// A pull of a partition from a partner in this start of it. `known` is the digest of its clock that was taken over last, 0 for none.
+    /// Creates a pull from generation `start` of `partner`. `known` is the digest of its last merged clock, or 0.
     pub fn new(id: OperationId, partition: PartitionId, partner: MemberId, start: Start, known: u64) -> Pull {
         Pull {
             id,
@@ -151,27 +152,27 @@ impl Pull {
         }
     }
 
-    /// Its partition.
+    /// The partition being pulled.
     pub fn partition(&self) -> PartitionId {
         self.partition
     }
 
-    /// From whom it learns.
+    /// The owner being pulled from.
     pub fn partner(&self) -> MemberId {
         self.partner
     }
 
-    /// The start of the partner to which it is bound (rule `stale_takeover`).
+    /// The partner's generation. The pull is invalid for any other (mutant `stale_takeover`).
     pub fn start(&self) -> Start {
         self.start
     }
 
-    /// What it has moved.
+    /// Transfer metrics so far.
     pub fn figures(&self) -> Figures {
         self.figures
     }
 
-    /// True if a question waits for an answer.
+    /// True if a request is outstanding.
     pub fn is_asking(&self) -> bool {
         self.question.is_some()
     }
@@ -181,17 +182,17 @@ impl Pull {
         self.first.as_ref().is_some_and(|first| first.was_equal)
     }
 
-    /// True if the partner said that it had lost nothing.
+    /// True if the partner reported no data loss.
     pub fn partner_is_complete(&self) -> bool {
         self.first.as_ref().is_some_and(|first| first.complete)
     }
 
-    /// The digest of the clock that it takes over; 0 before it is known.
+    /// Digest of the clock to be merged; 0 before the first response.
     pub fn digest(&self) -> u64 {
         self.first.as_ref().map_or(0, |first| first.digest)
     }
 
-    /// What to do now.
+    /// Returns the next action.
     pub fn next(&mut self, now_ms: u64, store: &mut Store) -> Next {
         if self.question.is_some() || self.taking > 0 {
             return Next::Wait;
@@ -204,7 +205,7 @@ impl Pull {
         if self.open.len() > WALK_PREFIXES_OPEN_MAX {
             return Next::Fail("the other side tells of more differences than there can be".into());
         }
-        // What cannot be read or taken in would come late for ever.
+        // Skip the tracked keys after a failure: a key that cannot be read or applied would be refetched forever.
         if self.fetch.is_empty() && self.open.is_empty() && self.failed.is_none() {
             match store.late(self.id.0) {
                 Some(_) if is_broken(Rule::LateTakeover) => {}
@@ -245,12 +246,12 @@ impl Pull {
         Next::Ask(message, count)
     }
 
-    /// When the question is to be asked again (monotonic milliseconds).
+    /// When the outstanding request times out (monotonic milliseconds).
     pub fn due_ms(&self) -> Option<u64> {
         self.question.as_ref().map(|question| question.sent_ms + (PULL_ANSWER_MS << (question.tries - 1)))
     }
 
-    /// Asks the question again, if it is time. Fails after some tries.
+    /// Resends the request if it has timed out. Fails after `PULL_TRIES_MAX` attempts.
     pub fn ask_again(&mut self, now_ms: u64) -> Next {
         match (self.due_ms(), &mut self.question) {
             (Some(due_ms), Some(question)) if now_ms >= due_ms => {
@@ -266,7 +267,7 @@ impl Pull {
         }
     }
 
-    /// An answer has come. The error is for people, and ends the pull.
+    /// Handles a response and returns the data to apply. An error message ends the pull.
     pub fn on_answer(&mut self, answer: Comparing, store: &mut Store) -> Result<Vec<Taking>, String> {
         self.figures.received_bytes += answer.bytes_about();
         let Some(question) = self.question.take() else { return Ok(Vec::new()) };
@@ -283,7 +284,7 @@ impl Pull {
                 self.on_entries(entries, &fetch.keys)
             }
             _ => {
-                // Late, or twice: the answer that is waited for is still to come.
+                // A late or duplicate response. Keep waiting.
                 self.question = Some(question);
                 Ok(Vec::new())
             }
@@ -378,7 +379,7 @@ impl Pull {
         Ok(takings)
     }
 
-    /// Something has been taken in.
+    /// Records that pulled data was applied.
     pub fn on_taken(&mut self, taking: &Taking, store: &mut Store) {
         self.taking = self.taking.saturating_sub(1);
         if let Taking::Entry { key, .. } = taking {
@@ -387,19 +388,20 @@ impl Pull {
         }
     }
 
-    /// The live state of a context's key is another one by now.
+    /// Fetches a key whose live state changed before its context could be merged.
     pub fn on_changed(&mut self, key: Bytes) {
         self.taking = self.taking.saturating_sub(1);
         self.fetch.insert(key);
     }
 
-    /// Something cannot be taken in: the rest goes on, but the pull stays unfinished.
+    /// Records that pulled data could not be applied. The pull continues with the other keys, then fails.
     pub fn on_refused(&mut self, reason: String) {
         self.taking = self.taking.saturating_sub(1);
         self.failed = Some(reason);
     }
 
-    /// Takes the clock over. Answers with what has to be durable before anybody relies on the pull. Requires: `next` has said so.
+    /// Merges the partner's clock. Returns the LSN that must be durable before the pull is relied on. Call only after `next`
+    /// returned `Next::Finish`.
     pub fn finish(&self, store: &mut Store) -> Position {
         store.unwatch(self.id.0);
         match self.first.as_ref().and_then(|first| first.clock.as_ref()) {

@@ -1,4 +1,5 @@
-//! When to pull what from whom: a steady round over every partition and partner, at once what somebody wants, and what came of it.
+//! Schedules pulls and tracks their results. A periodic round visits every partition and partner; on-demand pulls start
+//! immediately.
 
 use super::Figures;
 use crate::limits::{COMPARE_BURST_MS, COMPARE_ROUND_MS, PULL_BACKOFF_MS};
@@ -8,74 +9,74 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A partition, and another owner of it.
 type Pair = (PartitionId, MemberId);
 
-/// The scheduler of pulls. Wanted ones come first, in the order in which they were wanted; the round fills up.
+/// The pull scheduler. On-demand pulls run first, in request order, and the periodic round uses the remaining slots.
 #[derive(Debug)]
 pub struct Rounds {
     pairs: BTreeMap<Pair, Standing>,
-    /// Pairs that somebody wants, by the number of the first want that is open.
+    /// Pairs with an on-demand pull pending, ordered by their oldest open ticket (see `want`).
     wanted: BTreeSet<(u64, Pair)>,
     wants: u64,
-    /// How long a round takes (milliseconds); none: there are no rounds.
+    /// Duration of a round (milliseconds); `None` disables rounds.
     round_ms: Option<u64>,
-    /// The pair with which the round went on last.
+    /// The last pair that the round visited.
     last: Option<Pair>,
     /// When the next burst of the round is due.
     burst_ms: u64,
-    /// What of a pair's time has been saved up, in pairs × milliseconds.
+    /// Fractional progress carried over to the next burst, in pairs × milliseconds.
     saved: u64,
     totals: BTreeMap<MemberId, (u64, Figures)>,
 }
 
-/// What is known of a pair.
+/// Scheduling state of one pair.
 #[derive(Clone, Copy, Default, Debug)]
 struct Standing {
     is_running: bool,
-    /// Wants up to this number are answered by the pull that is running, or waits for the disk.
+    /// Highest ticket served by the pull that is running or waiting to become durable.
     began: u64,
-    /// Wants up to this number are answered.
+    /// Highest completed ticket.
     finished: u64,
-    /// The last want, and the first that is open; 0 for none.
+    /// The latest ticket and, in `open`, the oldest open one; 0 for none.
     wanted: u64,
     open: u64,
     failures: u32,
-    /// Not before this time.
+    /// End of the backoff.
     retry_ms: u64,
-    /// Digest of the partner's clock that was taken over last.
+    /// Digest of the partner's most recently merged clock.
     known: u64,
     in_step: bool,
     finished_ms: Option<u64>,
-    /// It was not in step: looked at once more soon, at this time.
+    /// Time of the follow-up pull, if the pair was out of sync.
     again_ms: Option<u64>,
 }
 
-/// How a pull has ended.
+/// The result of a pull.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
-    /// Its takeover has been appended.
+    /// The partner's clock was merged and appended to the WAL.
     TakenOver {
-        /// Of the clock that was taken over.
+        /// Digest of the merged clock.
         digest: u64,
         /// True if roots and clocks were equal at the beginning.
         was_equal: bool,
     },
-    /// It did not come to its end.
+    /// The pull failed or was aborted.
     Unfinished,
 }
 
-/// How comparisons with one partner stand.
+/// Anti-entropy status for one partner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pairing {
     /// The partner.
     pub member: MemberId,
     /// Partitions that both own.
     pub partitions: u32,
-    /// Those of them of which the last pull found equal roots and equal clocks.
+    /// Shared partitions that are in sync: their last pull found equal roots and clocks.
     pub in_step: u32,
-    /// The time of the pull that is the oldest of the last ones of each partition (monotonic milliseconds); none if one is missing.
+    /// Every shared partition has been pulled since this time (monotonic milliseconds); `None` if one has never been pulled.
     pub all_since_ms: Option<u64>,
     /// Pulls that have finished.
     pub pulls: u64,
-    /// What they and the unfinished ones have moved.
+    /// Transfer totals, including unfinished pulls.
     pub figures: Figures,
 }
 
@@ -95,7 +96,7 @@ impl Default for Rounds {
 }
 
 impl Rounds {
-    /// From now on these are the pairs. What is known of those that stay is kept.
+    /// Replaces the set of pairs, keeping the state of those that remain.
     pub fn set_pairs(&mut self, now_ms: u64, pairs: impl IntoIterator<Item = (PartitionId, MemberId)>) {
         let old = std::mem::take(&mut self.pairs);
         self.pairs = pairs.into_iter().map(|pair| (pair, old.get(&pair).copied().unwrap_or_default())).collect();
@@ -103,13 +104,13 @@ impl Rounds {
         self.burst_ms = now_ms + COMPARE_BURST_MS;
     }
 
-    /// How long a whole round takes (milliseconds). None: no rounds; what is wanted is pulled all the same.
+    /// Sets the duration of a round (milliseconds). `None` disables rounds, but on-demand pulls still run.
     pub fn set_round(&mut self, round_ms: Option<u64>) {
         self.round_ms = round_ms.map(|ms| ms.max(1));
     }
 
-    /// A pull of the partition from the partner that begins from now on is wanted soon. `finished` comes to this number, or beyond, when one has
-    /// finished.
+    /// Requests a pull and returns a ticket number. `finished` reaches the ticket once a pull that started after this call is
+    /// durable.
     pub fn want(&mut self, partition: PartitionId, partner: MemberId) -> u64 {
         self.wants += 1;
         let pair = (partition, partner);
@@ -123,11 +124,11 @@ impl Rounds {
         self.wants
     }
 
-    /// Everything that is shared with a partner is wanted: it is back, and may have missed anything.
+    /// Requests a pull of every partition shared with a partner that has come back, since any of them may have diverged.
     pub fn want_all_with(&mut self, partner: MemberId) {
         let shared: Vec<PartitionId> = self.pairs.keys().filter(|pair| pair.1 == partner).map(|pair| pair.0).collect();
         for partition in shared {
-            // It answers now: whatever made it wait does not count.
+            // The partner is reachable again, so reset the backoff.
             if let Some(standing) = self.pairs.get_mut(&(partition, partner)) {
                 (standing.failures, standing.retry_ms) = (0, 0);
             }
@@ -135,22 +136,22 @@ impl Rounds {
         }
     }
 
-    /// The greatest n such that a pull has finished, durably, that began after `want` had returned n; 0 for none.
+    /// The highest ticket from `want` for which a pull has since started and become durable; 0 for none.
     pub fn finished(&self, partition: PartitionId, partner: MemberId) -> u64 {
         self.pairs.get(&(partition, partner)).map_or(0, |standing| standing.finished)
     }
 
-    /// True if somebody waits for a pull of this pair.
+    /// True if an on-demand pull of this pair is pending.
     pub fn is_wanted(&self, partition: PartitionId, partner: MemberId) -> bool {
         self.pairs.get(&(partition, partner)).is_some_and(|standing| standing.open != 0)
     }
 
-    /// When the next burst is due (monotonic milliseconds). None if there is nobody to compare with.
+    /// When the next burst is due (monotonic milliseconds); `None` without partners.
     pub fn next_wake(&self) -> Option<u64> {
         (!self.pairs.is_empty()).then_some(self.burst_ms)
     }
 
-    /// What to begin now, `room` pulls at the most, each with the digest of the partner's clock that is known. They are taken for begun.
+    /// Picks up to `room` pulls and marks them as running. Each comes with the digest of the partner's last merged clock.
     pub fn begin(&mut self, now_ms: u64, room: usize, is_live: impl Fn(MemberId) -> bool) -> Vec<(PartitionId, MemberId, u64)> {
         let mut begun: Vec<Pair> = Vec::new();
         let may = |pair: &Pair, standing: &Standing| !standing.is_running && standing.retry_ms <= now_ms && is_live(pair.1);
@@ -163,7 +164,7 @@ impl Rounds {
         if now_ms >= self.burst_ms {
             let share = self.share_of_round(now_ms);
             self.burst_ms = now_ms + COMPARE_BURST_MS;
-            // The round goes first. Under constant writes the same pairs need a follow-up every time, and would take all the room.
+            // The round goes first. Under constant writes the same pairs need a follow-up every time, and would take all the slots.
             self.go_round(share, room, &mut begun, may);
             let again = |standing: &Standing| standing.again_ms.is_some_and(|at| at <= now_ms);
             for (pair, standing) in self.pairs.iter().filter(|(_, standing)| again(standing)) {
@@ -181,7 +182,7 @@ impl Rounds {
         begun.into_iter().map(|pair| (pair.0, pair.1, self.pairs[&pair].known)).collect()
     }
 
-    /// How many pairs the round goes on by.
+    /// Number of pairs to visit in this burst.
     fn share_of_round(&mut self, now_ms: u64) -> usize {
         let Some(round_ms) = self.round_ms else { return 0 };
         let elapsed = (now_ms + COMPARE_BURST_MS).saturating_sub(self.burst_ms).min(round_ms);
@@ -191,7 +192,7 @@ impl Rounds {
         share as usize
     }
 
-    /// Goes on with the round. Partners that are away are left out: what they have missed is wanted when they are back.
+    /// Advances the round. Partners that are down are skipped; they get on-demand pulls when they return.
     fn go_round(&mut self, share: usize, room: usize, begun: &mut Vec<Pair>, may: impl Fn(&Pair, &Standing) -> bool) {
         for _ in 0..share.min(self.pairs.len()) {
             use std::ops::Bound::{Excluded, Unbounded};
@@ -200,7 +201,7 @@ impl Rounds {
             let Some((pair, standing)) = next else { return };
             if may(pair, standing) && !begun.contains(pair) {
                 if begun.len() >= room {
-                    // The round waits for room: nobody is left out by those who take long.
+                    // Wait for a free slot, so that slow pulls do not cause pairs to be skipped.
                     return;
                 }
                 begun.push(*pair);
@@ -209,14 +210,15 @@ impl Rounds {
         }
     }
 
-    /// A pull is not under way any more. Answers with the number to hand to `settle` if it was taken over.
+    /// Records the end of a pull. If it succeeded, pass the returned ticket to `settle` once it is durable.
     pub fn end(&mut self, now_ms: u64, partition: PartitionId, partner: MemberId, ended: Ended, figures: Figures) -> u64 {
         self.totals.entry(partner).or_default().1.add(figures);
         let Some(standing) = self.pairs.get_mut(&(partition, partner)) else { return 0 };
         standing.is_running = false;
         match ended {
             Ended::TakenOver { digest, was_equal } => {
-                // One look more, if this one found something to do: it says whether that was all. A second time that is left to the round.
+                // After finding differences, follow up to confirm convergence. If the follow-up differs but fetches nothing, leave
+                // the pair to the round.
                 let first = standing.in_step || standing.finished_ms.is_none() || figures.fetched > 0;
                 standing.again_ms = (!was_equal && first).then_some(now_ms + COMPARE_BURST_MS);
                 standing.in_step = was_equal;
@@ -234,7 +236,7 @@ impl Rounds {
         standing.began
     }
 
-    /// What was learned of a partition is not here any more.
+    /// Resets a partition's sync state after the pulled data was lost locally.
     pub fn forget(&mut self, partition: PartitionId) {
         let of_it = (partition, MemberId(0))..=(partition, MemberId(u128::MAX));
         for (_, standing) in self.pairs.range_mut(of_it) {
@@ -242,7 +244,7 @@ impl Rounds {
         }
     }
 
-    /// A pull that was taken over is durable: the wants up to this number are answered.
+    /// Records that a finished pull is durable, which completes the tickets up to `began`.
     pub fn settle(&mut self, now_ms: u64, partition: PartitionId, partner: MemberId, began: u64) {
         self.totals.entry(partner).or_default().0 += 1;
         let pair = (partition, partner);
@@ -255,7 +257,7 @@ impl Rounds {
         }
     }
 
-    /// Partitions that have partners, and those of them that are in step with all of them.
+    /// Returns the number of partitions that have partners, and the number that are in sync with all of them.
     pub fn in_step(&self) -> (u32, u32) {
         let mut partitions: BTreeMap<PartitionId, bool> = BTreeMap::new();
         for (pair, standing) in &self.pairs {
@@ -264,7 +266,7 @@ impl Rounds {
         (partitions.len() as u32, partitions.values().filter(|in_step| **in_step).count() as u32)
     }
 
-    /// How comparisons with each partner stand.
+    /// Anti-entropy status for each partner.
     pub fn pairings(&self) -> Vec<Pairing> {
         let mut pairings: BTreeMap<MemberId, Pairing> = BTreeMap::new();
         for ((_, member), standing) in &self.pairs {

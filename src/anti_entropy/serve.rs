@@ -1,5 +1,5 @@
-//! b's side of a pull. Every answer stands for itself, but for the explicit contexts: they belong to the step in which the clock was read, and
-//! what does not fit one answer is kept as a snapshot.
+//! The responding side of a pull. Responses are independent of each other, except that explicit contexts must be read atomically
+//! with the clock. Contexts that do not fit in one response are therefore paged from a snapshot.
 
 use super::walk;
 use crate::limits::{ANSWERS_MAX, CONTEXT_PAGE_BYTES, FETCH_ANSWER_BYTES, FETCH_KEYS_MAX, SNAPSHOT_KEPT_MS, SNAPSHOTS_MAX};
@@ -10,7 +10,7 @@ use crate::vclock::{Entry, Seen, pack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// What is kept for those who learn from this peer.
+/// State held for peers that are pulling from this one.
 #[derive(Default, Debug)]
 pub struct Serving {
     snapshots: BTreeMap<u64, Snapshot>,
@@ -19,7 +19,7 @@ pub struct Serving {
     answers_made: u64,
 }
 
-/// Explicit contexts as they were in one step.
+/// A point-in-time copy of a partition's explicit contexts.
 #[derive(Debug)]
 struct Snapshot {
     owner: MemberId,
@@ -28,7 +28,7 @@ struct Snapshot {
     used_ms: u64,
 }
 
-/// An answer that is being gathered.
+/// An `Entries` response that is being assembled.
 #[derive(Debug)]
 struct Answer {
     to: MemberId,
@@ -44,8 +44,8 @@ struct Answer {
 }
 
 impl Serving {
-    /// Root, clock and contexts of a partition in one step; or more of the contexts of such a step. `complete`: this store has lost nothing
-    /// of the partition.
+    /// Responds with a partition's root, clock and contexts, read atomically, or with a further page of those contexts. `complete`
+    /// is true if this store has lost no data in the partition.
     pub fn compare(&mut self, now_ms: u64, from: MemberId, ask: &Compare, complete: bool, store: &mut Store) -> Comparing {
         self.snapshots.retain(|_, snapshot| snapshot.used_ms + SNAPSHOT_KEPT_MS > now_ms);
         let declined = |reason: &str| Comparing::Declined(Declined { pull: ask.pull, reason: reason.into() });
@@ -58,7 +58,7 @@ impl Serving {
                 return declined("there is no such page of contexts");
             };
             snapshot.used_ms = now_ms;
-            // The last page is kept too: its answer may be lost on the way.
+            // Keep the snapshot after its last page, because the response may be lost.
             let next = if page == snapshot.pages.len() { 0 } else { ask.snapshot };
             let first = &snapshot.first;
             return Comparing::Compared(Compared { page: ask.page, contexts, snapshot: next, ..first.clone() });
@@ -97,7 +97,7 @@ impl Serving {
         Comparing::Compared(first)
     }
 
-    /// What lies below some prefixes.
+    /// Responds with the hashes or keys under the requested prefixes.
     pub fn walk(ask: &Walk, store: &Store) -> Comparing {
         match walk::answer(store, PartitionId(ask.partition), &ask.prefixes) {
             Some(steps) => Comparing::Walked(Walked { pull: ask.pull, ask: ask.ask, steps }),
@@ -105,8 +105,7 @@ impl Serving {
         }
     }
 
-    /// Begins to gather entries. Answers with the number of the answer and the keys to read for it; an error says why it is not done, for
-    /// people.
+    /// Starts assembling an `Entries` response. Returns its id and the keys to read, or an error message if too many are pending.
     pub fn begin_entries(&mut self, from: MemberId, ask: FetchEntries, store: &Store) -> Result<(u64, Vec<Bytes>), String> {
         if self.answers.len() >= ANSWERS_MAX {
             return Err("too many comparisons wait for the disk".into());
@@ -132,12 +131,12 @@ impl Serving {
         Ok((self.answers_made, keys))
     }
 
-    /// The clock beside which an answer's contexts are to be complete.
+    /// The clock from which the requester will fill the contexts in this response.
     pub fn clock_of(&self, answer: u64) -> Option<&Seen> {
         self.answers.get(&answer).map(|answer| &answer.clock)
     }
 
-    /// An entry has been read for an answer, or cannot be.
+    /// Adds an entry to a response. `None` marks it as unreadable.
     pub fn add_entry(&mut self, answer: u64, place: u16, entry: Option<&Entry>) {
         let Some(answer) = self.answers.get_mut(&answer) else { return };
         answer.waiting = answer.waiting.saturating_sub(1);
@@ -145,7 +144,7 @@ impl Serving {
             answer.unreadable.push(place);
             return;
         };
-        // Those that find no room are asked for again: one always finds some.
+        // Entries that do not fit are requested again. The first is always included.
         if answer.bytes < FETCH_ANSWER_BYTES {
             let packed = pack(entry);
             if answer.entries.is_empty() || answer.bytes + packed.len() <= FETCH_ANSWER_BYTES {
@@ -155,7 +154,7 @@ impl Serving {
         }
     }
 
-    /// The answer, if nothing is missing any more, and to whom.
+    /// Returns the recipient and the response once all entries have been read.
     pub fn take_entries(&mut self, answer: u64) -> Option<(MemberId, Comparing)> {
         if self.answers.get(&answer)?.waiting > 0 {
             return None;
@@ -166,13 +165,13 @@ impl Serving {
         Some((to, Comparing::Entries(Entries { pull, ask, digest, clock, entries, unreadable })))
     }
 
-    /// A member is away: what was kept for it is dropped.
+    /// Drops the snapshots of a member that went down.
     pub fn forget(&mut self, member: MemberId) {
         self.snapshots.retain(|_, snapshot| snapshot.owner != member);
     }
 }
 
-/// Contexts in pages that fit an answer each; the hashes are still to be filled in.
+/// Splits contexts into pages of one response each. The caller fills in the hashes.
 fn pages(contexts: &BTreeMap<Bytes, Seen>) -> Vec<Vec<KeyContext>> {
     let mut pages: Vec<Vec<KeyContext>> = Vec::new();
     let mut bytes = usize::MAX;

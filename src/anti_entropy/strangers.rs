@@ -1,21 +1,22 @@
-//! Actors of whom nobody tells whose they are: the disks that knew it are lost. Each member is asked whether they are its own.
+//! Detects orphaned actors, whose member is unknown because the disks that recorded it were lost. Every member is asked whether it
+//! uses the actor.
 //!
-//! What a member answers holds for ever, so answers need no number and no order: an actor was there before it could be asked about, and a member that
-//! writes under another one behind that has left it, if it ever had it. Nothing of this is kept on disk: what follows from it is a promise.
+//! A denial is permanent, so responses need no ids or ordering: the actor predates the query, and a member that has moved on to
+//! another actor never returns to it. This state is not persisted; only the resulting fence is.
 
 use crate::limits::STRANGERS_MAX;
 use crate::ring::MemberId;
 use crate::vclock::Actor;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The actors that are being asked about, and who has not said yet that they are none of its own.
+/// Possibly orphaned actors, each with the members that have not yet denied using it.
 #[derive(Default, Debug)]
 pub struct Strangers {
     missing: BTreeMap<Actor, BTreeSet<MemberId>>,
 }
 
 impl Strangers {
-    /// These are strange now, and no others. Says who is to be asked about which: of all other members those that have not answered.
+    /// Replaces the set of unknown actors with `strange`. Returns the (member, actor) queries that are still unanswered.
     pub fn look_into(&mut self, strange: &BTreeSet<Actor>, others: &BTreeSet<MemberId>) -> Vec<(MemberId, Actor)> {
         self.missing.retain(|actor, _| strange.contains(actor));
         for actor in strange {
@@ -26,12 +27,12 @@ impl Strangers {
         self.missing.iter().flat_map(|(actor, missing)| missing.iter().map(move |member| (*member, *actor))).collect()
     }
 
-    /// A member has said that an actor is not its own. True if it was the last one.
+    /// Records that a member does not use an actor. Returns true if this was the last outstanding denial.
     pub fn on_denial(&mut self, from: MemberId, actor: Actor) -> bool {
         self.missing.get_mut(&actor).is_some_and(|missing| missing.remove(&from) && missing.is_empty())
     }
 
-    /// The actors of which all other members have said that.
+    /// The actors that all other members have denied using.
     pub fn denied_by_all(&self) -> impl Iterator<Item = Actor> {
         self.missing.iter().filter(|(_, missing)| missing.is_empty()).map(|(actor, _)| *actor)
     }
@@ -46,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn an_actor_is_nobodys_when_every_other_member_has_said_so_and_not_before() {
+    fn actor_is_orphaned_only_after_all_members_deny_it() {
         let mut strangers = Strangers::default();
         let strange = BTreeSet::from([Actor(7), Actor(8)]);
         assert_eq!(strangers.look_into(&strange, &members(1..4)).len(), 6);
@@ -61,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_count_only_for_what_is_strange_still() {
+    fn denials_for_untracked_actors_are_ignored() {
         let mut strangers = Strangers::default();
         strangers.look_into(&BTreeSet::from([Actor(7)]), &members(1..3));
         assert!(!strangers.on_denial(MemberId(1), Actor(7)) && !strangers.on_denial(MemberId(1), Actor(6)));
@@ -71,13 +72,13 @@ mod tests {
     }
 
     #[test]
-    fn no_more_are_asked_about_at_a_time_than_the_bound_says() {
+    fn number_of_tracked_actors_is_bounded() {
         let mut strangers = Strangers::default();
         let strange: BTreeSet<Actor> = (1..=STRANGERS_MAX as u64 + 1).map(Actor).collect();
         assert_eq!(strangers.look_into(&strange, &members(1..2)).len(), STRANGERS_MAX);
         let last = Actor(STRANGERS_MAX as u64 + 1);
         assert!(!strangers.on_denial(MemberId(1), last), "it was not asked about");
-        // Those that are settled make room.
+        // Resolved actors free their slots.
         assert!(strangers.look_into(&BTreeSet::from([Actor(2), last]), &members(1..2)).contains(&(MemberId(1), last)));
     }
 }

@@ -1,7 +1,7 @@
-//! Where two tries differ: a walk down, 16-way, only where sums differ.
+//! The Merkle walk: descends two 16-way tries wherever their hashes (`sum`) differ.
 //!
-//! The two tries go on changing while it lasts. It compares each key with a state of the other side that is as of the beginning of the pull
-//! or later, which is all that a pull needs.
+//! Both tries may change during the walk. Each key is compared with a remote state no older than the start of the pull, which is
+//! all that a pull requires.
 
 use crate::broken::{Rule, is_broken};
 use crate::limits::{KEY_BYTES_MAX, WALK_ALONE_KEYS_MAX, WALK_ANSWER_BYTES, WALK_LIST_KEYS_MAX, WALK_PREFIXES_MAX};
@@ -12,7 +12,7 @@ use crate::storage::trie::Nibbles;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a comparison has found to do.
+/// The differences found so far.
 #[derive(Default, Debug)]
 pub(super) struct Found {
     /// Sub-trees that differ.
@@ -21,15 +21,16 @@ pub(super) struct Found {
     pub keys: BTreeSet<Bytes>,
 }
 
-/// An answer that no trie would give.
+/// A response that no valid trie could produce.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the other side told of keys that do not lie where it was asked, or are too long")]
 pub(super) struct Senseless;
 
-/// Sending the keys themselves saves a step that costs about this many bytes.
+/// Approximate cost of the further walk step that listing the keys avoids (bytes).
 const STEP_SAVED_BYTES: usize = 40;
 
-/// b: what lies below the first of these prefixes, as many as fit an answer. None if one of them is no prefix.
+/// Responding side: describes the subtrees under as many leading `prefixes` as fit in a response. Returns `None` for a malformed
+/// prefix.
 pub(super) fn answer(store: &Store, partition: PartitionId, prefixes: &[Prefix]) -> Option<Vec<Step>> {
     let mut steps = Vec::new();
     let mut bytes = 0;
@@ -61,7 +62,7 @@ fn step(store: &Store, partition: PartitionId, prefix: &Nibbles) -> Step {
     }
 }
 
-/// a: holds what b has below a prefix against its own keys.
+/// Requesting side: compares the remote subtree under `prefix` with the local one.
 pub(super) fn compare(
     store: &Store,
     partition: PartitionId,
@@ -110,7 +111,7 @@ fn compare_sums(
     Ok(())
 }
 
-/// All keys of b below `prefix` lie below `at`: those that a has elsewhere below `prefix`, b lacks.
+/// Finds local keys under `prefix` but outside `at`. The partner lacks them, since all its keys under `prefix` are under `at`.
 fn beside(store: &Store, partition: PartitionId, prefix: &Nibbles, beyond: &[u8], at: &Nibbles, found: &mut Found) {
     match store.common_below(partition, prefix) {
         None => return,
@@ -132,7 +133,7 @@ fn beside(store: &Store, partition: PartitionId, prefix: &Nibbles, beyond: &[u8]
     }
 }
 
-/// b has nothing below this prefix: a few keys are asked for at once, more of them further down.
+/// Handles a subtree that exists only locally: requests its keys if they are few, and descends otherwise.
 fn alone(store: &Store, partition: PartitionId, prefix: Nibbles, found: &mut Found) {
     match store.list_below(partition, &prefix, WALK_ALONE_KEYS_MAX) {
         Some(keys) => found.keys.extend(keys.into_iter().map(|(key, _)| Bytes::from(key))),
@@ -172,7 +173,7 @@ fn compare_keys(
             found.keys.extend(lacking.map(|(key, _)| Bytes::from(key)));
         }
         None => {
-            // Many that b lacks: further down, part by part.
+            // Too many local-only keys to list, so descend into each branch.
             let at = store.common_below(partition, prefix).unwrap_or_else(|| prefix.clone());
             let mine = store.children(partition, &at);
             let (key, _) = at.to_parts();
@@ -186,7 +187,7 @@ fn compare_keys(
     Ok(())
 }
 
-/// A prefix as it travels.
+/// Converts a prefix to its wire form.
 pub(super) fn prefix_of(nibbles: &Nibbles) -> Prefix {
     let (bytes, odd) = nibbles.to_parts();
     Prefix { bytes, odd }
