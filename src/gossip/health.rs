@@ -1,9 +1,9 @@
-//! Lifeguard's local health multiplier: how much a peer distrusts itself.
+//! Lifeguard's local health multiplier: an estimate of how degraded this peer is.
 
-/// A count from 0, all is well, to [`LocalHealth::MAX`].
+/// A score from 0 (healthy) to [`LocalHealth::MAX`], which scales the probe interval and timeout.
 ///
-/// It rises when a probe fails without a word from those who were asked to help, when the peer hears that it is suspected itself, and when it
-/// has stood still; it falls with each probe that is answered. Probes become slower with it, and their timeouts longer.
+/// It rises when a probe fails without nacks from the indirect probers, when this peer is suspected, and after a process pause. It
+/// falls with each successful probe.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct LocalHealth {
     count: u8,
@@ -11,10 +11,10 @@ pub(super) struct LocalHealth {
 }
 
 impl LocalHealth {
-    /// At the worst a peer probes at an eighth of its pace.
+    /// At worst, a peer probes at an eighth of the normal rate.
     pub(super) const MAX: u8 = 7;
 
-    /// One that always says that all is well, if it is not wanted.
+    /// The score stays 0 unless `is_wanted`.
     pub(super) fn new(is_wanted: bool) -> LocalHealth {
         LocalHealth { count: 0, is_ignored: !is_wanted }
     }
@@ -33,7 +33,7 @@ impl LocalHealth {
         self.count
     }
 
-    /// A time (milliseconds), stretched.
+    /// Scales a duration by the multiplier.
     pub(super) fn stretch(self, ms: u64) -> u64 {
         ms * (u64::from(self.count) + 1)
     }
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_stays_within_its_bounds_and_stretches_times() {
+    fn score_is_bounded_and_scales_timeouts() {
         let mut health = LocalHealth::new(true);
         health.improve();
         assert_eq!((health.count(), health.stretch(500)), (0, 500));

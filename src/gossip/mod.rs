@@ -1,14 +1,14 @@
-//! Who is alive: SWIM probing (Das, Gupta, Motivala, DSN 2002) with Lifeguard's local-health awareness (Dadgar, Phillips, Currey, 2017),
-//! members' records, and how both spread.
+//! Failure detection and dissemination of member records: SWIM (Das, Gupta, Motivala, DSN 2002) with Lifeguard's local health
+//! awareness (Dadgar, Phillips, Currey, 2017).
 //!
-//! [`Swim`] is the machine: it is told the time, links that come and go, and messages, and answers with messages and [`Event`]s. Each
-//! period it probes one member, in a random order in which everybody has a turn; if that gives no answer, others are asked to probe it; if that
-//! gives none either, the member is suspected, and everybody hears of it. A suspected member says that it is alive by a higher incarnation; one that
-//! does not say so in time is dead, which takes nothing from it: it stays a member, and is alive again as soon as it speaks.
+//! [`Swim`] is a state machine that consumes time, link changes and messages, and produces messages and [`Event`]s. Each period it
+//! probes one member, in randomized round-robin order. If both the direct and the indirect probes fail, it broadcasts a suspicion.
+//! The suspect refutes it by raising its incarnation, or is declared dead after a timeout. A dead member remains a member, and is
+//! alive again as soon as it responds.
 //!
-//! What spreads is made to be merged in any order ([`View`]): a member's record is written by that member alone and only moves forward, and of
-//! two things that are said of one member the newer wins, of equally new ones the worse. News ride on probes and their answers, and for a
-//! moment on messages of their own; whoever missed them is told by a digest of the view on each probe, and asks.
+//! Updates merge in any order ([`View`]). A member's record is written only by that member and advances monotonically. Of two
+//! claims about a member the newer wins, and on a tie the worse state. Broadcasts (`News`) are piggybacked on probes and acks, and
+//! briefly sent in dedicated messages too. Each probe carries a digest of the view, so a peer that missed a broadcast can catch up.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 

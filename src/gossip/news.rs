@@ -1,23 +1,22 @@
-//! News on their way: what was heard lately, each piece handed on a bounded number of times.
+//! The broadcast queue: recent updates, each transmitted a bounded number of times.
 
 use crate::message::{News, Rank};
 use crate::ring::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// SWIM's piggy-backed news. Of each member there is its newest record, and what is said against it at the newest rank.
+/// SWIM's piggyback queue. Holds each member's newest record, and its suspicions or death at the newest rank.
 #[derive(Clone, Default, Debug)]
 pub(super) struct NewsQueue {
     pieces: BTreeMap<Subject, Piece>,
-    /// The same in the order in which they are handed on.
+    /// Index of `pieces` in transmission order.
     order: BTreeSet<Turn>,
     count: u64,
 }
 
-/// How often a piece was handed on, its number counted down from the largest, so that of pieces handed on as often the newest comes first, and what
-/// it is about.
+/// Sort key of (transmit count, inverted sequence number, subject): least transmitted first, then newest first.
 type Turn = (u32, u64, Subject);
 
-/// One piece of news is about one of these: a newer one takes its place.
+/// An update replaces any older one with the same subject.
 type Subject = (MemberId, About);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -30,9 +29,9 @@ enum About {
 #[derive(Clone, Debug)]
 struct Piece {
     news: News,
-    /// How often it was handed on.
+    /// Transmit count.
     sent: u32,
-    /// Its number: the newest goes first among those that were sent as often.
+    /// Sequence number.
     number: u64,
 }
 
@@ -41,7 +40,7 @@ impl NewsQueue {
         self.pieces.is_empty()
     }
 
-    /// Takes something in that is new here. What it makes obsolete is forgotten.
+    /// Queues an update and drops those it makes obsolete.
     pub(super) fn push(&mut self, news: News) {
         let (member, rank) = (news.member(), rank(&news));
         let is_record = matches!(news, News::Record(_));
@@ -51,14 +50,14 @@ impl NewsQueue {
         self.insert(Piece { news, sent: 0, number: self.count });
     }
 
-    /// Forgets what this member has said against others.
+    /// Drops the suspicions raised by `witness`.
     pub(super) fn take_back_suspicions_of(&mut self, witness: MemberId) {
         let said: Vec<Subject> = self.pieces.keys().filter(|(_, about)| *about == About::SuspectedBy(witness)).copied().collect();
         said.into_iter().for_each(|subject| drop(self.remove(subject)));
     }
 
-    /// News for one message, of so many bytes at most; those that were handed on least come first. Whatever has now been handed on often enough
-    /// is forgotten.
+    /// Takes up to `bytes_max` of updates for one message, least transmitted first. An update is dropped after `sent_max`
+    /// transmissions.
     pub(super) fn take(&mut self, bytes_max: usize, sent_max: u32) -> Vec<News> {
         let mut left = bytes_max;
         let mut chosen = Vec::new();
@@ -100,7 +99,7 @@ impl NewsQueue {
     }
 }
 
-/// No piece of news takes less (bytes).
+/// Minimum size of an update (bytes).
 const BYTES_LEAST: usize = 36;
 
 fn turn(subject: Subject, piece: &Piece) -> Turn {
@@ -123,8 +122,8 @@ fn rank(news: &News) -> Rank {
     }
 }
 
-/// Whether something is still worth telling when there is news of a rank about the same member: a record until there is a newer one; a word
-/// against the member until it has said something newer.
+/// True if `old` is still relevant after an update at rank `newer` about the same member. Only a record invalidates a record; any
+/// higher rank invalidates a suspicion or death.
 fn is_worth(old: &News, newer: Rank, is_record: bool) -> bool {
     match old {
         News::Record(_) => !is_record,
@@ -143,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn each_piece_is_handed_on_so_often_and_no_more() {
+    fn updates_are_dropped_at_the_transmit_limit() {
         let mut queue = NewsQueue::default();
         queue.push(suspect(1, 0, 9));
         queue.push(suspect(2, 0, 9));
@@ -155,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_least_goes_first_and_the_bytes_are_bounded() {
+    fn least_transmitted_updates_go_first_within_the_byte_limit() {
         let mut queue = NewsQueue::default();
         for id in 0..100 {
             queue.push(suspect(id, 0, 9));
@@ -170,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refutation_takes_the_place_of_what_it_refutes() {
+    fn refutation_replaces_queued_suspicions() {
         let mut queue = NewsQueue::default();
         queue.push(suspect(1, 0, 8));
         queue.push(suspect(1, 0, 9));

@@ -1,21 +1,21 @@
-//! How far this machine's wall clock is off those of the others, measured by probes.
+//! Wall clock skew between peers, measured by probes.
 
 use super::swim::Moment;
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::ring::MemberId;
 use std::collections::BTreeMap;
 
-/// An answer that took longer than this (milliseconds) measures nothing: half of it is the error.
+/// Samples with a longer round trip (milliseconds) are discarded, since the error is up to half of it.
 const ROUND_TRIP_MS_MAX: u64 = 2_000;
 
-/// The wall clocks of others, each against this machine's monotonic clock: so a jump of its own wall clock shows at once.
+/// Remote wall clocks, stored relative to the local monotonic clock so that a jump of the local wall clock shows immediately.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Offsets {
     others: BTreeMap<MemberId, i64>,
 }
 
 impl Offsets {
-    /// An answer to a probe that was sent at `sent_ms` (monotonic) has told the other's wall clock.
+    /// Records the remote wall clock from the ack of a probe sent at `sent_ms` (monotonic).
     pub(super) fn note(&mut self, member: MemberId, now: Moment, sent_ms: u64, wall_ms: u64) {
         let round_trip_ms = now.monotonic_ms.saturating_sub(sent_ms);
         if round_trip_ms <= ROUND_TRIP_MS_MAX {
@@ -28,7 +28,7 @@ impl Offsets {
         self.others.get(&member).map(|other| other.saturating_sub(own(now)))
     }
 
-    /// How far the others' wall clocks are ahead (milliseconds), in the middle of them; of two in the middle the one that is nearer to ours.
+    /// The median offset (milliseconds; positive if the others are ahead). Of two middle values, takes the one closer to zero.
     pub(super) fn median(&self, now: Moment, counts: impl Fn(MemberId) -> bool) -> Option<i64> {
         let mut offsets: Vec<i64> =
             self.others.iter().filter(|(member, _)| counts(**member)).map(|(_, other)| other.saturating_sub(own(now))).collect();
@@ -38,7 +38,7 @@ impl Offsets {
         Some(if lower.unsigned_abs() <= upper.unsigned_abs() { lower } else { upper })
     }
 
-    /// What is wrong with this machine's wall clock, if something is; for people.
+    /// A warning if the local wall clock is too far from the median.
     pub(super) fn trouble(&self, now: Moment, counts: impl Fn(MemberId) -> bool) -> Option<String> {
         let median = self.median(now, counts)?;
         (median.unsigned_abs() > CLOCK_AHEAD_MS_MAX).then(|| {
@@ -52,7 +52,7 @@ fn own(now: Moment) -> i64 {
     difference(now.wall_ms, now.monotonic_ms)
 }
 
-/// `a - b`, or the nearest number there is: a clock may say anything.
+/// Saturating `a - b`, since a clock may report any value.
 fn difference(a: u64, b: u64) -> i64 {
     i64::try_from(i128::from(a) - i128::from(b)).unwrap_or(if a > b { i64::MAX } else { i64::MIN })
 }
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_round_trip_is_taken_into_account_and_a_slow_answer_measures_nothing() {
+    fn offset_compensates_for_the_round_trip_and_ignores_slow_acks() {
         let mut offsets = Offsets::default();
         let now = Moment { monotonic_ms: 10_000, wall_ms: 1_000_000 };
         offsets.note(MemberId(1), now, 9_000, 1_000_000);
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_off_the_middle_of_the_others_by_more_than_a_minute_is_told() {
+    fn warns_when_over_a_minute_from_the_median() {
         let now = Moment { monotonic_ms: 10_000, wall_ms: 10_000_000 };
         let with = |clocks: &[u64]| {
             let mut offsets = Offsets::default();

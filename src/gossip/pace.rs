@@ -1,30 +1,29 @@
-//! How often, how long, how many: the numbers of the gossip, each with its reason.
+//! Gossip configuration.
 
-/// The numbers of the gossip. One set for all peers of a cluster; the simulator varies some of them.
+/// Gossip parameters, the same for all peers of a cluster. The simulator varies some of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pace {
-    /// One probe in this time (milliseconds): what an idle peer wakes up for.
+    /// Probe interval (milliseconds). Determines how often an idle peer wakes.
     pub period_ms: u64,
-    /// A probe that has not been answered after this long is tried through others (milliseconds): half of the period, so that the others' answer
-    /// comes within it.
+    /// Direct probe timeout (milliseconds). Half the period, leaving the other half for indirect probes.
     pub timeout_ms: u64,
-    /// So many others are asked to probe on one's behalf: SWIM's k. With three, and a fifth of all messages lost, one probe in twenty fails
-    /// though its target is there.
+    /// Number of indirect probes (SWIM's k). With three, and 20% message loss, one in twenty probes of a live member fails.
     pub helpers: usize,
-    /// So many others who suspect a member, too, shorten the time that it has to refute it to the least: Lifeguard's K.
+    /// Confirmations that reduce the suspicion timeout to its minimum (Lifeguard's K).
     pub confirmations: usize,
-    /// The least time for a refutation, in periods, for up to ten members; with more it grows with the logarithm of their number, as the time does
-    /// that news take to come round.
+    /// Minimum suspicion timeout, in periods, for small clusters. From about ten members it grows logarithmically with cluster
+    /// size, as dissemination time does.
     pub suspicion_periods: u64,
-    /// The longest time for a refutation, in least times: Lifeguard's beta. Whoever is alone with its suspicion is probably ill itself.
+    /// Maximum suspicion timeout as a multiple of the minimum (Lifeguard's beta). A peer whose suspicion is unconfirmed is probably
+    /// degraded itself.
     pub suspicion_stretch: u64,
-    /// Each piece of news is handed on this often, times the logarithm of the number of members: SWIM's lambda.
+    /// Each update is transmitted this many times the logarithm of the cluster size (SWIM's lambda).
     pub retransmissions: u32,
-    /// While there are news they are told to some others this often, without waiting for a probe (milliseconds).
+    /// Interval between dedicated broadcast messages while updates are pending (milliseconds).
     pub news_ms: u64,
-    /// To so many others at a time.
+    /// Recipients of each dedicated broadcast.
     pub news_fanout: usize,
-    /// A peer knows by its own slowness when to distrust what it sees. False only to show what that is good for.
+    /// Enables local health awareness. Disabled only as a control in tests.
     pub local_health: bool,
 }
 
@@ -45,29 +44,29 @@ impl Default for Pace {
     }
 }
 
-/// A wake-up that is late by more than this (milliseconds) was no accident of the scheduler: this process did not run, and the time does not count
-/// against others.
+/// A wake-up later than this (milliseconds) indicates a process pause instead of scheduler jitter. Paused time does not count
+/// towards timeouts.
 pub(super) const LATE_MS: u64 = 100;
 
 impl Pace {
-    /// The least and the longest time that a suspected member has, of a cluster of so many (milliseconds).
+    /// Minimum and maximum suspicion timeout for a cluster of this size (milliseconds).
     pub(super) fn suspicion_ms(&self, members: usize) -> (u64, u64) {
         let least = self.suspicion_periods * self.period_ms * magnitude_permille(members).max(1_000) / 1_000;
         (least, least * self.suspicion_stretch)
     }
 
-    /// How often one piece of news is handed on.
+    /// The transmit limit per update.
     pub(super) fn transmissions_max(&self, members: usize) -> u32 {
         self.retransmissions * magnitude_permille(members).div_ceil(1_000).max(1) as u32
     }
 
-    /// Later than this (milliseconds), and a peer starts anew instead of going on.
+    /// A process pause longer than this (milliseconds) discards all probes and suspicions.
     pub(super) fn pause_ms(&self) -> u64 {
         2 * self.period_ms
     }
 }
 
-/// About the decimal logarithm, in thousandths, from the number of bits: no floating point, so that it is the same everywhere.
+/// Approximate log10 in thousandths, from the bit length. Avoids floating point to be identical on all platforms.
 fn magnitude_permille(members: usize) -> u64 {
     u64::from(usize::BITS - members.leading_zeros()) * 301
 }
@@ -77,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_members_have_more_time_and_hand_news_on_more_often() {
+    fn suspicion_timeout_and_transmit_limit_grow_with_cluster_size() {
         let pace = Pace::default();
         assert_eq!([5, 50, 500].map(|members| pace.suspicion_ms(members).0), [2_000, 3_612, 5_418]);
         assert_eq!([5, 50, 500].map(|members| pace.transmissions_max(members)), [4, 8, 12]);

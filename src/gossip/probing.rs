@@ -1,4 +1,4 @@
-//! Probes: one in each period, tried through others if it gets no answer, and the probes that others have asked for.
+//! SWIM probes: one direct probe per period, indirect probes if it times out, and probes relayed for other peers.
 
 use super::pace::Pace;
 use super::round::{Round, below, shuffle};
@@ -16,11 +16,11 @@ pub(super) struct Probing {
     round: Round,
     /// The probe of this period.
     current: Option<Current>,
-    /// When the next period begins; none before there are members.
+    /// Start of the next period; `None` until there are other members.
     period_ms: Option<u64>,
-    /// Probes on behalf of others, by their own numbers.
+    /// Relayed probes, by local sequence number.
     relays: BTreeMap<u64, Relay>,
-    /// The number of the last probe.
+    /// The last sequence number used.
     number: u64,
 }
 
@@ -30,35 +30,35 @@ struct Current {
     target: MemberId,
     number: u64,
     sent_ms: u64,
-    /// Until when the target itself may answer before others are asked. None once they were.
+    /// Deadline of the direct probe; `None` once indirect probes have been requested.
     direct_until_ms: Option<u64>,
-    /// Whether it went over a link.
+    /// False if there was no link to send the direct probe on.
     was_sent: bool,
-    /// So many others were asked, and so many of them had no answer either.
+    /// Number of indirect probes requested and, in `missed`, of nacks received.
     asked: usize,
     missed: usize,
     is_answered: bool,
 }
 
-/// A probe on behalf of another.
+/// An indirect probe performed for another peer.
 #[derive(Debug)]
 struct Relay {
     asker: MemberId,
-    /// The asker's number of it.
+    /// The requester's sequence number.
     number: u64,
     target: MemberId,
-    /// When the asker is told that there is no answer.
+    /// When to send the requester a nack.
     missed_ms: u64,
 }
 
 impl Probing {
-    /// Numbers go on from the start: so an answer that is late by a restart finds nobody.
+    /// Sequence numbers derive from the generation, so that acks from before a restart are ignored.
     pub(super) fn new(start: Start) -> Probing {
         Probing { round: Round::default(), current: None, period_ms: None, relays: BTreeMap::new(), number: start.base() }
     }
 
     fn next_number(&mut self) -> u64 {
-        // It would take 136 years at one a second for a start's numbers to meet the next one's.
+        // At one probe per second, reaching the next generation's range takes 136 years.
         self.number = self.number.wrapping_add(1);
         self.number
     }
@@ -69,7 +69,7 @@ impl Probing {
         [self.period_ms, direct, relay].into_iter().flatten().min()
     }
 
-    /// Time in which this process did not run does not count.
+    /// Extends the deadlines by the length of a process pause.
     pub(super) fn delay(&mut self, by_ms: u64) {
         if let Some(current) = self.current.as_mut().filter(|current| !current.is_answered) {
             current.direct_until_ms = current.direct_until_ms.map(|until_ms| until_ms + by_ms);
@@ -78,14 +78,14 @@ impl Probing {
         self.relays.values_mut().for_each(|relay| relay.missed_ms += by_ms);
     }
 
-    /// Forgets all probes under way: they say nothing any more.
+    /// Discards all in-flight probes, whose results are meaningless after a long pause.
     pub(super) fn give_up(&mut self, now_ms: u64) {
         self.current = None;
         self.relays.clear();
         self.period_ms = self.period_ms.map(|_| now_ms);
     }
 
-    /// Somebody who was asked has no answer either: it is not we who are deaf.
+    /// Handles a nack, which shows that this peer can still receive messages.
     pub(super) fn on_missed(&mut self, number: u64) {
         if let Some(current) = self.current.as_mut().filter(|current| current.number == number) {
             current.missed = (current.missed + 1).min(current.asked);
@@ -94,14 +94,14 @@ impl Probing {
 }
 
 impl Swim {
-    /// The first period begins at a random moment, so that peers started together do not probe in step.
+    /// The first period starts at a random offset, so that peers started together do not probe in lockstep.
     pub(super) fn begin_probing(&mut self, now: Moment) {
         if self.probing.period_ms.is_none() && self.view.len() > 0 {
             self.probing.period_ms = Some(now.monotonic_ms + below(self.pace.period_ms as usize, &mut self.rng) as u64);
         }
     }
 
-    /// Does what is due of probes.
+    /// Runs the probe timers that are due.
     pub(super) fn fire_probes(&mut self, now: Moment, out: &mut Outcome) {
         let now_ms = now.monotonic_ms;
         while let Some((number, _)) = self.probing.relays.iter().find(|(_, relay)| relay.missed_ms <= now_ms) {
@@ -120,7 +120,7 @@ impl Swim {
 
     fn begin_probe(&mut self, now: Moment, out: &mut Outcome) {
         self.probing.period_ms = Some(now.monotonic_ms + self.health.stretch(self.pace.period_ms));
-        // The dead without a link could only be told of by others, who tell it as news anyway.
+        // Skip dead members without a link. Only other peers could reach them, and those would broadcast a recovery anyway.
         let is_wanted =
             |member| self.linked.contains(&member) || self.view.state(member).is_some_and(|(state, _)| state != MemberState::Dead);
         let Some(target) = self.probing.round.next(self.view.members(), is_wanted, &mut self.rng) else { return };
@@ -148,7 +148,7 @@ impl Swim {
         Probe { number, wall_ms: now.wall_ms, digest: self.digest(), news: self.news_for(to) }
     }
 
-    /// The target has not answered, or its link is down: perhaps it is only the way to it.
+    /// Requests indirect probes after a timeout or link failure, since only the direct route may be broken.
     fn ask_others(&mut self, out: &mut Outcome) {
         let Some(Current { target, number, .. }) = self.probing.current else { return };
         let helpers = self.some_linked(self.pace.helpers, |swim, member| member != target && !swim.is_dead(member));
@@ -161,11 +161,11 @@ impl Swim {
         }
     }
 
-    /// A period is over. No answer: the target is suspected, and perhaps this peer is slow itself.
+    /// Ends a period. Without an ack the target is suspected, and local health may worsen.
     fn end_probe(&mut self, now: Moment, out: &mut Outcome) {
         let Some(current) = self.probing.current.take().filter(|current| !current.is_answered) else { return };
         match current.asked {
-            // A link that is down says nothing of our own health.
+            // A missing link is no evidence about local health.
             0 => self.health.worsen(usize::from(current.was_sent)),
             asked => self.health.worsen(asked - current.missed),
         }
@@ -177,7 +177,7 @@ impl Swim {
         }
     }
 
-    /// The link to a member is gone: a probe that is on its way to it goes through others at once.
+    /// Switches to indirect probes immediately if the link to the current target is lost.
     pub(super) fn on_target_unlinked(&mut self, member: MemberId, out: &mut Outcome) {
         let is_waiting = |current: &Current| current.target == member && !current.is_answered && current.direct_until_ms.is_some();
         if self.probing.current.as_ref().is_some_and(is_waiting) {
@@ -206,7 +206,7 @@ impl Swim {
         }
     }
 
-    /// Probes a member on behalf of another.
+    /// Performs an indirect probe for `asker` (SWIM's ping-req).
     pub(super) fn probe_for(&mut self, now: Moment, (asker, asked): (MemberId, u64), target: MemberId, out: &mut Outcome) {
         if target == self.me.member {
             return self.acknowledge(now, asker, asked, out);
@@ -221,7 +221,7 @@ impl Swim {
         self.send(target, Gossip::Probe(probe), out);
     }
 
-    /// So many members at random whose link is up.
+    /// Up to `count` random connected members that satisfy `wanted`.
     pub(super) fn some_linked(&mut self, count: usize, wanted: impl Fn(&Swim, MemberId) -> bool) -> Vec<MemberId> {
         let mut members: Vec<MemberId> = self.linked.iter().copied().filter(|member| wanted(self, *member)).collect();
         shuffle(&mut members, &mut self.rng);
@@ -236,7 +236,7 @@ impl Swim {
     }
 }
 
-/// After this long without an answer an asker is told (milliseconds): so that its period is not over before it hears it.
+/// Nack timeout (milliseconds). Short enough for the nack to arrive before the requester's period ends.
 fn missed_after_ms(pace: &Pace) -> u64 {
     pace.timeout_ms * 8 / 10
 }

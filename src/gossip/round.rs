@@ -1,10 +1,10 @@
-//! Whom to probe next: everybody once in each round, in a new random order.
+//! Probe target selection: every member once per round, reshuffled each round.
 
 use crate::ring::MemberId;
 use rand::Rng;
 use rand::rngs::ChaCha8Rng;
 
-/// SWIM's round-robin: it bounds the time until any member is probed, and by no two peers in step.
+/// SWIM's randomized round-robin. It bounds the time until a member is probed, and keeps peers from probing in the same order.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Round {
     order: Vec<MemberId>,
@@ -12,7 +12,7 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// The next of `members` for which `wanted` holds, none if there is none. A new round begins where one ends.
+    /// The next member that satisfies `wanted`, if any. Starts a new round when the current one ends.
     pub(super) fn next(
         &mut self,
         members: impl Iterator<Item = MemberId> + Clone,
@@ -34,16 +34,16 @@ impl Round {
     }
 }
 
-/// Puts them in a random order.
+/// Fisher-Yates shuffle.
 pub(super) fn shuffle(members: &mut [MemberId], rng: &mut ChaCha8Rng) {
     for at in (1..members.len()).rev() {
         members.swap(at, below(at + 1, rng));
     }
 }
 
-/// A number below `bound`. Requires: it is above 0.
+/// A random number in `0..bound`. Panics if `bound` is 0.
 pub(super) fn below(bound: usize, rng: &mut ChaCha8Rng) -> usize {
-    // The bias of the remainder is beyond notice.
+    // The modulo bias is negligible.
     (rng.next_u64() % bound as u64) as usize
 }
 
@@ -54,7 +54,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn everybody_has_one_turn_in_each_round_and_the_orders_differ() {
+    fn each_round_visits_every_member_once_in_a_new_order() {
         let (mut round, mut rng) = (Round::default(), ChaCha8Rng::seed_from_u64(1));
         let members = (0..20).map(MemberId);
         let mut orders = BTreeSet::new();

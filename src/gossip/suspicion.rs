@@ -1,43 +1,42 @@
-//! A suspicion, and how long the suspected member has to refute it.
+//! The timeout within which a suspect must refute a suspicion.
 
 use crate::ring::MemberId;
 use std::collections::BTreeSet;
 
-/// Lifeguard's dynamic suspicion: the time begins at its longest and shrinks, logarithmically, with each other member that suspects it, too.
+/// Lifeguard's dynamic suspicion timeout. It starts at its maximum and shrinks logarithmically with each independent confirmation.
 #[derive(Clone, Debug)]
 pub(super) struct Suspicion {
     began_ms: u64,
     least_ms: u64,
     longest_ms: u64,
-    /// So many witnesses beside the first make it the least.
+    /// Confirmations needed to reach the minimum timeout (Lifeguard's K).
     wanted: usize,
     witnesses: BTreeSet<MemberId>,
 }
 
-/// What part of the way from the longest to the least time is gone (thousandths), with so many confirmations out of so many:
-/// log(c + 1) / log(k + 1).
+/// Progress from the maximum to the minimum timeout (thousandths) after c of k confirmations: log(c + 1) / log(k + 1).
 const GONE_PERMILLE: [&[u64]; 4] = [&[1_000], &[0, 1_000], &[0, 631, 1_000], &[0, 500, 792, 1_000]];
 
 impl Suspicion {
-    /// With no more members than can confirm it, fewer are waited for.
+    /// The caller limits `wanted` to the number of members that could confirm.
     pub(super) fn new(now_ms: u64, from: MemberId, (least_ms, longest_ms): (u64, u64), wanted: usize) -> Suspicion {
         let wanted = wanted.min(GONE_PERMILLE.len() - 1);
         Suspicion { began_ms: now_ms, least_ms, longest_ms, wanted, witnesses: BTreeSet::from([from]) }
     }
 
-    /// Another witness. True if it shortens the time, and is worth telling on.
+    /// Records a confirmation. Returns true if it shortens the timeout and should be rebroadcast.
     pub(super) fn confirm(&mut self, from: MemberId) -> bool {
         self.witnesses.len() <= self.wanted && self.witnesses.insert(from)
     }
 
-    /// When it is too late (monotonic milliseconds).
+    /// The deadline for a refutation (monotonic milliseconds).
     pub(super) fn expires_ms(&self) -> u64 {
         let confirmations = (self.witnesses.len() - 1).min(self.wanted);
         let gone = (self.longest_ms - self.least_ms) * GONE_PERMILLE[self.wanted][confirmations] / 1_000;
         self.began_ms + self.longest_ms - gone
     }
 
-    /// Time in which this process did not run does not count.
+    /// Extends the deadline by the length of a process pause.
     pub(super) fn delay(&mut self, by_ms: u64) {
         self.began_ms += by_ms;
     }
@@ -48,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_independent_witness_shortens_the_time_down_to_the_least() {
+    fn confirmations_shorten_the_timeout_to_its_minimum() {
         let witness = |id| MemberId(id);
         let mut suspicion = Suspicion::new(1_000, witness(1), (3_000, 18_000), 3);
         assert_eq!(suspicion.expires_ms(), 19_000);
@@ -65,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_else_could_confirm_it_the_time_is_the_least() {
+    fn timeout_is_minimal_when_no_member_can_confirm() {
         assert_eq!(Suspicion::new(0, MemberId(1), (3_000, 18_000), 0).expires_ms(), 3_000);
     }
 }

@@ -1,4 +1,4 @@
-//! The machine of the gossip: what it knows, and what it does with what it hears.
+//! The SWIM state machine and its message handlers.
 
 use super::health::LocalHealth;
 use super::news::NewsQueue;
@@ -16,39 +16,39 @@ use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use std::collections::BTreeSet;
 
-/// The time, on both clocks of this machine.
+/// A reading of the monotonic and wall clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Moment {
-    /// Milliseconds of a clock that never goes back. For timers.
+    /// Monotonic milliseconds, for timers.
     pub monotonic_ms: u64,
-    /// Milliseconds since 1970, as far as this machine knows. To be compared with those of others.
+    /// Milliseconds since 1970, for measuring clock skew.
     pub wall_ms: u64,
 }
 
-/// Something that the rest of the peer should know.
+/// A notification for the rest of the peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// A member counts as dead from now on.
+    /// A member was declared dead.
     Died(MemberId),
-    /// It counts as alive again.
+    /// A dead member is alive again.
     Returned(MemberId),
-    /// The others know a newer start of this member, or know that its actor has ended: this process runs from an old copy of its folder. For
-    /// people.
+    /// This process is running from a stale copy of its data directory: other peers have seen a newer generation, or its actor has
+    /// ended. Carries the error message.
     Copy(String),
 }
 
-/// What the machine wants done.
+/// The output of the state machine.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Outcome {
     /// Messages, each for a member whose link is up.
     pub sends: Vec<(MemberId, Gossip)>,
-    /// What has happened.
+    /// Events for the rest of the peer.
     pub events: Vec<Event>,
-    /// Members whose records have changed, this one perhaps among them.
+    /// Members whose records changed, possibly including this one.
     pub learnt: Vec<MemberId>,
 }
 
-/// The gossip of one peer.
+/// One peer's gossip state machine.
 #[derive(Debug)]
 pub struct Swim {
     pub(super) me: MemberRecord,
@@ -61,16 +61,16 @@ pub struct Swim {
     pub(super) offsets: Offsets,
     pub(super) rng: ChaCha8Rng,
     news: NewsQueue,
-    /// When news may be told next without a probe.
+    /// Earliest time for the next dedicated broadcast message.
     news_ms: u64,
-    /// When views may be compared next.
+    /// Earliest time for the next view comparison.
     compare_ms: u64,
-    /// When the machine wants to be woken: the least of its timers.
+    /// The earliest timer deadline.
     wake_ms: Option<u64>,
 }
 
 impl Swim {
-    /// The gossip of a peer that knows nobody yet. `seed` feeds all of its randomness.
+    /// Creates a state machine with an empty view. All randomness derives from `seed`.
     pub fn new(me: MemberRecord, pace: Pace, seed: u64) -> Swim {
         Swim {
             probing: Probing::new(me.start),
@@ -88,7 +88,7 @@ impl Swim {
         }
     }
 
-    /// Tells who the members are. This one among them is passed over; who is known stays as it is.
+    /// Adds members to the view, skipping this peer and members that are already known.
     pub fn set_members(&mut self, now: Moment, members: impl IntoIterator<Item = MemberId>) {
         for member in members.into_iter().filter(|member| *member != self.me.member) {
             self.view.insert(member, now.monotonic_ms);
@@ -97,7 +97,7 @@ impl Swim {
         self.wake_ms = self.earliest_timer();
     }
 
-    /// A link is up: the member introduced itself with this actor and start.
+    /// Handles a new link, with the actor and generation from the member's handshake.
     pub fn on_link_up(&mut self, now: Moment, member: MemberId, actor: Actor, start: Start, out: &mut Outcome) {
         self.notice(now);
         self.linked.insert(member);
@@ -109,7 +109,7 @@ impl Swim {
         self.fire(now, out);
     }
 
-    /// A link is gone.
+    /// Handles the loss of a link.
     pub fn on_link_down(&mut self, now: Moment, member: MemberId, out: &mut Outcome) {
         self.notice(now);
         self.linked.remove(&member);
@@ -117,7 +117,7 @@ impl Swim {
         self.fire(now, out);
     }
 
-    /// A message has come over the link to a member.
+    /// Handles a gossip message.
     pub fn on_message(&mut self, now: Moment, from: MemberId, message: Gossip, out: &mut Outcome) {
         self.notice(now);
         match message {
@@ -138,7 +138,7 @@ impl Swim {
             Gossip::Tell { news } => self.hear(now, from, news, true, out),
             Gossip::Compare { standings } => self.on_compare(now, from, &standings, out),
             Gossip::CatchUp { news, wanted } => {
-                // It is nobody's news but ours.
+                // Only this peer was behind, so do not rebroadcast.
                 self.hear(now, from, news, false, out);
                 self.hand_over(from, &wanted, out);
             }
@@ -146,7 +146,7 @@ impl Swim {
         self.fire(now, out);
     }
 
-    /// The time of [`Swim::next_wake`] has come, or some other time.
+    /// Runs the timers that are due. Does nothing if called before [`Swim::next_wake`].
     pub fn on_wake(&mut self, now: Moment, out: &mut Outcome) {
         if self.wake_ms.is_some_and(|wake_ms| wake_ms <= now.monotonic_ms) {
             self.notice(now);
@@ -154,17 +154,17 @@ impl Swim {
         }
     }
 
-    /// When the machine wants to be woken (monotonic milliseconds).
+    /// The next timer deadline (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
         self.wake_ms
     }
 
-    /// What this member says of itself.
+    /// This member's record.
     pub fn own_record(&self) -> &MemberRecord {
         &self.me
     }
 
-    /// Tells the others in how many of its partitions this member has lost something.
+    /// Broadcasts the number of partitions in which this member has lost data.
     pub fn set_incomplete(&mut self, now: Moment, incomplete: u32) {
         if self.me.incomplete != incomplete {
             self.me.incomplete = incomplete;
@@ -173,27 +173,27 @@ impl Swim {
         }
     }
 
-    /// What a member said of itself before this start. It is nobody's news; whatever is newer takes its place.
+    /// Restores a record persisted before the restart, without broadcasting it. Any newer record replaces it.
     pub fn remember(&mut self, now: Moment, record: &MemberRecord) {
         self.view.merge_record(record, now.monotonic_ms);
     }
 
-    /// What is believed of the others.
+    /// The view of the other members.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// True if a member is known to be dead. Suspected is not dead.
+    /// True if a member has been declared dead; false for a suspect.
     pub fn is_dead(&self, member: MemberId) -> bool {
         self.view.state(member).is_some_and(|(state, _)| state == MemberState::Dead)
     }
 
-    /// Since when a member has been in its present state (monotonic milliseconds).
+    /// When a member entered its current state (monotonic milliseconds).
     pub fn since_ms(&self, member: MemberId) -> u64 {
         self.view.belief(member).map_or(0, |belief| belief.since_ms)
     }
 
-    /// Lifeguard's local health multiplier: 0 is well, 7 the worst.
+    /// Lifeguard's local health multiplier, from 0 (healthy) to 7.
     pub fn local_health(&self) -> u8 {
         self.health.count()
     }
@@ -203,20 +203,20 @@ impl Swim {
         self.offsets.of(member, now)
     }
 
-    /// True if this machine's wall clock is no more than a minute off the middle of those that were measured, be their members dead by now. False
-    /// if none was.
+    /// True if the local wall clock is within a minute of the median of all measured clocks, including those of dead members. False
+    /// if none has been measured.
     pub fn is_clock_right(&self, now: Moment) -> bool {
         self.offsets.median(now, |_| true).is_some_and(|median| median.unsigned_abs() <= CLOCK_AHEAD_MS_MAX)
     }
 
-    /// Says for people if this machine's wall clock is more than a minute off the middle of the others'.
+    /// A warning if the local wall clock is more than a minute from the median of the other live members.
     pub fn clock_trouble(&self, now: Moment) -> Option<String> {
         self.offsets.trouble(now, |member| !self.is_dead(member))
     }
 
-    // What is heard.
+    // Incoming broadcasts.
 
-    /// Takes news in, and hands on what is new if that is wanted.
+    /// Merges updates and, if `spread` is set, rebroadcasts the new ones.
     fn hear(&mut self, now: Moment, from: MemberId, news: Vec<News>, spread: bool, out: &mut Outcome) {
         for piece in news {
             self.hear_one(now, from, piece, spread, out);
@@ -243,7 +243,7 @@ impl Swim {
             out.learnt.push(member);
         }
         if let Some(known) = ended.filter(|_| change.is_some() || from == member) {
-            // A new store in an old one's place: it learns here which actor has ended, and tells everybody.
+            // The member's store was replaced. Send it the old record, so that it can broadcast that the old actor has ended.
             out.sends.push((member, Gossip::Tell { news: vec![News::Record(Box::new(known))] }));
         }
         if change.is_some() && spread {
@@ -251,15 +251,15 @@ impl Swim {
         }
     }
 
-    /// The record of the same member under another actor that is known here, and of which this one does not say that it has ended.
+    /// The known record of the same member, if it has a different actor that `record` does not list as ended.
     fn unaware_of(&self, record: &MemberRecord) -> Option<MemberRecord> {
         let known = self.view.record(record.member)?;
         (known.actor != record.actor && record.ended_at(known.actor).is_none()).then(|| known.clone())
     }
 
-    /// A new suspicion, or one more witness of a known one.
+    /// Merges a new suspicion or a confirmation of an existing one.
     fn hear_suspicion(&mut self, member: MemberId, rank: Rank, witness: MemberId, now_ms: u64) -> Option<Change> {
-        // Whom nobody but us and it knows has nobody to confirm it.
+        // Only members other than this peer and the suspect can confirm.
         let others = self.view.len().saturating_sub(1);
         let change = self.view.merge_claim(member, MemberState::Suspect, rank, now_ms);
         let is_known = self.view.state(member) == Some((MemberState::Suspect, rank));
@@ -275,7 +275,7 @@ impl Swim {
         }
     }
 
-    /// What others say of this member: refuted if it is against it.
+    /// Handles an update about this member, refuting a suspicion or death.
     fn hear_of_myself(&mut self, from: MemberId, news: News, out: &mut Outcome) {
         match news {
             News::Record(record) => self.hear_own_record(&record, out),
@@ -286,14 +286,14 @@ impl Swim {
                     self.announce(rank.incarnation);
                 }
                 if rank < self.me.rank() && self.linked.contains(&from) {
-                    // At once: the others hear it as news.
+                    // Refute directly to the sender. The others get the broadcast.
                     out.sends.push((from, Gossip::Tell { news: vec![News::Record(Box::new(self.me.clone()))] }));
                 }
             }
         }
     }
 
-    /// A record of this member comes back to it: from an earlier start, or from another process that says that it is this member.
+    /// Handles a record with this member's id, from an earlier generation or from another process with the same identity.
     fn hear_own_record(&mut self, record: &MemberRecord, out: &mut Outcome) {
         if *record == self.me {
             return;
@@ -320,7 +320,7 @@ impl Swim {
         }
         let mut ended = record.ended.clone();
         if record.actor != self.me.actor {
-            // A store that has lost its disk learns here under which actor it has written before.
+            // This is how a member that lost its disk discovers its previous actor.
             ended.push(EndedActor { actor: record.actor, last: record.start });
         }
         let has_learnt = self.learn_ended(&ended);
@@ -346,15 +346,15 @@ impl Swim {
         self.me.ended != before
     }
 
-    /// Says something newer of this member than anybody knows.
+    /// Broadcasts this member's record with an incarnation higher than `above`.
     fn announce(&mut self, above: u32) {
         self.me.incarnation = above.saturating_add(u32::from(!is_broken(Rule::Unrefuted)));
         self.news.push(News::Record(Box::new(self.me.clone())));
     }
 
-    // What is told.
+    // Outgoing broadcasts.
 
-    /// News for a probe or its answer. Whoever is suspected or dead hears so first, to refute it.
+    /// The updates to piggyback for `member`. Its own suspicion or death comes first, so that it can refute it.
     pub(super) fn news_for(&mut self, member: MemberId) -> Vec<News> {
         let against = self.word_against(member);
         let taken = against.as_ref().map_or(0, News::bytes);
@@ -375,7 +375,7 @@ impl Swim {
         self.view.digest().wrapping_add(own_contribution(&self.me))
     }
 
-    /// Tells news without waiting for a probe: so they are round in a second or two.
+    /// Sends pending broadcasts without waiting for a probe, so that they reach the cluster in a second or two instead of ten.
     fn tell_news(&mut self, now: Moment, out: &mut Outcome) {
         if self.news.is_empty() || now.monotonic_ms < self.news_ms {
             return;
@@ -391,7 +391,7 @@ impl Swim {
 
     // Comparing views.
 
-    /// After a probe: if the other's view is another one, and no news on their way explain it, they are compared.
+    /// Starts a view comparison if an ack's digest differs and pending broadcasts do not explain the difference.
     fn compare(&mut self, now: Moment, with: MemberId, digest: u64, out: &mut Outcome) {
         let has_waited = now.monotonic_ms >= self.compare_ms + COMPARE_PATIENCE_PERIODS * self.pace.period_ms;
         let may = now.monotonic_ms >= self.compare_ms && (self.news.is_empty() || has_waited);
@@ -428,7 +428,7 @@ impl Swim {
                 news.push(News::Dead { member: mine.member, rank });
             }
         }
-        // What does not fit follows with the next comparison.
+        // The next comparison carries the updates that do not fit.
         let mut bytes = 0;
         news.retain(|piece| {
             bytes += piece.bytes();
@@ -456,10 +456,10 @@ impl Swim {
         Some(News::Record(Box::new(record.clone())))
     }
 
-    // Time.
+    // Timers.
 
-    /// Compares the time with when the machine wanted to be woken. Time in which this process did not run counts against nobody; after a long pause
-    /// everything begins anew, since all that was believed before it may be wrong.
+    /// Detects a process pause from a late wake-up. A short pause extends the timeouts. A long one discards all probes and
+    /// suspicions, which may be stale.
     fn notice(&mut self, now: Moment) {
         let late_ms = self.wake_ms.map_or(0, |wake_ms| now.monotonic_ms.saturating_sub(wake_ms));
         if !self.pace.local_health || late_ms <= super::pace::LATE_MS {
@@ -479,7 +479,7 @@ impl Swim {
         self.health.worsen(1);
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     fn fire(&mut self, now: Moment, out: &mut Outcome) {
         self.fire_probes(now, out);
         let now_ms = now.monotonic_ms;
@@ -503,7 +503,7 @@ impl Swim {
     }
 }
 
-/// Views that differ while there are news on their way are compared all the same after so many periods.
+/// After this many periods, differing views are compared even while broadcasts are pending.
 const COMPARE_PATIENCE_PERIODS: u64 = 5;
 
 fn note(member: MemberId, change: Option<Change>, out: &mut Outcome) {

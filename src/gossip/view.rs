@@ -1,4 +1,4 @@
-//! What is believed of every other member, and how two beliefs merge: in any order, and only forward.
+//! The local view of all other members. Merging is monotonic and order-independent.
 
 use super::suspicion::Suspicion;
 use crate::broken::{Rule, is_broken};
@@ -7,26 +7,26 @@ use crate::ring::MemberId;
 use crate::vclock::{Actor, Start};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is believed of a member. Of two beliefs of one rank the worse wins.
+/// A member's liveness. At equal rank, the worse state wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum MemberState {
-    /// It is there.
+    /// Not suspected.
     Alive,
-    /// A probe has failed, and it may still refute that.
+    /// A probe failed. The member can still refute the suspicion.
     Suspect,
-    /// It has not refuted it in time.
+    /// The suspicion timed out.
     Dead,
 }
 
-/// The belief in one member.
+/// The view's entry for one member.
 #[derive(Clone, Debug)]
 pub(super) struct Belief {
     pub(super) record: Option<MemberRecord>,
     pub(super) state: MemberState,
-    /// Of what the state is believed: at least the rank of the record.
+    /// The rank that `state` applies to; at least the record's rank.
     pub(super) rank: Rank,
     pub(super) since_ms: u64,
-    /// While it is suspected.
+    /// Set while the member is suspected.
     pub(super) suspicion: Option<Suspicion>,
 }
 
@@ -55,35 +55,35 @@ impl Belief {
     }
 }
 
-/// What a merge has changed in whether a member counts as dead.
+/// The liveness transition caused by a merge.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// Nothing.
+    /// No transition to or from dead.
     Same,
-    /// It is dead now.
+    /// The member is now dead.
     Died,
-    /// It was, and is no more.
+    /// The member is no longer dead.
     Returned,
 }
 
-/// The beliefs of one peer in all other members, with a digest of what everybody should agree on: records, and deaths. Suspicions come
-/// and go and are no part of it.
+/// One peer's view of all other members, with a digest of the state that should converge: records and deaths. Suspicions are
+/// transient and excluded from the digest.
 #[derive(Clone, Default, Debug)]
 pub struct View {
     beliefs: BTreeMap<MemberId, Belief>,
-    /// The suspected ones: they are looked at often, and are few.
+    /// Index of the suspects, which are few and checked often.
     suspected: BTreeSet<MemberId>,
     digest: u64,
 }
 
 impl View {
-    /// A member of whom nothing is known yet counts as alive, at the lowest rank. Does nothing if it is known.
+    /// Adds a member as alive at the lowest rank. Does nothing if it is already known.
     pub fn insert(&mut self, member: MemberId, now_ms: u64) {
         let fresh = || Belief { record: None, state: MemberState::Alive, rank: Rank::default(), since_ms: now_ms, suspicion: None };
         self.beliefs.entry(member).or_insert_with(fresh);
     }
 
-    /// Takes in what a member says of itself. None if that is not new, or the member is unknown.
+    /// Merges a member's record. Returns `None` if the record is not newer or the member is unknown.
     pub fn merge_record(&mut self, record: &MemberRecord, now_ms: u64) -> Option<Change> {
         let belief = self.beliefs.get_mut(&record.member)?;
         let is_news = |known: &MemberRecord| record.supersedes(known) || (is_broken(Rule::OlderRecord) && record != known);
@@ -92,7 +92,7 @@ impl View {
         }
         self.digest = self.digest.wrapping_sub(contribution(record.member, belief));
         belief.record = Some(record.clone());
-        // What was said against it stands if it is about this record or a later one.
+        // A suspicion or death remains if it applies to this record or a later one.
         let change = match record.rank() > belief.rank {
             true => belief.set(MemberState::Alive, record.rank(), now_ms),
             false => Change::Same,
@@ -104,7 +104,7 @@ impl View {
         Some(change)
     }
 
-    /// Takes in that a member is suspected or dead. None if that is not new, or the member is unknown.
+    /// Merges a claim about a member's state. Returns `None` if the claim is not newer or the member is unknown.
     pub fn merge_claim(&mut self, member: MemberId, state: MemberState, rank: Rank, now_ms: u64) -> Option<Change> {
         let belief = self.beliefs.get_mut(&member)?;
         if (rank, state) <= (belief.rank, belief.state) {
@@ -121,11 +121,11 @@ impl View {
         Some(change)
     }
 
-    /// A member has come in by a link of its own, in this start: what was said of earlier starts counts no more, though its record is still on
-    /// its way.
+    /// Handles a handshake from generation `start` of a member. It overrides claims about earlier generations even before the new
+    /// record arrives.
     pub(super) fn meet(&mut self, member: MemberId, actor: Actor, start: Start, now_ms: u64) -> Option<Change> {
         let belief = self.beliefs.get(&member)?;
-        // Under another actor it is the record's affair which of the two is newer.
+        // If the actor differs, only the records can determine which is newer.
         if belief.record.as_ref().is_some_and(|record| record.actor != actor) {
             return None;
         }
@@ -133,7 +133,7 @@ impl View {
         self.merge_claim(member, MemberState::Alive, rank, now_ms)
     }
 
-    /// Gives up the suspicion of a member without a word from it. Only for one who has reason to doubt what it saw.
+    /// Drops a suspicion without a refutation. Use only when this peer's own observations are unreliable.
     pub(super) fn drop_suspicion(&mut self, member: MemberId, now_ms: u64) {
         if let Some(belief) = self.beliefs.get_mut(&member).filter(|belief| belief.state == MemberState::Suspect) {
             let rank = belief.rank;
@@ -142,7 +142,7 @@ impl View {
         }
     }
 
-    /// How a member stands: its state, and of what rank.
+    /// A member's state and the rank it applies to.
     pub fn state(&self, member: MemberId) -> Option<(MemberState, Rank)> {
         self.beliefs.get(&member).map(|belief| (belief.state, belief.rank))
     }
@@ -152,17 +152,17 @@ impl View {
         self.beliefs.get(&member)?.record.as_ref()
     }
 
-    /// All records and deaths in one number: equal where they are equal.
+    /// A digest of all records and deaths.
     pub fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// How each member stands, by their ids.
+    /// A summary of each member for view comparison, in id order.
     pub fn standings(&self) -> impl Iterator<Item = Standing> + '_ {
         self.beliefs.iter().map(|(member, belief)| Standing { member: *member, record: belief.record_rank(), dead: belief.dead() })
     }
 
-    /// All members, by their ids.
+    /// All members, in id order.
     pub fn members(&self) -> impl Iterator<Item = MemberId> + Clone + '_ {
         self.beliefs.keys().copied()
     }
@@ -184,7 +184,7 @@ impl View {
     }
 }
 
-/// What a belief adds to the digest.
+/// One member's term in the digest.
 fn contribution(member: MemberId, belief: &Belief) -> u64 {
     let dead = belief.dead();
     match &belief.record {
@@ -193,7 +193,7 @@ fn contribution(member: MemberId, belief: &Belief) -> u64 {
     }
 }
 
-/// What a member that is alive adds to the digest of all the others.
+/// The term that a live member with this record has in other peers' digests.
 pub(super) fn own_contribution(record: &MemberRecord) -> u64 {
     hash(record.member, Some(record), None)
 }

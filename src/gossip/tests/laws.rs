@@ -1,4 +1,4 @@
-//! Laws of views: merged in any order, and as often as one likes, they are the same, and they never move backward.
+//! Property tests: merging into a view is order-independent, idempotent and monotonic.
 
 use super::super::{MemberState, View};
 use super::record;
@@ -11,7 +11,7 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 const MEMBERS: u128 = 3;
 
-/// Something that is heard of a member.
+/// An update about a member.
 #[derive(Clone, Debug)]
 enum Heard {
     Record(MemberRecord),
@@ -26,7 +26,7 @@ fn heard() -> impl Strategy<Value = Heard> {
         0 => Heard::Claim(member, state, rank),
         _ => {
             let ended = (0..rank.actors).map(|actor| EndedActor { actor: Actor(u64::from(actor)), last: Start(1) }).collect();
-            // Twins may say different things at one rank.
+            // Two processes with the same identity may publish different records at one rank.
             let address = format!("twin {kind}");
             Heard::Record(MemberRecord { ended, address, ..record(member, rank.start.0, rank.incarnation) })
         }
@@ -60,7 +60,7 @@ fn run<S: Strategy>(strategy: &S, law: impl Fn(S::Value) -> Result<(), TestCaseE
 }
 
 #[test]
-fn views_that_heard_the_same_in_any_order_and_any_number_of_times_are_equal_and_so_are_their_digests() {
+fn views_and_digests_converge_despite_reordering_and_duplicates() {
     let orders = vec(heard(), 0..12).prop_flat_map(|all| (Just(all.clone()), Just(all).prop_shuffle()));
     run(&orders, |(one, other)| {
         let (mut a, mut b) = (fresh(), fresh());
@@ -73,7 +73,7 @@ fn views_that_heard_the_same_in_any_order_and_any_number_of_times_are_equal_and_
 }
 
 #[test]
-fn a_view_never_moves_backward_and_only_what_is_new_changes_it() {
+fn merging_is_monotonic_and_idempotent() {
     run(&vec(heard(), 0..20), |all| {
         let mut view = fresh();
         for heard in &all {
@@ -103,14 +103,14 @@ fn a_view_never_moves_backward_and_only_what_is_new_changes_it() {
 }
 
 #[test]
-fn digests_differ_where_records_or_deaths_do_and_suspicions_are_no_part_of_them() {
+fn digest_reflects_records_and_deaths_but_not_suspicions() {
     run(&(vec(heard(), 0..6), vec(heard(), 0..6)), |(one, other)| {
         let (mut a, mut b) = (fresh(), fresh());
         one.iter().for_each(|heard| hear(&mut a, heard));
         other.iter().for_each(|heard| hear(&mut b, heard));
         let agreed = |view: &View| {
             let dead = |(state, rank)| (state == MemberState::Dead).then_some(rank);
-            // Of twins, whose records differ at one rank, only the newest start tells; they are refused elsewhere.
+            // Records are compared by rank only. Duplicate processes, whose records differ at one rank, are rejected elsewhere.
             let member = |(state, record): (Option<(MemberState, Rank)>, Option<MemberRecord>)| {
                 (state.and_then(dead), record.map(|record| record.rank()))
             };

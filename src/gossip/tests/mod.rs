@@ -1,4 +1,4 @@
-//! The machine among its like: a few of them over a network that a test controls.
+//! Test harness: several `Swim` instances on a simulated network.
 
 mod laws;
 mod rules;
@@ -9,20 +9,20 @@ use crate::ring::MemberId;
 use crate::vclock::{Actor, Start};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a message takes (milliseconds).
+/// One-way message latency (milliseconds).
 const DELAY_MS: u64 = 5;
 /// The wall clock at the beginning (milliseconds since 1970).
 const EPOCH_MS: u64 = 1_700_000_000_000;
 
-/// Machines 1 to n, each linked with all others at the beginning.
+/// Peers 1 to n, initially fully connected.
 struct Net {
     now_ms: u64,
     swims: BTreeMap<u128, Swim>,
     mail: BTreeMap<(u64, u64), (u128, u128, Gossip)>,
     sequence: u64,
-    /// From whom to whom nothing arrives.
+    /// (sender, recipient) pairs whose messages are dropped.
     cut: BTreeSet<(u128, u128)>,
-    /// Who does nothing until when.
+    /// Paused peers and their resume times.
     paused: BTreeMap<u128, u64>,
     events: Vec<(u64, u128, Event)>,
     sent: u64,
@@ -47,7 +47,7 @@ impl Net {
         net
     }
 
-    /// Starts a machine, without links.
+    /// Starts a peer without links.
     fn start(&mut self, me: MemberRecord, count: u128) {
         let id = me.member.0;
         let mut swim = Swim::new(me, self.pace, id as u64);
@@ -60,7 +60,7 @@ impl Net {
         others.into_iter().for_each(|other| self.link(id, other));
     }
 
-    /// Brings a link up on one side, and on the other if that is new to it.
+    /// Brings a link up on both sides.
     fn link(&mut self, a: u128, b: u128) {
         for (at, other) in [(a, b), (b, a)] {
             let MemberRecord { actor, start, .. } = *self.swims[&other].own_record();
@@ -93,7 +93,7 @@ impl Net {
         }
     }
 
-    /// Lets time pass: mail and timers in their order.
+    /// Advances time, delivering messages and firing timers in order.
     fn run(&mut self, ms: u64) {
         let end_ms = self.now_ms + ms;
         loop {
@@ -116,7 +116,7 @@ impl Net {
         self.now_ms = end_ms;
     }
 
-    /// From now on nothing leaves a machine or reaches it, though its links look up.
+    /// Drops all traffic to and from a peer while its links stay up.
     fn silence(&mut self, id: u128) {
         let others: Vec<u128> = self.swims.keys().copied().collect();
         self.cut.extend(others.iter().flat_map(|other| [(id, *other), (*other, id)]));
@@ -134,14 +134,14 @@ impl Net {
         self.events.iter().filter(|(_, _, event)| matches!(event, Event::Died(_))).count()
     }
 
-    /// True if all these views are equal: each has the newest record of everybody, and the same deaths.
+    /// True if these peers have the same records and deaths.
     fn agree(&self, ids: impl IntoIterator<Item = u128>) -> bool {
         let digests: BTreeSet<u64> = ids.into_iter().map(|id| self.swim(id).digest()).collect();
         digests.len() == 1
     }
 }
 
-/// A record of a member, of this start and incarnation.
+/// A member record with this generation and incarnation.
 pub(super) fn record(member: u128, start: u32, incarnation: u32) -> MemberRecord {
     MemberRecord {
         member: MemberId(member),

@@ -1,4 +1,4 @@
-//! What a peer does when others die, are slow, come back, or are not who they were.
+//! Gossip scenarios: failures, pauses, restarts and identity changes.
 
 use super::super::{Event, MemberState};
 use super::{Net, record};
@@ -9,7 +9,7 @@ use crate::vclock::{Actor, Start};
 const SECOND: u64 = 1_000;
 
 #[test]
-fn peers_that_are_all_there_learn_each_others_records_and_nobody_is_suspected() {
+fn healthy_cluster_converges_without_false_positives() {
     let mut net = Net::new(5);
     net.run(2 * SECOND);
     assert!(net.agree(1..=5));
@@ -17,13 +17,13 @@ fn peers_that_are_all_there_learn_each_others_records_and_nobody_is_suspected() 
     net.sent = 0;
     net.run(100 * SECOND);
     assert!(net.events.is_empty(), "{:?}", net.events);
-    // Each peer and second one probe and one answer.
+    // One probe and one ack per peer per second.
     assert!((990..=1_010).contains(&net.sent), "{} messages in quiet", net.sent);
     assert!((1..=5).all(|id| net.swim(id).wall_offset_ms(MemberId(id % 5 + 1), net.moment()).is_some_and(|ms| ms.abs() <= 1)));
 }
 
 #[test]
-fn a_silent_peer_is_suspected_and_then_dead_to_all_and_alive_again_when_it_speaks() {
+fn isolated_peer_is_declared_dead_and_recovers() {
     let mut net = Net::new(5);
     net.run(2 * SECOND);
     net.silence(4);
@@ -34,7 +34,7 @@ fn a_silent_peer_is_suspected_and_then_dead_to_all_and_alive_again_when_it_speak
         assert_eq!(net.events.iter().filter(mine).map(|event| &event.2).collect::<Vec<_>>(), [&Event::Died(MemberId(4))]);
     }
     assert!(net.agree([1, 2, 3, 5]));
-    // It went on all the time, and takes everybody else for dead by now.
+    // The isolated peer kept running, and has declared others dead.
     assert!([1, 2, 3, 5].into_iter().any(|id| net.is_dead_to(id, 4)));
     net.cut.clear();
     net.run(5 * SECOND);
@@ -46,7 +46,7 @@ fn a_silent_peer_is_suspected_and_then_dead_to_all_and_alive_again_when_it_speak
 }
 
 #[test]
-fn a_peer_that_only_one_cannot_reach_is_probed_through_the_others_and_never_suspected() {
+fn indirect_probes_mask_a_single_broken_link() {
     let mut net = Net::new(5);
     net.run(2 * SECOND);
     net.cut.extend([(1, 2), (2, 1)]);
@@ -77,11 +77,11 @@ fn a_suspicion_is_refuted_by_a_higher_incarnation_in_time() {
 }
 
 #[test]
-fn a_peer_that_stood_still_gives_up_what_it_believed_and_declares_nobody_dead() {
+fn paused_peer_drops_its_suspicions() {
     for pause in [5 * SECOND, 600 * SECOND] {
         let mut net = Net::new(5);
         net.run(2 * SECOND);
-        // Just as it waits for an answer, and suspects somebody.
+        // Pause peer 1 while it has a suspicion and is waiting for a response.
         let rank = net.swim(3).own_record().rank();
         let suspect = News::Suspect { member: MemberId(3), rank, from: MemberId(1) };
         net.cut.insert((1, 3));
@@ -101,13 +101,13 @@ fn a_peer_that_stood_still_gives_up_what_it_believed_and_declares_nobody_dead() 
 }
 
 #[test]
-fn the_control_without_local_health_a_pause_does_make_others_dead() {
+fn pause_causes_false_positives_without_local_health() {
     let mut net = Net::new(2);
     net.pace.local_health = false;
     (1..=2).for_each(|id| net.start(record(id, 1, 0), 2));
     net.link(1, 2);
     net.run(2 * SECOND);
-    // Nothing arrives while it sleeps; then its timers come before its mail.
+    // Nothing arrives during the pause, and timers fire before messages on resume.
     let rank = net.swim(2).own_record().rank();
     let suspect = News::Suspect { member: MemberId(2), rank, from: MemberId(1) };
     net.tell(1, |swim, now, out| swim.on_message(now, MemberId(2), Gossip::Tell { news: vec![suspect] }, out));
@@ -118,7 +118,7 @@ fn the_control_without_local_health_a_pause_does_make_others_dead() {
 }
 
 #[test]
-fn a_peer_that_starts_anew_is_alive_at_once_and_its_new_address_comes_round_without_a_link() {
+fn restarted_peer_is_alive_immediately_and_its_new_address_propagates() {
     let mut net = Net::new(5);
     net.run(2 * SECOND);
     net.swims.remove(&4);
@@ -139,7 +139,7 @@ fn a_peer_that_starts_anew_is_alive_at_once_and_its_new_address_comes_round_with
 }
 
 #[test]
-fn a_peer_that_missed_all_news_is_told_by_the_digest() {
+fn digest_mismatch_recovers_missed_broadcasts() {
     let mut net = Net::new(5);
     net.run(2 * SECOND);
     (2..=5).for_each(|other| net.unlink(1, other));
@@ -155,7 +155,7 @@ fn a_peer_that_missed_all_news_is_told_by_the_digest() {
 }
 
 #[test]
-fn an_old_copy_and_a_twin_learn_it_from_what_is_said_of_them_and_the_newer_stays() {
+fn stale_or_duplicate_data_directory_is_detected() {
     let copy = |event: &(u64, u128, Event)| match &event.2 {
         Event::Copy(reason) => Some((event.1, reason.clone())),
         _ => None,
@@ -177,8 +177,8 @@ fn an_old_copy_and_a_twin_learn_it_from_what_is_said_of_them_and_the_newer_stays
 }
 
 #[test]
-fn a_store_with_a_new_actor_is_the_newer_one_whatever_its_start_number_and_the_old_actor_has_ended() {
-    // An older start, the same one with less said, the same one with as much said, and a newer one.
+fn new_actor_supersedes_the_old_one_regardless_of_generation() {
+    // An older generation, the same one with a lower and an equal incarnation, and a newer one.
     for (start, incarnation) in [(2, 0), (9, 0), (9, 3), (10, 0)] {
         let mut net = Net::new(5);
         net.run(2 * SECOND);
@@ -207,7 +207,7 @@ fn a_store_with_a_new_actor_is_the_newer_one_whatever_its_start_number_and_the_o
 }
 
 #[test]
-fn fifty_peers_agree_soon_after_any_change_and_none_dies_of_it() {
+fn fifty_peers_converge_without_false_positives() {
     let mut net = Net::new(50);
     net.run(5 * SECOND);
     assert!(net.agree(1..=50));
@@ -222,7 +222,7 @@ fn fifty_peers_agree_soon_after_any_change_and_none_dies_of_it() {
 }
 
 #[test]
-fn a_lonely_peer_wants_no_wake_up_and_one_without_links_only_one_a_period() {
+fn sole_member_never_wakes_and_disconnected_peer_wakes_once_per_period() {
     let mut net = Net::new(1);
     assert_eq!(net.swim(1).next_wake(), None);
     net.start(record(1, 1, 0), 3);
