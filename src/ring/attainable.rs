@@ -1,4 +1,4 @@
-//! How even and how calm placement is, over members, weights and zones: prints a table and checks the bounds that can be attained.
+//! Measures balance and data movement across member counts, weights and zones. Prints a table and checks the attainable bounds.
 
 use super::{Change, ClusterId, Founder, MemberId, Placement};
 use rand::rngs::ChaCha8Rng;
@@ -7,14 +7,13 @@ use std::collections::BTreeSet;
 
 const SEEDS: u64 = 6;
 
-/// What a change of one member moves, over the least it must, in the mean of the sets of ids and both directions.
+/// Bound on the ratio of moved slots to the minimum necessary, averaged over seeds and over adding and removing one member.
 const MEAN_MAX: f64 = 1.25;
 
-/// The same with more zones than replicas: then a partition that is pushed away may change its zone as well, which is a further source
-/// of chance.
+/// The same bound with more zones than replicas, where a displaced partition may also change zone, which adds variance.
 const MEAN_MAX_SPARE_ZONES: f64 = 1.30;
 
-/// A single change may hit members with unlucky sets of virtual nodes; none moves more than this times the least.
+/// Bound on that ratio for any single change, allowing for unlucky virtual node positions.
 const WORST_MAX: f64 = 1.6;
 
 fn founders(count: usize, zones: usize, weights: &[u16], seed: u64) -> Vec<Founder> {
@@ -43,7 +42,7 @@ fn placement(founders: &[Founder], partitions: u16, replicas: u8) -> Placement {
     .expect("a sound list of members")
 }
 
-/// Owner slots of `after` that their member had not in `before`, over the least that fair shares before and after ask for.
+/// The number of slots that changed owner, divided by the minimum that the change in fair shares requires.
 fn movement(before: &Placement, after: &Placement) -> f64 {
     let owns = |placement: &Placement| -> BTreeSet<(u16, MemberId)> {
         placement
@@ -95,7 +94,7 @@ impl Line {
     }
 }
 
-/// Three distinct owners in three distinct zones if there are three; else one in each zone at least.
+/// Asserts three distinct owners, in three distinct zones if there are enough, and otherwise in every zone.
 fn check_zones(placement: &Placement, zones: usize) {
     for partition in placement.partition_ids() {
         let owners = placement.owners(partition);
@@ -106,7 +105,7 @@ fn check_zones(placement: &Placement, zones: usize) {
 }
 
 #[test]
-fn balance_and_movement_are_within_what_can_be_attained() {
+fn balance_and_movement_are_within_bounds() {
     println!(
         "peers  weights  zones     Q  Q*N/peers   balance  of best   moved: mean  worst   (3 replicas; over {SEEDS} sets of ids)"
     );
@@ -140,8 +139,8 @@ fn balance_and_movement_are_within_what_can_be_attained() {
 }
 
 #[test]
-fn walks_alone_without_a_bound_would_fail_the_balance_asked_for() {
-    // The negative control of the table: the first three of every walk, for ten peers with 154 slots each.
+fn unbounded_consistent_hashing_misses_the_balance_target() {
+    // Negative control: take the first three members of every walk, for ten peers with 154 slots each.
     let members: Vec<(MemberId, u16)> =
         placement(&founders(10, 1, &[1], 0), 512, 3).members().iter().map(|m| (m.member, 1)).collect();
     let mut loads = [0u32; 10];

@@ -4,27 +4,27 @@ use super::Placement;
 use super::share::SLOT;
 use crate::limits;
 
-/// Below this many replicas of partitions per member, whole partitions are too coarse a measure: balance falls below 0.9 or a change
-/// moves a quarter more than it must.
+/// With fewer partition replicas per member, partitions are too coarse: balance falls below 0.9, or a membership change moves 25%
+/// more than necessary.
 const SLOTS_PER_MEMBER_ADVISED: u32 = 100;
 
-/// What `plan` tells about a placement. Loads count partitions owned; a load is relative to the member's fair share, which goes
-/// by weight as far as distinct owners and distinct zones allow.
+/// Balance statistics reported by `plan`. A member's load is the number of partitions it owns. Its fair share is proportional to
+/// its weight, subject to distinct owners and distinct zones.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Balance {
-    /// The highest load of a member over its fair share: 1 is perfect, 1.05 is five percent too much.
+    /// The highest ratio of load to fair share: 1 is perfect, 1.05 is 5% overload.
     pub max_over_mean: f64,
     /// The lowest `max_over_mean` that whole partitions could allow.
     pub best: f64,
     /// Partition replicas per member: Q·N / members.
     pub slots_per_member: f64,
-    /// The number of partitions with which this many members would be well balanced, if the present one is too small
-    /// and a larger one is possible. It can only be chosen when a cluster is formed.
+    /// The recommended partition count, if the current one is too small and a larger one is allowed. The count can only be set when
+    /// a cluster is formed.
     pub partitions_advised: Option<u16>,
 }
 
 impl Placement {
-    /// How even this placement is.
+    /// Computes the balance statistics.
     pub fn balance(&self) -> Balance {
         let mut loads = vec![0u64; self.members().len()];
         for partition in self.partition_ids() {
@@ -38,7 +38,7 @@ impl Placement {
 
         let members = self.members().len() as u32;
         let slots = |partitions: u16| u32::from(partitions) * u32::from(self.replicas());
-        // With as many owners as members, everybody owns everything, whatever the number of partitions.
+        // With as many owners as members, every member owns everything, whatever the partition count.
         let enough = |partitions: u16| slots(partitions) >= SLOTS_PER_MEMBER_ADVISED * members;
         let advised = (0..=limits::PARTITIONS_MAX.ilog2()).map(|bits| 1 << bits).find(|&partitions| enough(partitions));
         let advised = advised.unwrap_or(limits::PARTITIONS_MAX);

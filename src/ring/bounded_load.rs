@@ -1,10 +1,9 @@
-//! Choosing the owners: consistent hashing with bounded loads (Mirrokni, Thorup, Zadimoghaddam 2016), in two passes.
+//! Owner selection by consistent hashing with bounded loads (Mirrokni, Thorup, Zadimoghaddam 2016), in two passes.
 //!
-//! The first pass takes what the walk offers, bound or no bound: plain consistent hashing, where a member that comes or goes moves only
-//! what it takes or leaves. In the second each member above its bound gives what it has too much of to the next members of the walk that
-//! have room, through chains of gifts where need be. So nobody but the few above their bound is touched, and a change of the members
-//! shakes little beyond its own share. The paper's one pass, in which a partition that comes early fills a member that is the
-//! natural owner of a later one, keeps the same bound and moves more.
+//! The first pass is plain consistent hashing and ignores the bounds, so a joining or leaving member moves only its own partitions.
+//! In the second, each overloaded member transfers its excess to the next members on the ring with spare capacity, through a chain
+//! of transfers if necessary. Few members are overloaded, so a membership change moves little beyond its own share. The paper's
+//! single pass meets the same bound but moves more, because an early partition can fill up the natural owner of a later one.
 
 use super::share::Spread;
 use super::{MemberId, MemberIndex};
@@ -12,11 +11,11 @@ use crate::broken::{Rule, is_broken};
 use std::collections::VecDeque;
 use twox_hash::XxHash3_64;
 
-/// Most (partition, candidate) pairs that the second pass looks at, so that an odd list of members costs a second at
-/// most; when it is used up the bound gives way.
+/// Maximum (partition, candidate) pairs that the second pass examines, which limits a pathological member list to about a second.
+/// After that, the load bound is not enforced.
 const STEPS_MAX: u64 = 100_000_000;
 
-/// Which members own which partitions, while it is being decided.
+/// An assignment of partitions to members, under construction.
 struct Assignment<'a> {
     walks: &'a [MemberIndex],
     spread: &'a Spread,
@@ -27,16 +26,17 @@ struct Assignment<'a> {
     of_zone: Vec<u8>,
     /// How many partitions each member owns.
     loads: Vec<u32>,
-    /// The order in which partitions are given away, and where in it each member begins: by hash, so that neighbours on the ring, who
-    /// have the same members behind them, are not given away together; and fixed, so that a bound that falls by one moves one partition.
+    /// The order in which partitions are transferred and, in `starts`, each member's offset into it. Hashed, so that ring
+    /// neighbours, which share successors, are not transferred together. Fixed, so that lowering a bound by one moves one
+    /// partition.
     order: Vec<usize>,
     starts: Vec<usize>,
 }
 
-/// For each partition and member (flat, by partition) whether the member owns it.
+/// Returns the ownership matrix, flat, with one row per partition and one column per member.
 ///
-/// `walks` are those of `virtual_nodes::walks`; `bounds` the most partitions of each member, by member index. The bound gives way where it
-/// leaves no choice; the number of owners and their spread over zones never do.
+/// `walks` comes from `virtual_nodes::walks`; `bounds` holds the maximum partition count by member index. A bound may be exceeded
+/// if there is no alternative. The owner count and the zone constraints always hold.
 pub(super) fn assign(ids: &[MemberId], walks: &[MemberIndex], spread: &Spread, bounds: &[u32]) -> Vec<bool> {
     let partitions = walks.len() / ids.len();
     let mut assignment = Assignment {
@@ -94,7 +94,7 @@ impl Assignment<'_> {
         self.set(target, partition, true);
     }
 
-    /// Whether the owners of a partition are still spread as they must be when `target` takes it from `source`.
+    /// True if the zone constraints still hold after moving a partition from `source` to `target`.
     fn may_give(&self, partition: usize, source: usize, target: usize) -> bool {
         let (from, to) = (self.spread.zone_of[source], self.spread.zone_of[target]);
         let row = &self.of_zone[partition * self.spread.least.len()..][..self.spread.least.len()];
@@ -104,7 +104,7 @@ impl Assignment<'_> {
                 || usize::from(row[from]) > self.spread.least[from] && usize::from(row[to]) < self.spread.most[to])
     }
 
-    /// The first pass: the first members of the walk that fill what every zone surely gives, and the next ones for what is left.
+    /// First pass: fills each zone's minimum in ring order, then the remaining owner slots.
     fn take_from_walks(&mut self) {
         for partition in 0..self.partitions() {
             let mut wanted = self.spread.owners;
@@ -122,13 +122,13 @@ impl Assignment<'_> {
         }
     }
 
-    /// The second pass: what a member owns above its bound goes to one with room.
+    /// Second pass: moves partitions from overloaded members to members with spare capacity.
     fn give_what_is_too_much(&mut self) {
         let mut steps = STEPS_MAX;
         for member in 0..self.members() {
             while self.loads[member] > self.bounds[member] {
                 let Some(chain) = self.chain_from(member, &mut steps) else { break };
-                // From the far end: each makes room for the gift it gets.
+                // Last transfer first, so that each member frees a slot before it receives a partition.
                 for (source, partition, target) in chain {
                     self.give(partition, source, target);
                 }
@@ -136,7 +136,8 @@ impl Assignment<'_> {
         }
     }
 
-    /// The shortest chain of gifts (source, partition, target) from a member to one with room, last gift first. Mostly it is one gift.
+    /// The shortest chain of transfers (source, partition, target) from `member` to a member with spare capacity, last transfer
+    /// first. Usually it has length one.
     fn chain_from(&self, member: usize, steps: &mut u64) -> Option<Vec<(usize, usize, usize)>> {
         let mut reached: Vec<Option<(usize, usize)>> = vec![None; self.members()];
         let mut waiting = VecDeque::from([member]);
@@ -160,8 +161,8 @@ impl Assignment<'_> {
     }
 }
 
-/// Follows the links back to where the search began. None if one partition stands in it twice, which zones can bring about: they were
-/// checked for one gift only.
+/// Traces the chain back to the start of the search. Returns `None` if a partition appears twice, which zones can cause, because
+/// the zone constraints were checked for each transfer in isolation.
 fn chain_to(end: usize, reached: &[Option<(usize, usize)>]) -> Option<Vec<(usize, usize, usize)>> {
     let mut chain: Vec<(usize, usize, usize)> = Vec::new();
     let mut target = end;

@@ -1,4 +1,4 @@
-//! What holds for every placement, on random lists of members; and which lists are refused.
+//! Property tests of placement on random member lists, and validation tests.
 
 use super::share::{self, Spread};
 use super::{Change, ClusterId, Founder, MemberId, MemberIndex, PartitionId, Placement, PlacementError};
@@ -64,7 +64,7 @@ fn every_partition_has_exactly_its_owners_and_every_member_is_a_candidate_once()
 }
 
 #[test]
-fn owners_spread_over_the_zones_as_evenly_as_can_be() {
+fn owners_are_spread_evenly_across_zones() {
     check(100, |change| {
         let placement = Placement::from_changes(&[change]).unwrap();
         let mut sizes = BTreeMap::new();
@@ -73,7 +73,7 @@ fn owners_spread_over_the_zones_as_evenly_as_can_be() {
             let mut owners: BTreeMap<&String, usize> = BTreeMap::new();
             placement.owners(partition).iter().for_each(|&owner| *owners.entry(&placement.member(owner).zone).or_default() += 1);
             prop_assert_eq!(owners.len(), sizes.len().min(usize::from(placement.replicas())));
-            // No zone has two more than another that still has a member to give.
+            // No zone has two more owners than a zone with a spare member.
             for (zone, &size) in &sizes {
                 let here = owners.get(zone).copied().unwrap_or(0);
                 prop_assert!(here == size || owners.values().all(|&there| there <= here + 1));
@@ -84,7 +84,7 @@ fn owners_spread_over_the_zones_as_evenly_as_can_be() {
 }
 
 #[test]
-fn within_one_zone_nobody_is_above_its_bound() {
+fn load_bounds_hold_in_a_single_zone() {
     check(100, |change| {
         let Change::Formed { partitions, replicas, mut founders, .. } = change;
         founders.iter_mut().for_each(|founder| founder.zone.clear());
@@ -99,7 +99,7 @@ fn within_one_zone_nobody_is_above_its_bound() {
 }
 
 #[test]
-fn the_order_of_founders_and_what_people_call_them_do_not_matter() {
+fn placement_ignores_member_order_names_and_addresses() {
     check(30, |change| {
         let Change::Formed { partitions, replicas, mut founders, .. } = change.clone();
         founders.reverse();
@@ -131,12 +131,12 @@ fn fair_shares_are_by_weight_as_far_as_distinct_owners_and_zones_allow() {
     // The heavy one cannot own a partition twice: the others share the rest.
     assert_eq!(shares(256, heavy), [170.67, 170.67, 170.67, 256.0]);
     let alone = [0, 1, 1, 2, 2].iter().zip(1..).map(|(&zone, id)| founder(id, zone, 1)).collect();
-    // Alone in one of three zones: distinct zones come before weights.
+    // The first member is alone in one of three zones. Distinct zones take precedence over weights.
     assert_eq!(shares(256, alone), [256.0, 128.0, 128.0, 128.0, 128.0]);
 }
 
 #[test]
-fn a_golden_placement_stays_for_ever() {
+fn placement_matches_golden_values() {
     let founders =
         (1..=5).map(|id| founder(id * 0x0123_4567_89ab_cdef_0011_2233_4455_6677, (id % 2) as usize, id as u16)).collect();
     let placement = Placement::from_changes(&[formed(8, 3, founders)]).unwrap();
@@ -147,7 +147,7 @@ fn a_golden_placement_stays_for_ever() {
     assert_eq!(rows, GOLDEN);
 }
 
-/// Of placement rule 1. Another rule needs another number; this table stays.
+/// Output of placement rule 1. Never change this table: a different algorithm needs a new rule number.
 const GOLDEN: [[u16; 5]; 8] = [
     [4, 1, 3, 0, 2],
     [4, 0, 3, 1, 2],
@@ -189,7 +189,7 @@ fn a_larger_number_of_partitions_is_advised_when_slots_are_few() {
 }
 
 #[test]
-fn an_unsound_list_of_changes_is_refused() {
+fn invalid_change_list_is_rejected() {
     let sound = || formed(256, 3, three());
     let refused = |changes: &[Change]| Placement::from_changes(changes).unwrap_err();
     assert_eq!(refused(&[]), PlacementError::NotFormed);
@@ -209,7 +209,7 @@ fn an_unsound_list_of_changes_is_refused() {
 }
 
 #[test]
-fn an_unsound_member_is_refused() {
+fn invalid_member_is_rejected() {
     let refused = |change: &dyn Fn(&mut Founder)| {
         let mut founders = three();
         change(&mut founders[2]);

@@ -3,19 +3,19 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The permanent random id of a member: it stands in the membership list, places virtual nodes, names a peer to people.
+/// A member's permanent random id. It identifies the peer in the member list and to operators, and determines its virtual nodes.
 ///
-/// Packed: by itself a `u128` lies at multiples of 16 bytes, and so would whatever holds an id. Allocators have a longer way to such memory.
+/// Packed, because a `u128` would force 16-byte alignment on every containing type, which takes a slower allocator path.
 #[repr(Rust, packed(8))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberId(pub u128);
 
-/// The place of a member in [`Placement::members`](super::Placement::members): short, for tables; it means nothing across two placements.
+/// A compact index into [`Placement::members`](super::Placement::members). Valid only within one placement.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct MemberIndex(pub u16);
 
 impl MemberIndex {
-    /// As an index of a slice.
+    /// The index as a `usize`.
     pub fn place(self) -> usize {
         usize::from(self.0)
     }
@@ -32,13 +32,13 @@ pub enum Change {
     Formed {
         /// The cluster.
         cluster: ClusterId,
-        /// Seals contexts and keys the sums of the tries; known to members only.
+        /// The key for signing contexts and for Merkle hashes. Known only to members.
         secret: [u8; 16],
         /// Number of partitions: a power of two.
         partitions: u16,
         /// Replicas of each key (N).
         replicas: u8,
-        /// The number of the placement rule, so that a later one can be told apart. 1 is the only one so far.
+        /// Version of the placement algorithm. Only 1 exists.
         placement_rule: u16,
         /// The founding members.
         founders: Vec<Founder>,
@@ -50,7 +50,7 @@ pub enum Change {
 pub struct Founder {
     /// Its id.
     pub member: MemberId,
-    /// What people call it.
+    /// Its display name.
     pub name: String,
     /// Where other peers and clients reach it: `host:port`.
     pub address: String,

@@ -1,14 +1,14 @@
-//! Which partition a key belongs to. A client in any language can compute it: the golden table in the tests is for checking that.
+//! Maps keys to partitions. Clients in other languages can check their implementation against the golden tables in the tests.
 //!
-//! The number of partitions is fixed when the cluster is formed and peers own whole partitions: strategy 3 of Dynamo
-//! (SOSP 2007, §6.2), so that where data lies and how it is cut into pieces are two separate questions.
+//! The partition count is fixed when the cluster is formed, and peers own whole partitions. This is Dynamo's strategy 3 (SOSP 2007,
+//! §6.2), which decouples partitioning from placement.
 
 use memchr::memchr;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use twox_hash::XxHash3_64;
 
-/// The number of a partition: 0 up to, not including, the number of partitions of the cluster.
+/// A partition number in `0..partitions`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct PartitionId(pub u16);
 
@@ -18,10 +18,10 @@ impl fmt::Display for PartitionId {
     }
 }
 
-/// What of a key is hashed: what stands between its first `{` and the first `}` after that, if that is not empty; else the whole key.
+/// The hashed part of a key: the bytes between its first `{` and the next `}` if there are any, otherwise the whole key.
 ///
-/// So `{user7}:cart` and `{user7}:orders` lie in one partition. The rule is that of Redis hash tags, which people know; only the
-/// first `{` counts, also when nothing stands in its braces: the group of `a{}{b}` is all of it.
+/// This is the Redis hash tag rule, so `{user7}:cart` and `{user7}:orders` share a partition. Only the first `{` counts, even if
+/// its tag is empty: `a{}{b}` is hashed whole.
 pub fn group(key: &[u8]) -> &[u8] {
     let Some(open) = memchr(b'{', key) else { return key };
     let inside = &key[open + 1..];
@@ -31,7 +31,7 @@ pub fn group(key: &[u8]) -> &[u8] {
     }
 }
 
-/// The 64-bit hash of a key's group: xxh3, seed 0, its default secret.
+/// The 64-bit hash of a key's group: xxh3 with seed 0 and the default secret.
 pub fn group_hash(key: &[u8]) -> u64 {
     XxHash3_64::oneshot(group(key))
 }
@@ -42,13 +42,13 @@ pub fn group_hash(key: &[u8]) -> u64 {
 pub fn partition_of(key: &[u8], partitions: u16) -> PartitionId {
     assert!(partitions.is_power_of_two(), "a cluster has a power of two of partitions, not {partitions}");
     let below = u64::BITS - partitions.trailing_zeros();
-    // One partition: all 64 bits are below, which a shift does not take.
+    // With one partition the shift is by 64 bits, which would overflow.
     PartitionId(group_hash(key).checked_shr(below).unwrap_or(0) as u16)
 }
 
-/// Where a partition stands on the ring: p · 2^64 / `partitions`.
+/// A partition's position on the ring: p · 2^64 / `partitions`.
 ///
-/// Requires: `partitions` is a power of two above the partition's number.
+/// Panics unless `partitions` is a power of two greater than the partition number.
 pub(super) fn position(partition: PartitionId, partitions: u16) -> u64 {
     assert!(partitions.is_power_of_two() && partition.0 < partitions);
     u64::from(partition.0).checked_shl(u64::BITS - partitions.trailing_zeros()).unwrap_or(0)
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_of_a_key_is_what_stands_in_its_first_braces() {
+    fn group_follows_the_redis_hash_tag_rule() {
         for (key, expected) in [
             ("", ""),
             ("plain", "plain"),
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_partitions_stay_for_ever() {
+    fn partitions_match_golden_values() {
         for (length, hash, partition) in GOLDEN {
             let key = letters(length);
             assert_eq!((group_hash(&key), partition_of(&key, 256).0), (hash, partition), "length {length}");
@@ -105,14 +105,14 @@ mod tests {
     }
 
     #[test]
-    fn partitions_stand_evenly_round_the_ring() {
+    fn partitions_are_evenly_spaced_on_the_ring() {
         assert_eq!(position(PartitionId(0), 1), 0);
         assert_eq!(position(PartitionId(1), 2), 1 << 63);
         assert_eq!(position(PartitionId(255), 256), 255 << 56);
     }
 
-    /// (length of the key, hash, partition of 256): the key is that many letters `abc…zabc…`. One of each way xxh3 treats a length;
-    /// made with the reference implementation.
+    /// (key length, hash, partition out of 256) for the keys `abc…zabc…`. Exercises each of xxh3's length classes. Generated with
+    /// the reference implementation.
     const GOLDEN: [(usize, u64, u16); 14] = [
         (0, 0x2d06_8005_38d3_94c2, 45),
         (1, 0xe6c6_32b6_1e96_4e1f, 230),

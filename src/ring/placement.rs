@@ -1,4 +1,4 @@
-//! Who owns what: a pure function of the ordered list of membership changes.
+//! Partition ownership, a pure function of the ordered list of membership changes.
 
 use super::bounded_load;
 use super::partition::{self, PartitionId};
@@ -11,10 +11,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use thiserror::Error;
 
-/// The one placement rule so far.
+/// The only supported version of the placement algorithm.
 const PLACEMENT_RULE: u16 = 1;
 
-/// The owners and stand-ins of every partition of a cluster.
+/// The owners and fallback nodes of every partition of a cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Placement {
     cluster: ClusterId,
@@ -23,42 +23,42 @@ pub struct Placement {
     replicas: u8,
     members: Vec<Founder>,
     owners: usize,
-    /// For each partition all members: its owners, then its stand-ins, both in the order of its walk.
+    /// The concatenated preference lists: for each partition its owners, then its fallback nodes, both in ring order.
     candidates: Vec<MemberIndex>,
     shares: Vec<u64>,
 }
 
-/// Why a list of membership changes gives no placement. The list is refused as a whole; whatever stood before stays.
+/// Why a list of membership changes is invalid. The whole list is rejected, and the previous placement stays in effect.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum PlacementError {
-    /// The list is empty or does not begin with the forming of the cluster.
+    /// The list is empty or does not begin with `Change::Formed`.
     #[error("the list of membership changes does not begin with the forming of a cluster: fetch the whole list from a member")]
     NotFormed,
     /// A later entry forms a cluster again.
     #[error("membership change {at} forms a cluster again: a cluster is formed once, by change 0")]
     FormedAgain {
-        /// The place of that entry in the list.
+        /// The entry's index in the list.
         at: usize,
     },
     /// A newer version of henge formed this cluster.
     #[error("this cluster places its data by rule {0}, and this version knows rule 1 only: use a newer version")]
     UnknownRule(u16),
-    /// Not a power of two, or out of bounds.
+    /// The partition count is out of range or not a power of two.
     #[error("{0} partitions: there must be a power of two of them, 1 to {max}", max = limits::PARTITIONS_MAX)]
     Partitions(u16),
-    /// Out of bounds.
+    /// The replication factor is out of range.
     #[error("{0} replicas: there must be 1 to {max}", max = limits::REPLICAS_MAX)]
     Replicas(u8),
     /// No member, or too many.
     #[error("{0} members: a cluster has 1 to {max}", max = limits::MEMBERS_MAX)]
     Members(usize),
-    /// Two members have one id.
+    /// Duplicate member id.
     #[error("two members have the id {0}: was a data folder copied? Give one of them a fresh one")]
     MemberTwice(MemberId),
-    /// Two members have one address.
+    /// Duplicate member address.
     #[error("two members have the address {0}: each must be reached by its own")]
     AddressTwice(String),
-    /// Out of bounds.
+    /// A member's weight is out of range.
     #[error("member {member} has weight {weight}: it must be 1 to {max}", max = limits::WEIGHT_MAX)]
     Weight {
         /// The member.
@@ -66,7 +66,7 @@ pub enum PlacementError {
         /// Its weight.
         weight: u16,
     },
-    /// The weights add up to too much.
+    /// The total weight exceeds the limit.
     #[error("the weights of all members add up to {0}, at most {max}: only their ratios count, so divide them all", max = limits::WEIGHTS_TOGETHER_MAX)]
     Weights(u32),
     /// A name, address or zone is too long, is empty where it must not be, or holds control characters.
@@ -76,9 +76,9 @@ pub enum PlacementError {
         what: &'static str,
         /// The member.
         member: MemberId,
-        /// Fewest bytes.
+        /// Minimum length (bytes).
         min: usize,
-        /// Most bytes.
+        /// Maximum length (bytes).
         max: usize,
     },
 }
@@ -103,7 +103,7 @@ impl Placement {
         let mut candidates = virtual_nodes::walks(&weighted, partitions);
         let owned = bounded_load::assign(&ids, &candidates, &spread, &bounds);
         for (row, owned) in candidates.chunks_mut(members.len()).zip(owned.chunks(members.len())) {
-            // A stable sort: owners to the front, both parts in the order of the walk.
+            // A stable sort moves the owners to the front and keeps both groups in ring order.
             row.sort_by_key(|member| !owned[member.place()]);
         }
         Ok(Placement { cluster, secret, partitions, replicas, members, owners: spread.owners, candidates, shares })
@@ -114,7 +114,7 @@ impl Placement {
         self.cluster
     }
 
-    /// What seals contexts and keys the sums of the tries; known to members only.
+    /// The key for signing contexts and for Merkle hashes. Known only to members.
     pub fn secret(&self) -> &[u8; 16] {
         &self.secret
     }
@@ -129,17 +129,17 @@ impl Placement {
         (0..self.partitions).map(PartitionId)
     }
 
-    /// Owners of each partition: N, or the number of members if they are fewer.
+    /// Owners per partition: N, or the member count if that is lower.
     pub fn replicas(&self) -> u8 {
         self.owners as u8
     }
 
-    /// N as the cluster was formed with it, however many members there are.
+    /// The configured N, regardless of the member count.
     pub fn replicas_wanted(&self) -> u8 {
         self.replicas
     }
 
-    /// All members, by id; a [`MemberIndex`] is a place in this slice.
+    /// All members, sorted by id. A [`MemberIndex`] indexes this slice.
     pub fn members(&self) -> &[Founder] {
         &self.members
     }
@@ -151,7 +151,7 @@ impl Placement {
         &self.members[member.place()]
     }
 
-    /// The index of a member, if it is one.
+    /// The index of a member, or `None` for an unknown id.
     pub fn index_of(&self, member: MemberId) -> Option<MemberIndex> {
         self.members.binary_search_by_key(&member, |known| known.member).ok().map(|place| MemberIndex(place as u16))
     }
@@ -161,25 +161,25 @@ impl Placement {
         partition::partition_of(key, self.partitions)
     }
 
-    /// Who keeps a partition, in the order of its walk: [`replicas`](Placement::replicas) distinct members, spread over the zones as evenly as
-    /// can be.
+    /// A partition's owners in ring order: [`replicas`](Placement::replicas) distinct members, spread across zones as evenly as
+    /// possible.
     ///
-    /// Requires: the partition is one of this cluster.
+    /// Panics if the partition is out of range.
     pub fn owners(&self, partition: PartitionId) -> &[MemberIndex] {
         &self.candidates(partition)[..self.owners]
     }
 
-    /// The members that take writes for owners that are down, in order: all others, in the order of the walk.
+    /// The fallback nodes, which accept writes for owners that are down: all non-owners, in ring order.
     ///
-    /// Requires: the partition is one of this cluster.
+    /// Panics if the partition is out of range.
     pub fn stand_ins(&self, partition: PartitionId) -> &[MemberIndex] {
         let owners = self.owners - usize::from(is_broken(Rule::StandInOwner));
         &self.candidates(partition)[owners..]
     }
 
-    /// The preference list: the owners, then the stand-ins; every member once.
+    /// The preference list: the owners, then the fallback nodes. Every member appears once.
     ///
-    /// Requires: the partition is one of this cluster.
+    /// Panics if the partition is out of range.
     pub fn candidates(&self, partition: PartitionId) -> &[MemberIndex] {
         assert!(partition.0 < self.partitions, "partition {partition} of {}", self.partitions);
         &self.candidates[usize::from(partition.0) * self.members.len()..][..self.members.len()]
@@ -190,7 +190,7 @@ impl Placement {
         self.owners(partition).contains(&member)
     }
 
-    /// The partitions that a member owns, in order. Looks at all owners of all partitions.
+    /// The partitions that a member owns, in order. Scans the owners of all partitions.
     pub fn partitions_of(&self, member: MemberIndex) -> impl Iterator<Item = PartitionId> + '_ {
         self.partition_ids().filter(move |&partition| self.is_owner(member, partition))
     }
@@ -202,7 +202,7 @@ impl Placement {
 }
 
 impl fmt::Debug for Placement {
-    /// Short, and without the secret.
+    /// Omits the secret and the large tables.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Placement")
             .field("cluster", &self.cluster)
@@ -213,10 +213,10 @@ impl fmt::Debug for Placement {
     }
 }
 
-/// The forming of the cluster, if the whole list makes sense. Does not work out who owns what, which takes a walk round the ring.
+/// Validates the whole list and returns its `Change::Formed`, without the cost of computing the placement.
 ///
 /// # Errors
-/// Those of [`Placement::from_changes`]: a list that passes here has a placement.
+/// The same as [`Placement::from_changes`], which succeeds for any list that passes here.
 pub fn checked(changes: &[Change]) -> Result<&Change, PlacementError> {
     let (first, later) = changes.split_first().ok_or(PlacementError::NotFormed)?;
     let Change::Formed { partitions, replicas, placement_rule, founders, .. } = first;
@@ -252,7 +252,7 @@ fn check_members(members: &[Founder]) -> Result<(), PlacementError> {
         weights += u32::from(weight);
         check_text("name", member, name, 1, limits::MEMBER_NAME_BYTES_MAX)?;
         check_text("address", member, address, 1, limits::MEMBER_ADDRESS_BYTES_MAX)?;
-        // No zone said: all that say none share one.
+        // The zone may be empty. All members without a zone share one.
         check_text("zone", member, zone, 0, limits::ZONE_BYTES_MAX)?;
         if !addresses.insert(address) {
             return Err(PlacementError::AddressTwice(address.clone()));

@@ -1,25 +1,25 @@
-//! What each member ought to own: its fair share by weight, as far as distinct owners and distinct zones allow.
+//! Each member's fair share of partitions: proportional to weight, subject to distinct owners and distinct zones.
 
 use super::Founder;
 use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
 
-/// One slot (one partition at one owner) in the fixed-point units of shares: whole numbers, so that every machine gets the same.
+/// One slot (one replica of one partition) in fixed point. Integer arithmetic gives the same shares on every machine.
 pub(super) const SLOT: u64 = 1 << 16;
 
-/// How owners spread over zones: of each zone a partition has `least` to `most` owners.
+/// Zone constraints: a partition has `least` to `most` owners in each zone.
 ///
-/// As even as can be: a zone gives a further owner only when every other zone that still has members gives as many. So the loss of a
-/// zone takes as few replicas of a partition as possible, and there are N distinct zones whenever there are N zones.
+/// A zone gets another owner only when every other zone with spare members has as many. This minimizes the replicas lost with a
+/// zone, and uses N distinct zones whenever N exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Spread {
-    /// The number of the zone of each member, by member index.
+    /// Zone index by member index.
     pub zone_of: Vec<usize>,
-    /// Fewest owners of one partition in each zone.
+    /// Minimum owners per partition in each zone.
     pub least: Vec<usize>,
-    /// Most owners of one partition in each zone: `least`, or one more.
+    /// Maximum owners per partition in each zone: `least`, or one more.
     pub most: Vec<usize>,
-    /// Owners of each partition: N, or all members if they are fewer.
+    /// Owners per partition: N, or the member count if that is lower.
     pub owners: usize,
 }
 
@@ -34,17 +34,16 @@ impl Spread {
 
         let owners = replicas.min(members.len());
         let of_each = |level: usize| sizes.iter().map(|&size| size.min(level)).collect::<Vec<usize>>();
-        // The number of owners that every zone with enough members surely gives.
+        // The number of owners guaranteed to every zone with enough members.
         let level = (0..=owners).rev().find(|&level| of_each(level).iter().sum::<usize>() <= owners).expect("level 0 always fits");
         Spread { zone_of, least: of_each(level), most: of_each(level + 1), owners }
     }
 }
 
-/// The fair share of each member in units of 1/[`SLOT`] of a slot, by member index; together `spread.owners` × `partitions` slots
-/// (less some rounding).
+/// Fair shares by member index, in units of 1/[`SLOT`] of a slot. They total `spread.owners` × `partitions` slots, less rounding.
 ///
-/// By weight, except where that cannot be: no member owns a partition twice, and no zone gives fewer or more owners than the spread says.
-/// What one cannot take the others share by weight (water-filling, between the zones and then within each).
+/// Shares are proportional to weight, except that no member owns a partition twice and every zone stays within `spread`. Any excess
+/// is redistributed by weight (water-filling across zones, then within each).
 pub(super) fn fair_shares(members: &[Founder], spread: &Spread, partitions: u16) -> Vec<u64> {
     let whole = u64::from(partitions) * SLOT;
     let at = |level: u64, member: usize| (level.saturating_mul(u64::from(members[member].weight)) / SLOT).min(whole);
@@ -65,7 +64,7 @@ pub(super) fn fair_shares(members: &[Founder], spread: &Spread, partitions: u16)
     shares
 }
 
-/// The highest water level that still `fits`, by halving. At level `whole` × SLOT even a member of weight 1 owns every partition.
+/// Binary search for the highest water level that `fits`. At level `whole` × `SLOT` even a member of weight 1 owns every partition.
 fn highest(whole: u64, fits: impl Fn(u64) -> bool) -> u64 {
     let (mut low, mut high) = (0, whole * SLOT);
     while low < high {
@@ -79,24 +78,24 @@ fn highest(whole: u64, fits: impl Fn(u64) -> bool) -> u64 {
     low
 }
 
-/// How much of its bound the fair share of a member is, in thousandths: 95 % (so it may own some 5 % more than its share) while there are
-/// 150 slots (Q·N) for each member, and on a slope to 90 % at 120 and below.
+/// The ratio of a member's fair share to its load bound, in thousandths. It is 95% with at least 150 slots (Q·N) per member,
+/// allowing about 5% overload, and falls linearly to 90% at 120 slots and below.
 ///
-/// With fewer slots chance weighs more: each change of the members then shifts the natural loads by more than 5 % can hold, and
-/// what is pushed to and fro would exceed what has to move. On a slope, so that one further member never loosens all bounds at once.
+/// With few slots, a membership change shifts the unbounded loads by more than 5%, and a tight bound would move more data than the
+/// change itself requires. The ramp keeps one additional member from loosening all bounds at once.
 fn tightness(members: usize, owners: usize, partitions: u16) -> u64 {
     let slots_tenfold = 10 * u64::from(partitions) * owners as u64 / members as u64;
     950 - 1_500u64.saturating_sub(slots_tenfold).min(300) * 50 / 300
 }
 
-/// The most slots that each member may own, by index: its fair share and some 5 %, but always a slot more than its share in whole
-/// slots, since with few partitions a tighter bound would leave nowhere to go; never more than all partitions.
+/// Each member's maximum slot count, by index: its fair share plus about 5%, capped at the partition count. The bound is at least
+/// the rounded-down share plus two, since with few partitions a tighter one would leave no spare capacity.
 pub(super) fn bounds(members: &[Founder], shares: &[u64], spread: &Spread, partitions: u16) -> Vec<u32> {
     let tightness = tightness(members.len(), spread.owners, partitions);
     let bound = |(member, &share): (&Founder, &u64)| {
         // A hundredth of a slot makes up for the rounding of shares.
         let share = share + SLOT / 100;
-        // Each member rounds down at a point of its own: else one further peer would lower the bounds of all members by a whole slot at once.
+        // Each member has its own rounding offset. Otherwise adding a peer could lower all bounds by a whole slot at once.
         let fraction = XxHash3_64::oneshot(&member.member.0.to_le_bytes()) % SLOT;
         let bound = (share * 1_000 / tightness).saturating_sub(fraction) / SLOT;
         bound.max(share / SLOT + 2).min(u64::from(partitions)) as u32

@@ -1,10 +1,13 @@
-//! The ring of virtual nodes, and the walk round it from each partition (Dynamo, SOSP 2007, §4.2 and §4.3).
+//! The ring of virtual nodes, and the ring walk from each partition (Dynamo, SOSP 2007, §4.2 and §4.3).
 //!
-//! The ring is that of the crate `consistent_hash_ring`. Left alone it hashes a node once and then hashes the hash again
-//! for each further virtual node, and an insert into its sorted vector moves what lies behind. So each virtual node is a node of
-//! its own here: it then sits exactly at [`VirtualNode::position`], a value that any language can compute, and inserting them in the
-//! order of their positions only ever appends. The crate's `replicas()` hashes again for every replica, which is not the walk of the paper;
-//! the walk is rebuilt from `resident_ranges()`. A node of weight 0 would make its iterator loop for ever: ours all have weight 1.
+//! Built on the `consistent_hash_ring` crate, with these adjustments:
+//!
+//! * The crate derives virtual nodes by repeated rehashing, and each insert shifts its sorted vector. So every virtual node is
+//!   added as a separate node. It then sits exactly at [`VirtualNode::position`], which any language can compute, and inserting in
+//!   position order only appends.
+//! * The crate's `replicas()` rehashes for each replica, unlike the paper's walk. The walk is built from `resident_ranges()`
+//!   instead.
+//! * A node of weight 0 would make the crate's iterator loop forever. All nodes here have weight 1.
 
 use super::partition::{self, PartitionId};
 use super::{MemberId, MemberIndex};
@@ -13,7 +16,7 @@ use consistent_hash_ring::{Ring, RingBuilder};
 use std::hash::{BuildHasher, Hash, Hasher};
 use twox_hash::XxHash3_64;
 
-/// One of the points that stand for a member on the ring.
+/// One of a member's points on the ring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct VirtualNode {
     id: MemberId,
@@ -22,14 +25,14 @@ struct VirtualNode {
 }
 
 impl VirtualNode {
-    /// Where it sits: xxh3-64, seed 0, of the member's id (16 bytes, little-endian) and the index (4 bytes, little-endian).
+    /// xxh3-64, seed 0, of the member id (16 bytes, little-endian) and the index (4 bytes, little-endian).
     fn position(&self) -> u64 {
         Xxh3.hash_one(self)
     }
 }
 
 impl Hash for VirtualNode {
-    // `member` stays out: it follows from `id`, and the same id must sit at the same place in every list of members.
+    // `member` is excluded: it derives from `id`, and positions must not depend on the member list.
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write(&self.id.0.to_le_bytes());
         state.write(&self.index.to_le_bytes());
@@ -40,7 +43,7 @@ impl Hash for VirtualNode {
 #[derive(Clone, Copy)]
 struct Xxh3;
 
-/// Gathers the bytes to hash: an id and an index at most.
+/// Buffers the bytes to hash: at most an id and an index.
 struct Gather {
     bytes: [u8; 20],
     length: usize,
@@ -55,7 +58,7 @@ impl BuildHasher for Xxh3 {
 
 impl Hasher for Gather {
     fn write(&mut self, bytes: &[u8]) {
-        // Nothing but a virtual node, or a position (which the crate hashes again), is hashed here.
+        // The input is always a virtual node or a position (which the crate rehashes), so it fits.
         self.bytes[self.length..self.length + bytes.len()].copy_from_slice(bytes);
         self.length += bytes.len();
     }
@@ -69,22 +72,23 @@ impl Hasher for Gather {
     }
 }
 
-/// For every partition all members in the order in which the walk from its position meets them first; flat, `members.len()` a partition.
+/// For each partition, all members in order of first appearance on the ring from its position. The result is flat, with
+/// `members.len()` entries per partition.
 ///
-/// Takes the members' ids and weights in the order of their indexes. The cost grows with virtual nodes + partitions × members.
+/// `members` holds ids and weights in member index order. The cost grows with virtual nodes + partitions × members.
 ///
 /// Requires: each weight is at least 1, ids are distinct, `partitions` is a power of two.
 pub(super) fn walks(members: &[(MemberId, u16)], partitions: u16) -> Vec<MemberIndex> {
     let ring = ring(members);
     let walk: Vec<(u64, MemberIndex)> = {
         let mut ends: Vec<_> = ring.resident_ranges().map(|range| (*range.keys().end(), range.node().member)).collect();
-        // The last range runs from the last virtual node to the end of the ring and belongs to the first: the wrap, no virtual node.
+        // The last range wraps around to the first virtual node, so its end is not a virtual node.
         ends.pop();
         ends
     };
 
-    // Walking backwards, the order in which members were last met is the order in which a walk forwards meets them first.
-    // Once round to fill that order, once more to read it at each partition.
+    // Most-recently-visited order on a backward walk equals first-visited order on a forward walk. One lap initializes that order,
+    // and a second reads it at each partition.
     let mut met = LastMet::new(members.len());
     walk.iter().rev().for_each(|&(_, member)| met.touch(member));
     let mut candidates = vec![MemberIndex(0); usize::from(partitions) * members.len()];
@@ -110,7 +114,7 @@ fn ring(members: &[(MemberId, u16)]) -> Ring<VirtualNode, Xxh3> {
             (node.position(), node)
         }));
     }
-    // Two at one position (never seen): the crate keeps the later one, so the order among them must be defined, too.
+    // On a position collision the crate keeps the later node, so ties need a deterministic order too.
     nodes.sort_unstable_by_key(|&(position, node)| (position, node.id, node.index));
     let mut ring = RingBuilder::new(Xxh3).vnodes(1).build();
     for (_, node) in nodes {
@@ -119,15 +123,14 @@ fn ring(members: &[(MemberId, u16)]) -> Ring<VirtualNode, Xxh3> {
     ring
 }
 
-/// Members by when they were last touched, the latest first: a doubly linked list in two vectors, so that a touch costs the same
-/// however many there are.
+/// Members in most-recently-touched order. A doubly linked list stored in two vectors makes `touch` O(1).
 struct LastMet {
     next: Vec<u16>,
     previous: Vec<u16>,
 }
 
 impl LastMet {
-    /// The list is a circle through one more place, number `members`, that stands for both its ends.
+    /// The list is circular, with a sentinel at index `members`.
     fn new(members: usize) -> LastMet {
         assert!(members <= limits::MEMBERS_MAX);
         let around = members as u16 + 1;
@@ -172,7 +175,7 @@ mod tests {
         [1u16, 3, 1, 2, 1].iter().enumerate().map(|(i, &weight)| (MemberId(0x9e37_79b9 * (i as u128 + 1)), weight)).collect()
     }
 
-    /// The walk as the paper says it, without ring or list: from the position onwards, skipping members met before.
+    /// Reference implementation of the paper's walk: forward from the position, skipping members already visited.
     fn walk_by_definition(members: &[(MemberId, u16)], position: u64) -> Vec<MemberIndex> {
         let mut nodes = Vec::new();
         for (member, &(id, weight)) in members.iter().enumerate() {
@@ -194,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_walk_meets_members_as_the_paper_says() {
+    fn walk_matches_the_reference_implementation() {
         let members = members();
         for partitions in [1u16, 2, 64, 1024] {
             let walks = walks(&members, partitions);
@@ -206,12 +209,12 @@ mod tests {
     }
 
     #[test]
-    fn one_member_is_met_by_every_walk() {
+    fn sole_member_appears_in_every_walk() {
         assert_eq!(walks(&members()[..1], 4), vec![MemberIndex(0); 4]);
     }
 
     #[test]
-    fn a_virtual_node_sits_where_its_golden_value_says() {
+    fn virtual_node_positions_match_golden_values() {
         let node = |id: u128, index| VirtualNode { id: MemberId(id), index, member: MemberIndex(0) }.position();
         assert_eq!(
             [node(0, 0), node(1, 0), node(1, 127), node(u128::MAX, 8191)],
