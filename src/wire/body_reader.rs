@@ -1,5 +1,4 @@
-//! Bodies by hand, read: out of MessagePack arrays, without copying. For the kinds that are many; the few others go through
-//! serde (`positional`).
+//! Zero-copy MessagePack decoder for the frequent frame kinds. The others use serde (`positional`).
 
 use super::{Kind, WireError};
 use crate::message::{Attempt, Quorum, Retry, SyncMode};
@@ -9,17 +8,17 @@ use bytes::Bytes;
 use rmp::{Marker, decode};
 use smallvec::{Array, SmallVec};
 
-/// Reads MessagePack out of a body. Every read names the field, for the error. Nothing is allocated that the bytes at hand do
-/// not fill: a claimed length is held against what is left first. Integers may stand in any width.
+/// Decodes a MessagePack body. Each method takes a field name for error messages. Declared lengths are checked against the
+/// remaining input before allocating. Integers may have any width.
 pub(super) struct BodyReader<'a> {
     kind: Kind,
-    /// The frame that `rest` lies in: byte strings are slices of it.
+    /// The frame that contains `rest`. Decoded byte strings are slices of it.
     frame: &'a Bytes,
     rest: &'a [u8],
 }
 
 impl<'a> BodyReader<'a> {
-    /// Requires: `body` lies in `frame`.
+    /// `body` must be a slice of `frame`.
     #[inline]
     pub(super) fn new(kind: Kind, frame: &'a Bytes, body: &'a [u8]) -> BodyReader<'a> {
         BodyReader { kind, frame, rest: body }
@@ -30,15 +29,15 @@ impl<'a> BodyReader<'a> {
         WireError::Malformed { kind: self.kind, what: format!("{field}: {wrong}") }
     }
 
-    /// Enters an array of positional fields, of which `known` are known here; returns how many more a newer version has sent.
-    /// After the known ones: `skip` those.
+    /// Enters an array of at least `known` positional fields. Returns the number of extra fields from a newer version, which the
+    /// caller must `skip` after reading the known ones.
     #[inline(always)]
     pub(super) fn fields(&mut self, field: &str, known: u32) -> Result<u32, WireError> {
         let sent = self.array_length().ok_or_else(|| self.malformed(field, "an array should stand here"))?;
         sent.checked_sub(known).ok_or_else(|| self.malformed(field, &format!("{sent} fields where {known} are needed")))
     }
 
-    /// Steps over values of any shape, without recursion: nesting costs no stack.
+    /// Skips values of any type. Does not recurse, so deep nesting cannot overflow the stack.
     #[inline]
     pub(super) fn skip(&mut self, values: u32) -> Result<(), WireError> {
         if values == 0 {
@@ -48,7 +47,7 @@ impl<'a> BodyReader<'a> {
         Ok(())
     }
 
-    /// Steps over these bytes, if they come next.
+    /// Consumes `values` if the input starts with those bytes.
     #[inline]
     pub(super) fn passes(&mut self, values: &[u8]) -> bool {
         let rest = self.rest.strip_prefix(values);
@@ -56,7 +55,7 @@ impl<'a> BodyReader<'a> {
         rest.is_some()
     }
 
-    /// The bytes of the next value, which may be of any shape.
+    /// Returns the next value, of any type, still encoded.
     pub(super) fn value(&mut self, field: &str) -> Result<&'a [u8], WireError> {
         let after = skip_values(self.rest, 1).ok_or_else(|| self.malformed(field, "broken"))?;
         let value = &self.rest[..self.rest.len() - after.len()];
@@ -64,7 +63,7 @@ impl<'a> BodyReader<'a> {
         Ok(value)
     }
 
-    /// The body must be read to its end.
+    /// Fails if there are trailing bytes.
     #[inline]
     pub(super) fn finish(self) -> Result<(), WireError> {
         match self.rest.len() {
@@ -73,7 +72,7 @@ impl<'a> BodyReader<'a> {
         }
     }
 
-    /// The length of an array. The short form is the frequent one; the others cost a call.
+    /// Reads an array length, with a fast path for the short form.
     #[inline]
     fn array_length(&mut self) -> Option<u32> {
         match *self.rest {
@@ -85,7 +84,7 @@ impl<'a> BodyReader<'a> {
         }
     }
 
-    /// A whole number; the forms that we write are read at once.
+    /// Reads an unsigned integer, with fast paths for the common encodings.
     #[inline(always)]
     fn integer(&mut self) -> Option<u64> {
         match *self.rest {
@@ -105,7 +104,6 @@ impl<'a> BodyReader<'a> {
         }
     }
 
-    /// The length of a byte string.
     #[inline]
     fn byte_length(&mut self) -> Option<u32> {
         match *self.rest {
@@ -117,19 +115,18 @@ impl<'a> BodyReader<'a> {
         }
     }
 
-    /// A whole number that fits `T`.
+    /// Reads an unsigned integer that must fit `T`.
     #[inline(always)]
     pub(super) fn number<T: TryFrom<u64>>(&mut self, field: &str) -> Result<T, WireError> {
         let number = self.integer().ok_or_else(|| self.malformed(field, "a number from 0 up should stand here"))?;
         T::try_from(number).map_err(|_| self.malformed(field, &format!("{number} is out of range")))
     }
 
-    /// A whole number that fits an `i64`.
     pub(super) fn signed(&mut self, field: &str) -> Result<i64, WireError> {
         decode::read_int(&mut self.rest).map_err(|_| self.malformed(field, "a whole number of 64 bits should stand here"))
     }
 
-    /// Nil, where there is nothing to say.
+    /// Expects nil.
     pub(super) fn nothing(&mut self, field: &str) -> Result<(), WireError> {
         match self.rest.split_first() {
             Some((&first, rest)) if first == Marker::Null.to_u8() => {
@@ -183,7 +180,7 @@ impl<'a> BodyReader<'a> {
         }
     }
 
-    /// A list. `item_bytes_min` is what an item takes at the least: a claimed length beyond what is left is refused unallocated.
+    /// Reads a list. `item_bytes_min` is the smallest encoded item size, used to reject an impossible length before allocating.
     #[inline]
     pub(super) fn list<T>(
         &mut self,
@@ -199,7 +196,7 @@ impl<'a> BodyReader<'a> {
         Ok(list)
     }
 
-    /// A list of mostly a few: the same, without memory of its own for those.
+    /// Like `list`, but stores short lists inline.
     #[inline]
     pub(super) fn few<A: Array>(
         &mut self,
@@ -277,8 +274,8 @@ impl<'a> BodyReader<'a> {
     }
 }
 
-/// What is left behind the first `values` values of any shape, or none if they are broken or do not end within `bytes`.
-/// A count of values that are still to come takes the place of recursion; each takes a byte at least, which bounds it.
+/// Returns the input after the first `values` values, or `None` if they are malformed or truncated. A count of pending values
+/// replaces recursion; it is bounded because each value takes at least one byte.
 pub(super) fn skip_values(mut bytes: &[u8], values: u64) -> Option<&[u8]> {
     let mut to_come = values;
     while to_come > 0 {
@@ -288,7 +285,7 @@ pub(super) fn skip_values(mut bytes: &[u8], values: u64) -> Option<&[u8]> {
         to_come -= 1;
         let (&mark, rest) = bytes.split_first()?;
         bytes = rest;
-        // How many bytes a length field has, what it counts, and what stands besides.
+        // Width of the length field, values and bytes per unit of length, and fixed extra bytes.
         let (length_bytes, values_per, bytes_per, more) = match Marker::from_u8(mark) {
             Marker::FixPos(_) | Marker::FixNeg(_) | Marker::Null | Marker::True | Marker::False => (0, 0, 0, 0),
             Marker::U8 | Marker::I8 => (0, 0, 0, 1),
@@ -329,7 +326,7 @@ pub(super) fn skip_values(mut bytes: &[u8], values: u64) -> Option<&[u8]> {
     Some(bytes)
 }
 
-/// The way back; none if the first number is no mode. The second counts only for an interval.
+/// Inverse of `sync_to_wire`; `None` for an unknown mode. `every_ms` applies only to the interval mode.
 pub(super) fn sync_from_wire(number: u8, every_ms: u32) -> Option<SyncMode> {
     match number {
         0 => Some(SyncMode::Always),

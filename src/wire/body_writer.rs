@@ -1,5 +1,4 @@
-//! Bodies by hand, written: MessagePack arrays straight into the send buffer. For the kinds that are many; the few others go through
-//! serde (`positional`).
+//! MessagePack encoder for the frequent frame kinds, writing directly to the send buffer. The others use serde (`positional`).
 
 use crate::message::{Attempt, Quorum, Retry, SyncMode};
 use crate::ring::MemberId;
@@ -7,14 +6,13 @@ use crate::vclock::Dot;
 use bytes::{BufMut, BytesMut};
 use rmp::Marker;
 
-/// Bytes of a dot at most: the array's mark and two integers. Estimates only.
+/// Maximum encoded size of a dot: an array marker and two integers. Used only for estimates.
 pub(super) const DOT_BYTES: usize = 19;
 
-/// Bytes that are gathered before they are put into the send buffer: that one has a price for each call, not for each byte.
+/// Size of the staging buffer, which amortises the per-call cost of appending to the send buffer.
 const GATHERED_BYTES: usize = 256;
 
-/// Writes MessagePack into a send buffer, which grows as needed: so nothing here can fail. Integers and lengths stand in the
-/// shortest form.
+/// Encodes MessagePack into a growable send buffer, so it cannot fail. Integers and lengths use their shortest form.
 pub(super) struct BodyWriter<'a> {
     out: &'a mut BytesMut,
     gathered: [u8; GATHERED_BYTES],
@@ -22,7 +20,7 @@ pub(super) struct BodyWriter<'a> {
 }
 
 impl BodyWriter<'_> {
-    /// Writes what `write` says.
+    /// Runs `write` and flushes its output to `out`.
     #[inline]
     pub(super) fn write(out: &mut BytesMut, write: impl FnOnce(&mut BodyWriter<'_>)) {
         let mut body = BodyWriter { out, gathered: [0; GATHERED_BYTES], used: 0 };
@@ -35,7 +33,6 @@ impl BodyWriter<'_> {
         self.used = 0;
     }
 
-    /// A few bytes.
     #[inline]
     fn put<const N: usize>(&mut self, bytes: [u8; N]) {
         if self.used + N > GATHERED_BYTES {
@@ -45,7 +42,6 @@ impl BodyWriter<'_> {
         self.used += N;
     }
 
-    /// Any number of bytes.
     #[inline]
     fn put_all(&mut self, bytes: &[u8]) {
         if self.used + bytes.len() > GATHERED_BYTES {
@@ -57,7 +53,7 @@ impl BodyWriter<'_> {
         }
     }
 
-    /// A mark and a number of that many bytes behind it.
+    /// Appends a marker and an `N`-byte number. `M` must be `N + 1`.
     #[inline]
     fn put_marked<const N: usize, const M: usize>(&mut self, mark: Marker, number: [u8; N]) {
         let mut bytes = [0; M];
@@ -93,7 +89,6 @@ impl BodyWriter<'_> {
         }
     }
 
-    /// A number that may be negative.
     pub(super) fn signed(&mut self, number: i64) {
         match number {
             -32..0 => self.put([Marker::FixNeg(number as i8).to_u8()]),
@@ -198,12 +193,12 @@ impl BodyWriter<'_> {
     }
 }
 
-/// What does not fit a frame does not come here.
+/// Callers pass only lengths that fit a frame.
 fn length_u32(length: usize) -> u32 {
     u32::try_from(length).expect("what fits a frame has a length that fits a u32")
 }
 
-/// A sync mode as two numbers.
+/// Encodes a sync mode as (mode number, interval in milliseconds).
 pub(super) fn sync_to_wire(sync: SyncMode) -> (u8, u32) {
     match sync {
         SyncMode::Always => (0, 0),

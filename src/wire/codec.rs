@@ -1,4 +1,4 @@
-//! The codec for `tokio_util`: frames out of a stream, and everything that can be said into one.
+//! A `tokio_util` codec for the native protocol.
 
 use super::{Frame, Hello, WireError, encode_hello, encode_message, encode_reply, encode_request, take_frame};
 use crate::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
@@ -6,19 +6,19 @@ use crate::message::{Message, Reply, Request};
 use bytes::BytesMut;
 use tokio_util::codec::{Decoder, Encoder};
 
-/// Cuts a stream into frames, and writes frames into one.
+/// Splits a stream into frames, and encodes hellos, requests, responses and peer messages.
 #[derive(Clone, Debug)]
 pub struct FrameCodec {
     frame_bytes_max: usize,
 }
 
 impl FrameCodec {
-    /// A codec for a new connection: frames are short until the other side's hello has been accepted.
+    /// A codec for a new connection. It accepts only small frames until [`FrameCodec::accept_hello`].
     pub fn new() -> FrameCodec {
         FrameCodec { frame_bytes_max: FRAME_BYTES_BEFORE_HELLO_MAX }
     }
 
-    /// The other side's hello (and its proof, where one is asked for) has been accepted: frames may be long now.
+    /// Raises the frame size limit. Call after accepting the other side's hello and, if required, its proof.
     pub fn accept_hello(&mut self) {
         self.frame_bytes_max = FRAME_BYTES_MAX;
     }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stranger_gets_short_frames_only_and_the_error_says_both_numbers() {
+    fn the_frame_limit_is_lower_before_the_handshake() {
         let claim = (FRAME_BYTES_BEFORE_HELLO_MAX as u32 - 4 + 1).to_be_bytes();
         let mut codec = FrameCodec::new();
         let mut buffer = BytesMut::from(&claim[..]);

@@ -1,4 +1,4 @@
-//! The messages of a pull as frames. The frame's id is the pull. They are many and small, so what stands in them in rows is packed
+//! Encoding of anti-entropy messages. The frame ID is the pull ID. These messages are small and frequent, so their lists are packed
 //! into byte strings (`front_coded`).
 
 use super::body_reader::BodyReader;
@@ -12,9 +12,9 @@ use crate::message::{
 use crate::vclock::{Seen, decode_seen, encode_seen};
 use bytes::{Bytes, BytesMut};
 
-/// A step of `Walked` lists keys; without it, it has sums.
+/// Step flag: the step lists keys instead of Merkle hashes.
 const KEYS: u8 = 1;
-/// The sums begin with the hash of a key that is the prefix itself.
+/// Step flag: the Merkle hashes are preceded by the hash of the key equal to the prefix.
 const OWN: u8 = 2;
 
 pub(super) fn kind_of(comparing: &Comparing) -> Kind {
@@ -91,7 +91,7 @@ pub(super) fn write_body(comparing: &Comparing, out: &mut BytesMut) {
     });
 }
 
-/// Reads one of these messages; none if the contents are of another kind.
+/// Decodes an anti-entropy message; `None` for any other frame kind.
 pub(super) fn read(pull: OperationId, contents: &Contents<'_>) -> Result<Option<Comparing>, WireError> {
     let kind = contents.kind;
     Ok(Some(match kind {
@@ -175,7 +175,7 @@ fn read_context(kind: Kind, body: &mut BodyReader<'_>) -> Result<KeyContext, Wir
     Ok(context)
 }
 
-/// A step: flags, the half bytes beyond the prefix, and sums or keys.
+/// Encodes a step as flags, the nibbles that extend the prefix, and either Merkle hashes or keys.
 fn write_step(out: &mut BodyWriter<'_>, step: &Step) {
     let (mut longer, mut data) = (Vec::new(), Vec::with_capacity(step.bytes_about()));
     let flags = match step {

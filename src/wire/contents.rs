@@ -1,11 +1,11 @@
-//! What a frame contains: a kind, a body, a payload. A forwarded request or reply has them too, inside another frame.
+//! The kind, body and payload of a frame, or of a forwarded request or response nested in one.
 
 use super::body_reader::BodyReader;
 use super::{Frame, Kind, WireError, positional};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-/// The parts of a request, a reply or a message as they lie in a frame.
+/// A borrowed view of an encoded request, response or peer message.
 #[derive(Clone, Copy)]
 pub(super) struct Contents<'a> {
     pub(super) kind: Kind,
@@ -15,7 +15,7 @@ pub(super) struct Contents<'a> {
 }
 
 impl<'a> Contents<'a> {
-    /// Those of a whole frame. `expected` says for an error what should stand here.
+    /// The contents of a whole frame. `expected` describes the acceptable kinds, for error messages.
     #[inline]
     pub(super) fn of(frame: &'a Frame, expected: &'static str) -> Result<Contents<'a>, WireError> {
         let kind = kind(frame.kind(), expected)?;
@@ -24,7 +24,7 @@ impl<'a> Contents<'a> {
         Ok(Contents { kind, frame: whole, body, payload })
     }
 
-    /// Those of what this one wraps: a kind and a body inside this body; the payload is that of the frame.
+    /// The contents of a nested message. Its kind and body are inside this body, and it shares the frame's payload.
     pub(super) fn wrapped(&self, expected: &'static str) -> Result<Contents<'a>, WireError> {
         let mut reader = BodyReader::new(self.kind, self.frame, self.body);
         let extra = reader.fields("wrapped", 2)?;
@@ -35,7 +35,7 @@ impl<'a> Contents<'a> {
         Ok(Contents { kind: kind(number, expected)?, body, ..*self })
     }
 
-    /// Reads the body's array by hand: `known` fields, and what a newer version has appended is stepped over.
+    /// Decodes the body's first `known` fields with `read` and skips any that a newer version appended.
     #[inline]
     pub(super) fn read<T>(
         &self,
@@ -50,7 +50,7 @@ impl<'a> Contents<'a> {
         Ok(value)
     }
 
-    /// Reads the body's array by hand, of a kind that has no payload.
+    /// Like `read`, for kinds that must have no payload.
     #[inline]
     pub(super) fn read_alone<T>(
         &self,
@@ -61,7 +61,7 @@ impl<'a> Contents<'a> {
         self.read(known, read)
     }
 
-    /// Reads the body by serde. These kinds have no payload.
+    /// Decodes the body with serde. These kinds have no payload.
     pub(super) fn read_positional<T: DeserializeOwned>(&self) -> Result<T, WireError> {
         self.no_payload()?;
         positional::read(self.kind, self.body)
@@ -73,7 +73,7 @@ impl<'a> Contents<'a> {
         self.frame.slice_ref(self.payload)
     }
 
-    /// There must be no payload.
+    /// Fails if there is a payload.
     #[inline]
     pub(super) fn no_payload(&self) -> Result<(), WireError> {
         match self.payload.len() {
@@ -82,7 +82,7 @@ impl<'a> Contents<'a> {
         }
     }
 
-    /// For a kind that may not stand here.
+    /// The error for a kind that is not allowed here.
     #[cold]
     pub(super) fn unexpected(&self, expected: &'static str) -> WireError {
         WireError::UnknownKind { number: self.kind as u8, expected }

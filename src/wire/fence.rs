@@ -1,4 +1,4 @@
-//! Promises to refuse what starts that are over have said, as frames.
+//! Encoding of fence and orphaned-actor messages.
 
 use super::positional;
 use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, OperationId};

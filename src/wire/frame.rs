@@ -1,4 +1,4 @@
-//! Frames: what stands on the wire.
+//! Frame layout.
 //!
 //! ```text
 //! 0        4      5                13                17            17 + body
@@ -12,14 +12,14 @@ use super::WireError;
 use crate::limits::FRAME_BYTES_MAX;
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// The length field.
+/// Size of the length field.
 pub(super) const LENGTH_BYTES: usize = 4;
-/// Everything before the body.
+/// Size of the header, including the length field.
 pub(super) const HEADER_BYTES: usize = 17;
 
-/// One frame, as it was received. Its body and payload are slices of the receive buffer.
+/// A received frame. Its body and payload are slices of the receive buffer.
 ///
-/// They keep the whole buffer that they were received in alive: whoever keeps a key or a value beyond the request copies it.
+/// Each slice keeps that whole buffer alive, so copy any key or value that outlives the request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Frame {
     kind: u8,
@@ -31,7 +31,7 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// The number of its kind, which may be one that we do not know.
+    /// The kind number, which may be unknown to this version.
     pub fn kind(&self) -> u8 {
         self.kind
     }
@@ -46,7 +46,7 @@ impl Frame {
         &self.bytes[HEADER_BYTES..self.body_end]
     }
 
-    /// What stands raw behind the body, without copying it.
+    /// The raw bytes after the body, without copying.
     pub fn payload(&self) -> Bytes {
         self.bytes.slice(self.body_end..)
     }
@@ -57,19 +57,18 @@ impl Frame {
         self.bytes[HEADER_BYTES..].split_at(self.body_end - HEADER_BYTES)
     }
 
-    /// The whole frame as it stood on the wire.
+    /// The whole encoded frame.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 }
 
-/// Takes the first frame out of a receive buffer, if all of it has arrived. `max` bounds the whole frame, in bytes.
+/// Removes the first frame from a receive buffer if it is complete. `max` limits the frame size, in bytes.
 ///
-/// Nothing is copied, and nothing is allocated for a frame that has not arrived: a length that somebody merely claims must not
-/// cost memory. The buffer grows with what was really received.
+/// Copies nothing and reserves no space for an incomplete frame, so a declared length alone cannot consume memory.
 ///
 /// # Errors
-/// `FrameTooLarge` and `BrokenHeader`, as soon as the header shows it. The buffer is left as it is; the stream cannot go on.
+/// `FrameTooLarge` or `BrokenHeader`, as soon as the header reveals it. The buffer is unchanged and the stream is unusable.
 #[inline]
 pub fn take_frame(buffer: &mut BytesMut, max: usize) -> Result<Option<Frame>, WireError> {
     let Some(length) = buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
@@ -94,11 +93,11 @@ pub fn take_frame(buffer: &mut BytesMut, max: usize) -> Result<Option<Frame>, Wi
     Ok(Some(Frame { kind, id: u64::from_be_bytes(id), bytes: taken, body_end: HEADER_BYTES + body_bytes as usize }))
 }
 
-/// Appends a frame to a send buffer: reserves room once, writes the body straight into it, then the payload, and then the
-/// lengths into the header. `body_bytes` is about what the body will take.
+/// Appends a frame to a send buffer, encoding the body in place and filling in the header's lengths afterwards. `body_bytes` is an
+/// estimate, used to reserve space once.
 ///
 /// # Errors
-/// `FrameTooLarge`: the buffer is as it was.
+/// `FrameTooLarge`; the buffer's contents are unchanged.
 #[inline]
 pub(super) fn write_frame(
     out: &mut BytesMut,

@@ -1,4 +1,4 @@
-//! Rows of keys and of prefixes as byte strings: each says how much of the one before it begins with.
+//! Front coding of key and prefix lists: each item stores the length it shares with the previous one.
 //!
 //! ```text
 //! per key:     shared: short (bytes)       | rest: short (bytes)       | the rest
@@ -6,7 +6,7 @@
 //! short: one byte below 128, else two: 128 + its high seven bits, its low eight bits
 //! ```
 //!
-//! Two bytes may stand for a key of thousands, so what comes out is bounded as well as what goes in.
+//! A few bytes can expand to a key of thousands, so the decoded size is limited as well as the input.
 
 use super::body_reader::BodyReader;
 use super::body_writer::BodyWriter;
@@ -15,7 +15,7 @@ use crate::limits::{FRONT_CODED_BYTES_MAX, KEY_BYTES_MAX};
 use crate::message::Prefix;
 use bytes::Bytes;
 
-/// Bytes taken from the front, every bound checked.
+/// A bounds-checked cursor over a byte string.
 pub(super) struct Taker<'a> {
     kind: Kind,
     field: &'static str,
@@ -68,7 +68,6 @@ pub(super) fn put_short(out: &mut Vec<u8>, number: usize) {
     }
 }
 
-/// Writes keys.
 pub(super) fn write_keys(out: &mut BodyWriter<'_>, keys: &[Bytes]) {
     let mut coded = Vec::with_capacity(keys.iter().map(|key| key.len() + 2).sum());
     let mut before: &[u8] = &[];
@@ -82,7 +81,6 @@ pub(super) fn write_keys(out: &mut BodyWriter<'_>, keys: &[Bytes]) {
     out.bytes(&coded);
 }
 
-/// Reads keys.
 pub(super) fn read_keys(kind: Kind, field: &'static str, body: &mut BodyReader<'_>) -> Result<Vec<Bytes>, WireError> {
     let coded = body.bytes(field)?;
     let mut taker = Taker::new(kind, field, &coded);
@@ -100,7 +98,6 @@ pub(super) fn read_keys(kind: Kind, field: &'static str, body: &mut BodyReader<'
     Ok(keys)
 }
 
-/// Writes prefixes.
 pub(super) fn write_prefixes(out: &mut BodyWriter<'_>, prefixes: &[Prefix]) {
     let mut coded = Vec::with_capacity(prefixes.len() * 6);
     let mut before: Vec<u8> = Vec::new();
@@ -115,7 +112,6 @@ pub(super) fn write_prefixes(out: &mut BodyWriter<'_>, prefixes: &[Prefix]) {
     out.bytes(&coded);
 }
 
-/// Reads prefixes.
 pub(super) fn read_prefixes(kind: Kind, field: &'static str, body: &mut BodyReader<'_>) -> Result<Vec<Prefix>, WireError> {
     let coded = body.bytes(field)?;
     let mut taker = Taker::new(kind, field, &coded);
@@ -136,12 +132,12 @@ pub(super) fn read_prefixes(kind: Kind, field: &'static str, body: &mut BodyRead
     Ok(prefixes)
 }
 
-/// Appends half bytes, two in a byte.
+/// Appends nibbles, packed two per byte.
 pub(super) fn put_halves(out: &mut Vec<u8>, halves: &[u8]) {
     out.extend(halves.chunks(2).map(|pair| pair[0] << 4 | pair.get(1).copied().unwrap_or(0)));
 }
 
-/// Takes half bytes.
+/// Reads `count` packed nibbles.
 pub(super) fn take_halves(taker: &mut Taker<'_>, count: usize) -> Result<Vec<u8>, WireError> {
     let bytes = taker.take(count.div_ceil(2))?;
     let mut halves: Vec<u8> = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).collect();

@@ -1,4 +1,4 @@
-//! The gossip as frames. The frame's id is the number of the probe; 0 where there is none.
+//! Encoding of gossip messages. The frame ID is the probe ID, or 0 if there is none.
 
 use super::body_reader::BodyReader;
 use super::body_writer::BodyWriter;
@@ -10,13 +10,13 @@ use crate::limits::{ENDED_ACTORS_MAX, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTE
 use crate::message::{EndedActor, Gossip, MemberRecord, News, OperationId, Probe, Rank, Standing};
 use crate::vclock::{Actor, Start};
 
-/// The numbers of the kinds of news.
+/// Wire tags of the broadcast kinds.
 const RECORD: u8 = 0;
 const SUSPECT: u8 = 1;
 const DEAD: u8 = 2;
-/// Bytes of a standing at most.
+/// Maximum encoded size of a `Standing`.
 const STANDING_BYTES: usize = 46;
-/// What a body has besides its lists, at most.
+/// Maximum size of a body, excluding its lists.
 const FIXED_BYTES: usize = 48;
 
 pub(super) fn is_gossip(kind: Kind) -> bool {
@@ -37,7 +37,7 @@ pub(super) fn head(said: &Gossip) -> (Kind, OperationId) {
     (kind, OperationId(number))
 }
 
-/// About what the body takes.
+/// Estimated body size.
 pub(super) fn body_bytes(said: &Gossip) -> usize {
     let news_bytes = |news: &[News]| news.iter().map(News::bytes).sum::<usize>();
     let long = match said {
@@ -85,7 +85,7 @@ pub(super) fn write(said: &Gossip, out: &mut BodyWriter<'_>) {
     }
 }
 
-/// Reads a body. Requires: `is_gossip` of its kind.
+/// Decodes a body. Its kind must satisfy `is_gossip`.
 pub(super) fn read(number: u64, contents: &Contents<'_>) -> Result<Gossip, WireError> {
     Ok(match contents.kind {
         Kind::Probe => Gossip::Probe(contents.read_alone(3, |body| read_probe(number, body))?),
@@ -165,12 +165,12 @@ fn write_news(out: &mut BodyWriter<'_>, news: &News) {
 }
 
 fn read_all_news(body: &mut BodyReader<'_>) -> Result<Vec<News>, WireError> {
-    // The shortest kind takes more; so a list that is read takes no more than a few times the memory of its frame.
+    // Every broadcast is larger than this, so the decoded list takes at most a small multiple of the frame's size.
     body.list("news", MEMBER_BYTES, read_news)
 }
 
 fn read_news(body: &mut BodyReader<'_>) -> Result<News, WireError> {
-    // The number behind the length says how long it has to be.
+    // The required field count depends on the tag that follows the array length.
     let more = body.fields("news", 3)?;
     let kind = body.number("news")?;
     let member = body.member("news")?;

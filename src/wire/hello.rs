@@ -1,4 +1,4 @@
-//! Hellos: the first frame each way. Version first, so that peers of different age can at least say why they part.
+//! The hello, the first frame in each direction. Versions come first so that incompatible peers can still report the mismatch.
 
 use super::body_reader::BodyReader;
 use super::frame::write_frame;
@@ -11,10 +11,10 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Says that this is henge: a stray HTTP request or TLS hello is told apart from an old peer.
+/// Distinguishes an old peer from a stray HTTP request or TLS handshake.
 const MAGIC: &str = "HNGE";
 
-/// Versions of the protocol that a side speaks: from `min` to `max`.
+/// An inclusive range of supported protocol versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Versions {
     /// The oldest.
@@ -24,10 +24,10 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Those of this program.
+    /// The versions this build supports.
     pub const OURS: Versions = Versions { min: 1, max: 1 };
 
-    /// The version that both sides speak from here on: the newest that they have in common.
+    /// Negotiates the newest common version, if there is one.
     pub fn settle(self, theirs: Versions) -> Option<u16> {
         let newest = self.max.min(theirs.max);
         (newest >= self.min.max(theirs.min)).then_some(newest)
@@ -40,51 +40,52 @@ impl fmt::Display for Versions {
     }
 }
 
-/// Who speaks. The side that was dialled answers with its own, to clients too: so they learn member, start and cluster.
+/// Identifies one end of a connection. The acceptor responds with its own hello, from which clients too learn its member ID,
+/// generation and cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hello {
-    /// The versions of the protocol that it speaks.
+    /// The sender's supported protocol versions.
     pub versions: Versions,
-    /// True if it has a secret: then both sides must, and prove it before anything else is said.
+    /// Whether the sender has a shared secret. If so, both sides must prove knowledge of it before sending anything else.
     pub has_secret: bool,
-    /// 16 random bytes that make each proof one of its own connection. A client draws all of them for it; a peer draws the first
-    /// 8 at its start, so that two processes with copies of one folder can be told apart, and the others for the connection.
+    /// Random bytes that bind the proofs to this connection. A client draws all 16 per connection. A peer draws the last 8 per
+    /// connection and the first 8 at startup, to distinguish processes running on copies of one data directory.
     pub nonce: [u8; 16],
-    /// What it is.
+    /// Whether the sender is a client or a peer.
     pub role: Role,
 }
 
-/// What a speaker is.
+/// The role of a hello's sender.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Role {
     /// A client: sends requests.
     Client,
-    /// A peer. If it dialled, this is a link: messages flow both ways. If it was dialled by a client, it answers requests.
+    /// A peer. As the dialler, it opens a link that carries messages both ways. When dialled by a client, it serves requests.
     Peer(Identity),
 }
 
-/// Who a peer is: the wire's form of `peer::Introduction`.
+/// A peer's identity: the wire form of `peer::Introduction`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
-    /// Its cluster; none before it was formed.
+    /// Its cluster; `None` until the cluster is formed.
     pub cluster: Option<ClusterId>,
     /// Its permanent id.
     pub member: MemberId,
-    /// The id under which its store writes at present.
+    /// The actor its store currently writes as.
     pub actor: Actor,
-    /// The number of its present start.
+    /// Its current generation.
     pub start: Start,
-    /// The number of the start before, as its folder has it; 0 for a new one.
+    /// The previous generation recorded in its data directory; 0 for a new directory.
     pub previous: Start,
-    /// The starts before that one, as far as its folder has them: the newest first.
+    /// The recorded generations before `previous`, newest first.
     pub earlier: Vec<Start>,
-    /// Where others reach it: `host:port`.
+    /// Advertised address, as `host:port`.
     pub address: String,
-    /// What people call it.
+    /// Human-readable name.
     pub name: String,
 }
 
-/// Numbers of the roles.
+/// Wire values of the roles.
 const CLIENT: u8 = 1;
 const PEER: u8 = 2;
 
@@ -107,7 +108,7 @@ struct HelloBody {
 }
 
 impl Hello {
-    /// The body of its frame, byte by byte: what a proof is made over.
+    /// The encoded frame body, over which proofs are computed.
     pub fn body(&self) -> Bytes {
         let mut out = BytesMut::new();
         positional::write(&mut out, &HelloBody::from(self.clone()));
@@ -118,7 +119,7 @@ impl Hello {
 /// Appends a hello to a send buffer.
 ///
 /// # Errors
-/// `FrameTooLarge`: name or address are absurdly long (`limits::FRAME_BYTES_BEFORE_HELLO_MAX`); the buffer is as it was.
+/// `FrameTooLarge` if the name or address makes it exceed `limits::FRAME_BYTES_BEFORE_HELLO_MAX`; the buffer is unchanged.
 pub fn encode_hello(hello: &Hello, out: &mut BytesMut) -> Result<(), WireError> {
     let body = hello.body();
     if body.len() + super::frame::HEADER_BYTES > FRAME_BYTES_BEFORE_HELLO_MAX {
@@ -127,10 +128,11 @@ pub fn encode_hello(hello: &Hello, out: &mut BytesMut) -> Result<(), WireError> 
     write_frame(out, Kind::Hello, 0, body.len(), |out| out.extend_from_slice(&body), &[])
 }
 
-/// Reads a hello.
+/// Decodes a hello.
 ///
 /// # Errors
-/// `UnknownKind`: the first frame is no hello. `Version`: no version in common, whatever else the hello says. `Malformed`.
+/// `UnknownKind` if the frame is not a hello. `Version` if there is no common version, regardless of the remaining fields.
+/// `Malformed` if the body is invalid.
 pub fn decode_hello(frame: &Frame) -> Result<Hello, WireError> {
     if frame.kind() != Kind::Hello as u8 {
         return Err(WireError::UnknownKind { number: frame.kind(), expected: "hello, which comes first" });

@@ -1,9 +1,9 @@
-//! Kinds of frames: one number for each variant of every request, reply and message.
+//! Frame kinds: one number for each variant of every request, response and peer message.
 
-/// Declares the kinds once: the enum, its list, its names and the way back from a number.
+/// Generates the enum, its list of variants, their names and the lookup by number from one declaration.
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident = $number:literal,)*) => {
-        /// What a frame is. The numbers are the protocol: they never change their meaning, and are never used again.
+        /// The type of a frame. The numbers are part of the protocol and are never changed or reused.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         #[repr(u8)]
         pub enum Kind {
@@ -11,10 +11,10 @@ macro_rules! kinds {
         }
 
         impl Kind {
-            /// Every kind, in the order of the numbers.
+            /// Every kind, in numeric order.
             pub const ALL: &[Kind] = &[$(Kind::$name,)*];
 
-            /// The kind of this number, if there is one.
+            /// Looks up a kind by number.
             pub fn from_number(number: u8) -> Option<Kind> {
                 match number {
                     $($number => Some(Kind::$name),)*
@@ -22,7 +22,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// Its name, for people and for docs/protocol.md.
+            /// The name used in error messages and docs/protocol.md.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Kind::$name => stringify!($name),)*
@@ -33,9 +33,9 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// Who speaks; the first frame each way.
+    /// Identifies the sender; the first frame in each direction.
     Hello = 1,
-    /// That the speaker knows the secret.
+    /// Proves that the sender has the shared secret.
     Proof = 2,
     /// Why the connection is about to be closed.
     Refused = 3,

@@ -1,10 +1,10 @@
-//! Membership changes as bodies: a number for the kind of change, not its name.
+//! Encoding of membership changes, tagged by number rather than by variant name.
 
 use super::positional::Sixteen;
 use crate::ring::{Change, ClusterId, Founder};
 use serde::{Deserialize, Serialize};
 
-/// A change: its number, then what it says.
+/// A change, encoded as its tag followed by its fields.
 #[derive(Serialize, Deserialize)]
 #[serde(try_from = "NumberedChange", into = "NumberedChange")]
 pub(super) struct ChangeBody(pub(super) Change);
@@ -31,7 +31,7 @@ struct FormedBody {
     founders: Vec<Founder>,
 }
 
-/// The number of `Change::Formed`.
+/// The tag of `Change::Formed`.
 const FORMED: u8 = 1;
 
 impl From<ChangeBody> for NumberedChange {

@@ -1,10 +1,11 @@
-//! Frames and their codec: version first, bounded before anything is allocated. docs/protocol.md is the page for other languages.
+//! Framing and encoding of the native protocol, specified in docs/protocol.md. The version is negotiated first, and lengths are
+//! checked before allocating.
 //!
-//! A connection begins with a [`Hello`] each way, and proofs if there is a secret; then a client sends requests and gets replies
-//! under the same ids in any order, and peers send messages. Keys, contexts, values and entries that are read are slices of
-//! the receive buffer; what is written goes straight into the send buffer.
+//! A connection starts with a [`Hello`] in each direction, followed by proofs if there is a shared secret. A client then sends
+//! requests and receives responses in any order, matched by ID; peers exchange messages. Decoded keys, contexts, values and entries
+//! are slices of the receive buffer, and encoding writes directly to the send buffer.
 //!
-//! The frequent kinds are written and read by hand (`body_writer`, `body_reader`), the few others through serde (`positional`).
+//! Frequent kinds use a custom encoder and decoder (`body_writer`, `body_reader`); the rest use serde (`positional`).
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 

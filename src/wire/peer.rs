@@ -1,4 +1,4 @@
-//! Messages between peers as frames. The frame's id is the coordinator's operation.
+//! Encoding of peer-to-peer messages. The frame ID is the coordinator's operation ID.
 
 use super::body_reader::BodyReader;
 use super::body_writer::{BodyWriter, DOT_BYTES};
@@ -19,33 +19,33 @@ use serde::{Deserialize, Serialize};
 use smallvec::smallvec;
 use std::sync::Arc;
 
-/// Room for all that is small and of bounded size in the body of a frequent message.
+/// Space reserved for the small, bounded fields of a frequent message.
 const SMALL_FIELDS_BYTES: usize = 64;
-/// A partition and a sum, at most.
+/// Maximum encoded size of a partition and its Merkle hash.
 const SUM_BYTES: usize = 13;
-/// The fewest bytes that one of several writes takes: an entry has 25 and more.
+/// Minimum encoded size of one write in an `ApplyAll`. The entry alone takes at least 25 bytes.
 const WRITE_BYTES_MIN: usize = 32;
-/// What stands around key and entry of one of them, mostly.
+/// Typical overhead per write in an `ApplyAll`, excluding key and entry.
 const ENTRY_FIELDS_BYTES: usize = 8;
-/// From one operation to the next, mostly.
+/// Typical size of a delta-encoded operation ID.
 const STEP_BYTES: usize = 2;
-/// A member id as a byte string.
+/// Encoded size of a member ID.
 pub(super) const MEMBER_BYTES: usize = 18;
 
 /// Appends a message to a send buffer.
 ///
 /// # Errors
-/// `FrameTooLarge`: the message is over `limits::FRAME_BYTES_MAX`; the buffer is as it was.
+/// `FrameTooLarge` if it exceeds `limits::FRAME_BYTES_MAX`; the buffer's contents are unchanged.
 #[inline]
 pub fn encode_message(message: &Message, out: &mut BytesMut) -> Result<(), WireError> {
     let (kind, operation) = head(message);
     write_frame(out, kind, operation.0, body_bytes(message), |out| write_body(message, out), payload(message))
 }
 
-/// Reads a message from a frame. Keys and entries are slices of the frame.
+/// Decodes a message. Keys and entries are slices of the frame.
 ///
 /// # Errors
-/// `UnknownKind` and `Malformed`: the link is to be closed; peers of one cluster have agreed on a version.
+/// `UnknownKind` or `Malformed`. Both peers agreed on a protocol version, so the caller must close the link.
 #[inline]
 pub fn decode_message(frame: &Frame) -> Result<Message, WireError> {
     let contents = Contents::of(frame, EXPECTED)?;
@@ -115,13 +115,13 @@ fn head(message: &Message) -> (Kind, OperationId) {
         Message::Gossip(said) => gossip::head(said),
         Message::FenceAsk(ask) => (Kind::FenceAsk, ask.operation),
         Message::FencePromise(promise) => (Kind::FencePromise, promise.operation),
-        // No operation waits for the answer, and the answer says what it is about.
+        // No operation waits for the response, which is matched by its actor instead.
         Message::ActorAsk(_) => (Kind::ActorAsk, OperationId(0)),
         Message::ActorDenial(_) => (Kind::ActorDenial, OperationId(0)),
     }
 }
 
-/// What stands raw behind the body.
+/// The raw bytes that follow the body.
 #[inline]
 fn payload(message: &Message) -> &[u8] {
     match message {
@@ -132,7 +132,7 @@ fn payload(message: &Message) -> &[u8] {
     }
 }
 
-/// About what the body takes.
+/// Estimated body size.
 #[inline]
 fn body_bytes(message: &Message) -> usize {
     let long = match message {
@@ -213,7 +213,7 @@ fn write_body(message: &Message, out: &mut BytesMut) {
     }
 }
 
-/// Begins the array of a kind and a body.
+/// Starts the (kind, body) array of a forwarded request or response.
 fn wrap(out: &mut BytesMut, kind: Kind) {
     BodyWriter::write(out, |out| {
         out.array(2);
@@ -269,7 +269,7 @@ fn read_apply(operation: OperationId, body: &mut BodyReader<'_>, contents: &Cont
     })
 }
 
-/// Of usual writes alone: what those say that is the same for all is not said.
+/// Every write must satisfy `Apply::is_usual`, because the fields that it fixes are not encoded.
 #[inline]
 fn write_apply_all(all: &[Apply], out: &mut BodyWriter<'_>) {
     out.array(1);

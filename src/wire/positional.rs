@@ -1,8 +1,8 @@
-//! Bodies by serde: MessagePack arrays of positional fields, for the kinds that are few.
+//! Serde encoding of the infrequent frame kinds, as MessagePack arrays of positional fields.
 //!
-//! rmp-serde alone refuses an array that is longer than its struct, and trusts a claimed length up to a megabyte. So the body is
-//! walked first (every length must be filled by bytes at hand), and its outermost array is handed over element by element: what a
-//! newer version has appended is left unread.
+//! On its own, rmp-serde rejects an array longer than its struct and trusts declared lengths up to a megabyte. So all lengths are
+//! first validated against the input, and the outermost array is then decoded element by element, ignoring fields that a newer
+//! version appended.
 
 use super::body_reader::skip_values;
 use super::{Kind, WireError};
@@ -12,7 +12,7 @@ use serde::de::value::SeqAccessDeserializer;
 use serde::de::{DeserializeOwned, DeserializeSeed, SeqAccess};
 use serde::{Deserialize, Serialize};
 
-/// Deepest nesting of a body: far more than any has, far less than a stack minds.
+/// Nesting limit: far above any real body, and far too low to overflow the stack.
 const BODY_DEPTH_MAX: usize = 16;
 
 /// Writes a struct as an array, straight into the send buffer.
@@ -20,7 +20,7 @@ pub(super) fn write(out: &mut BytesMut, body: &impl Serialize) {
     body.serialize(&mut rmp_serde::Serializer::new(out.writer())).expect("a body is plain data and memory takes it");
 }
 
-/// Reads a struct from an array that has its fields, or more.
+/// Decodes a struct from an array, ignoring extra trailing elements.
 pub(super) fn read<T: DeserializeOwned>(kind: Kind, body: &[u8]) -> Result<T, WireError> {
     let malformed = |what: &str| WireError::Malformed { kind, what: what.into() };
     match skip_values(body, 1) {
@@ -52,7 +52,7 @@ impl<'de> SeqAccess<'de> for Elements<'_, 'de> {
     }
 }
 
-/// 16 bytes as a byte string: serde alone would make an array of sixteen numbers of them.
+/// Encodes 16 bytes as a byte string rather than serde's default array of numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(from = "u128", into = "u128")]
 pub(super) struct Sixteen(pub(super) [u8; 16]);

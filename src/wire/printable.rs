@@ -1,6 +1,6 @@
 //! Makes text from an unauthenticated sender safe for a log or a terminal.
 
-/// Above the longest refusal that a peer composes.
+/// Longer than any refusal message that a peer generates.
 const PRINTABLE_BYTES_MAX: usize = 2_048;
 
 /// Escapes control characters and truncates.

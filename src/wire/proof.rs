@@ -1,8 +1,8 @@
-//! Proofs: that both sides know the secret of the cluster, without saying it.
+//! Mutual authentication with the cluster's shared secret, which is never sent.
 //!
-//! A proof is a SipHash-2-4-128 MAC over both hellos, with the nonces in them, and a label for its direction: so none can be
-//! replayed on another connection or reflected on the same one. It authenticates the two ends at the beginning; it neither encrypts
-//! nor authenticates what follows. Who can change packets on the way can still change them.
+//! A proof is a SipHash-2-4-128 MAC over a direction label and both hellos, including their nonces, so it cannot be replayed on
+//! another connection or reflected on the same one. Only the handshake is authenticated. Later traffic is neither encrypted nor
+//! authenticated, and an on-path attacker can modify it.
 
 use super::body_reader::BodyReader;
 use super::body_writer::BodyWriter;
@@ -15,35 +15,35 @@ use std::fmt;
 use std::hash::Hasher;
 use thiserror::Error;
 
-/// Bytes of a proof.
+/// Size of a proof, in bytes.
 pub const PROOF_BYTES: usize = 16;
-/// Shortest secret, in bytes: a shorter one can be guessed from a proof that somebody overheard.
+/// Minimum secret length, in bytes. A shorter secret could be brute-forced from a captured proof.
 pub const SECRET_BYTES_MIN: usize = 16;
-/// Longest secret, in bytes: more is some other file.
+/// Maximum secret length, in bytes. Anything longer is probably the wrong file.
 pub const SECRET_BYTES_MAX: usize = 1_024;
 
-/// What all members and clients of a cluster know, if it has a secret.
+/// The secret shared by all members and clients of a cluster.
 #[derive(Clone)]
 pub struct Secret {
     key: [u8; 16],
 }
 
-/// The contents of a secret file are no secret.
+/// The secret is too short or too long.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
     "a secret has {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes, and this one has {bytes}; \
      make one with: head -c 32 /dev/urandom | base64 > FILE"
 )]
 pub struct SecretError {
-    /// How many bytes there are, without the white space at either end.
+    /// Its length in bytes, excluding leading and trailing whitespace.
     pub bytes: usize,
 }
 
 impl Secret {
-    /// A secret from the contents of its file; white space at either end is no part of it.
+    /// Creates a secret from the contents of a secret file, ignoring leading and trailing whitespace.
     ///
     /// # Errors
-    /// It is too short or too long.
+    /// Fails if the length is outside [`SECRET_BYTES_MIN`] to [`SECRET_BYTES_MAX`].
     pub fn new(contents: &[u8]) -> Result<Secret, SecretError> {
         let secret = contents.trim_ascii();
         match secret.len() {
@@ -59,25 +59,25 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Whose proof it is: the one that opened the connection, or the one that accepted it.
+/// The end of the connection that sends a proof.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Side {
-    /// Opened the connection; proves first.
+    /// Opened the connection. Sends its proof first.
     Dialer,
-    /// Accepted it; proves only to who has proved.
+    /// Accepted the connection. Sends its proof only after verifying the dialler's.
     Acceptor,
 }
 
-/// The bodies of both Hello frames, byte by byte as they stood on the wire (`Hello::body`, `Frame::body`).
+/// The bodies of both hello frames, exactly as sent (`Hello::body`, `Frame::body`).
 #[derive(Clone, Copy, Debug)]
 pub struct Hellos<'a> {
-    /// Of the side that opened the connection.
+    /// The dialler's hello.
     pub dialer: &'a [u8],
-    /// Of the side that accepted it.
+    /// The acceptor's hello.
     pub acceptor: &'a [u8],
 }
 
-/// The proof of one side that it knows the secret.
+/// Computes the proof for `side`.
 pub fn prove(secret: &Secret, side: Side, hellos: Hellos<'_>) -> [u8; PROOF_BYTES] {
     let label: &[u8] = match side {
         Side::Dialer => b"henge dialer\0",
@@ -88,7 +88,7 @@ pub fn prove(secret: &Secret, side: Side, hellos: Hellos<'_>) -> [u8; PROOF_BYTE
     mac(&secret.key, &[label, &dialer, hellos.dialer, &acceptor, hellos.acceptor])
 }
 
-/// True if this is the proof of that side. Takes the same time whatever bytes are wrong.
+/// Verifies the proof from `side`, in constant time.
 pub fn check(secret: &Secret, side: Side, hellos: Hellos<'_>, proof: &[u8; PROOF_BYTES]) -> bool {
     let expected = prove(secret, side, hellos);
     let different = expected.iter().zip(proof).fold(0, |different, (a, b)| different | (a ^ b));
@@ -104,7 +104,7 @@ fn mac(key: &[u8; 16], parts: &[&[u8]]) -> [u8; 16] {
 /// Appends a proof to a send buffer.
 ///
 /// # Errors
-/// None in fact: a proof fits any frame.
+/// Never fails in practice: a proof always fits a frame.
 pub fn encode_proof(proof: &[u8; PROOF_BYTES], out: &mut BytesMut) -> Result<(), WireError> {
     let body = |out: &mut BytesMut| {
         BodyWriter::write(out, |out| {
@@ -115,10 +115,10 @@ pub fn encode_proof(proof: &[u8; PROOF_BYTES], out: &mut BytesMut) -> Result<(),
     write_frame(out, Kind::Proof, 0, 3 + PROOF_BYTES, body, &[])
 }
 
-/// Reads a proof.
+/// Decodes a proof.
 ///
 /// # Errors
-/// `UnknownKind`: it is another frame. `Malformed`.
+/// `UnknownKind` if the frame is not a proof, or `Malformed`.
 pub fn decode_proof(frame: &Frame) -> Result<[u8; PROOF_BYTES], WireError> {
     if frame.kind() != Kind::Proof as u8 {
         return Err(WireError::UnknownKind { number: frame.kind(), expected: "proof, which is asked for" });
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_holds_for_its_secret_side_and_hellos_alone() {
+    fn a_proof_is_bound_to_its_secret_side_and_hellos() {
         let secret = Secret::new(b"sixteen bytes or more\n").unwrap();
         let other = Secret::new(b"sixteen bytes or mode\n").unwrap();
         let hellos = Hellos { dialer: b"one", acceptor: b"two" };
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_has_sixteen_bytes_at_least_and_does_not_show_itself() {
+    fn secret_length_is_checked_and_debug_output_is_redacted() {
         assert_eq!(Secret::new(b" fifteen bytes..\n").unwrap_err(), SecretError { bytes: 15 });
         assert!(Secret::new(&[b'x'; SECRET_BYTES_MAX]).is_ok());
         assert!(Secret::new(&[b'x'; SECRET_BYTES_MAX + 1]).is_err());

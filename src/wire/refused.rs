@@ -1,4 +1,4 @@
-//! Refusals: why a connection is about to be closed, said to whoever opened it.
+//! Refusal frames, which give the reason for closing a connection.
 
 use super::frame::write_frame;
 use super::{Frame, Kind, WireError, positional};
@@ -7,40 +7,40 @@ use crate::vclock::Start;
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
-/// The last frame on a connection that is not wanted.
+/// The last frame on a rejected connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Refused {
-    /// Why, for programs.
+    /// Machine-readable reason.
     pub code: RefusalCode,
-    /// Why, and what to do, for people.
+    /// Human-readable reason and remedy.
     pub message: String,
 }
 
-/// Why a connection is refused, numbered for the wire.
+/// The reason for refusing a connection, sent as a number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(from = "u8", into = "u8")]
 pub enum RefusalCode {
-    /// What came is no hello, or a malformed one.
+    /// The hello is missing or malformed.
     NoHello,
-    /// No version of the protocol in common.
+    /// There is no common protocol version.
     Version,
-    /// The other belongs to another cluster.
+    /// The recipient belongs to another cluster.
     WrongCluster,
-    /// The other runs from an old or second copy of its folder. It must stop: it could name two writes alike.
+    /// The recipient runs on a stale or cloned data directory. It must stop, or it could give two writes the same dot.
     OldStart,
     /// One side has a secret and the other has none.
     SecretMissing,
-    /// The proof is wrong: another secret.
+    /// The proof is invalid: the secrets differ.
     SecretWrong,
-    /// Too many connections are open here already; try another peer.
+    /// The connection limit is reached; try another peer.
     TooManyConnections,
-    /// The other says that it is reached at an address at which somebody else is.
+    /// The recipient advertises an address that conflicts with the known one.
     WrongAddress,
-    /// The peer that was dialled is not the member that was meant, or is no member here.
+    /// The recipient is not the expected member, or is not a member of this cluster.
     WrongMember,
     /// The peer is stopping; try another one.
     Stopping,
-    /// Something that a newer version says.
+    /// A code from a newer version.
     Other(u8),
 }
 
@@ -82,13 +82,13 @@ impl From<RefusalCode> for u8 {
 }
 
 impl Refused {
-    /// The first frame could not be taken: no hello, a malformed one, or one of another version.
+    /// Refuses a missing, malformed or version-incompatible hello.
     pub fn hello(error: &WireError) -> Refused {
         let code = if matches!(error, WireError::Version { .. }) { RefusalCode::Version } else { RefusalCode::NoHello };
         Refused { code, message: error.to_string() }
     }
 
-    /// The other belongs to another cluster.
+    /// Refuses a peer from another cluster.
     pub fn wrong_cluster(ours: Option<ClusterId>, theirs: Option<ClusterId>) -> Refused {
         let name = |cluster: Option<ClusterId>| cluster.map_or("no cluster yet".into(), |cluster| format!("cluster {cluster}"));
         let message = format!(
@@ -99,7 +99,7 @@ impl Refused {
         Refused { code: RefusalCode::WrongCluster, message }
     }
 
-    /// A newer start of the other is known, or another one with the same number.
+    /// Refuses a member for which a newer generation, or another process with the same generation, is known.
     pub fn old_start(member: MemberId, known: Start, theirs: Start) -> Refused {
         let message = format!(
             "member {member} speaks from its start {}, and start {} of it is known here: this is an old or second copy of this folder; \
@@ -109,7 +109,7 @@ impl Refused {
         Refused { code: RefusalCode::OldStart, message }
     }
 
-    /// One side has a secret and the other has none.
+    /// Refuses because only one side has a secret; `ours` is true if this side does.
     pub fn secret_missing(ours: bool) -> Refused {
         let message = match ours {
             true => "this peer has a secret and you gave none; give its --secret-file",
@@ -118,19 +118,19 @@ impl Refused {
         Refused { code: RefusalCode::SecretMissing, message: message.into() }
     }
 
-    /// The proof is wrong.
+    /// Refuses an invalid proof.
     pub fn secret_wrong() -> Refused {
         let message = "your secret is not the one of this peer; give the same --secret-file everywhere";
         Refused { code: RefusalCode::SecretWrong, message: message.into() }
     }
 
-    /// Too many connections.
+    /// Refuses a connection beyond the limit of `max`.
     pub fn too_many_connections(max: usize) -> Refused {
         let message = format!("{max} connections are open here, which is the limit; use another peer, or close some");
         Refused { code: RefusalCode::TooManyConnections, message }
     }
 
-    /// The other is not where it says it is.
+    /// Refuses a member that advertises an unexpected address.
     pub fn wrong_address(member: MemberId, expected: &str, theirs: &str) -> Refused {
         let message = format!("member {member} is known at {expected} and says {theirs}; start it with `--advertise {expected}`");
         Refused { code: RefusalCode::WrongAddress, message }
@@ -140,15 +140,15 @@ impl Refused {
 /// Appends a refusal to a send buffer.
 ///
 /// # Errors
-/// `FrameTooLarge`: its message is absurdly long; the buffer is as it was.
+/// `FrameTooLarge` if the message does not fit a frame; the buffer's contents are unchanged.
 pub fn encode_refused(refused: &Refused, out: &mut BytesMut) -> Result<(), WireError> {
     write_frame(out, Kind::Refused, 0, refused.message.len() + 8, |out| positional::write(out, refused), &[])
 }
 
-/// Reads a refusal, if the frame is one: what may come in place of every frame of the other side.
+/// Decodes a refusal, which may arrive in place of any frame.
 ///
 /// # Errors
-/// `UnknownKind`: it is another frame. `Malformed`.
+/// `UnknownKind` if the frame is not a refusal, or `Malformed`.
 pub fn decode_refused(frame: &Frame) -> Result<Refused, WireError> {
     if frame.kind() != Kind::Refused as u8 {
         return Err(WireError::UnknownKind { number: frame.kind(), expected: "refusal" });

@@ -1,4 +1,4 @@
-//! Replies as frames.
+//! Encoding of responses to clients.
 
 use super::body_reader::BodyReader;
 use super::body_writer::{BodyWriter, DOT_BYTES};
@@ -14,15 +14,16 @@ use crate::vclock::Start;
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// Room for all that is small and of bounded size in the body of a frequent reply.
+/// Space reserved for the small, bounded fields of a frequent response.
 const SMALL_FIELDS_BYTES: usize = 64;
-/// An ack at most: the arrays' marks, the member, the sync mode.
+/// Maximum encoded size of an ack: array markers, member ID and sync mode.
 const ACK_BYTES: usize = 26;
 
-/// Appends a reply to a send buffer, under the id of the request.
+/// Appends the response to request `id` to a send buffer.
 ///
 /// # Errors
-/// `FrameTooLarge`: the reply is over `limits::FRAME_BYTES_MAX`; the buffer is as it was. The client is then owed a `Failed`.
+/// `FrameTooLarge` if it exceeds `limits::FRAME_BYTES_MAX`. The buffer's contents are unchanged, and the caller must send a
+/// `Failed` instead.
 #[inline(always)]
 pub fn encode_reply(id: u64, reply: &Reply, out: &mut BytesMut) -> Result<(), WireError> {
     write_frame(out, reply_kind(reply), id, body_bytes(reply), |out| write_body(reply, out), reply_payload(reply))
@@ -55,7 +56,7 @@ pub(super) fn reply_kind(reply: &Reply) -> Kind {
     }
 }
 
-/// What stands raw behind the body.
+/// The raw bytes that follow the body.
 #[inline]
 pub(super) fn reply_payload(reply: &Reply) -> &[u8] {
     match reply {
@@ -64,7 +65,7 @@ pub(super) fn reply_payload(reply: &Reply) -> &[u8] {
     }
 }
 
-/// About what the body takes.
+/// Estimated body size.
 #[inline]
 fn body_bytes(reply: &Reply) -> usize {
     let long = match reply {
@@ -80,7 +81,6 @@ fn body_bytes(reply: &Reply) -> usize {
     SMALL_FIELDS_BYTES + long
 }
 
-/// Writes the body's array.
 #[inline(always)]
 pub(super) fn write_body(reply: &Reply, out: &mut BytesMut) {
     match reply {

@@ -1,4 +1,4 @@
-//! Requests as frames.
+//! Encoding of client requests.
 
 use super::body_reader::BodyReader;
 use super::body_writer::BodyWriter;
@@ -10,22 +10,22 @@ use crate::message::{Body, Expire, Form, Get, PatchBody, Put, Remove, Request, T
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// Room for all that is small and of bounded size in the body of a frequent request.
+/// Space reserved for the small, bounded fields of a frequent request.
 const SMALL_FIELDS_BYTES: usize = 96;
 
-/// Appends a request to a send buffer. `id` is chosen by the client and echoed in the reply.
+/// Appends a request to a send buffer. `id` is chosen by the client and echoed in the response.
 ///
 /// # Errors
-/// `FrameTooLarge`: the request is over `limits::FRAME_BYTES_MAX`; the buffer is as it was.
+/// `FrameTooLarge` if it exceeds `limits::FRAME_BYTES_MAX`; the buffer's contents are unchanged.
 #[inline]
 pub fn encode_request(id: u64, request: &Request, out: &mut BytesMut) -> Result<(), WireError> {
     write_frame(out, request_kind(request), id, body_bytes(request), |out| write_body(request, out), request_payload(request))
 }
 
-/// Reads a request from a frame. Keys, contexts and values are slices of the frame.
+/// Decodes a request. Keys, contexts and values are slices of the frame.
 ///
 /// # Errors
-/// `UnknownKind` and `Malformed`: `WireError::failure` is the answer to it, under the frame's id.
+/// `UnknownKind` or `Malformed`. The caller should respond with `WireError::failure`, using the frame's ID.
 #[inline]
 pub fn decode_request(frame: &Frame) -> Result<Request, WireError> {
     read_request(&Contents::of(frame, EXPECTED)?)
@@ -50,7 +50,7 @@ pub(super) fn request_kind(request: &Request) -> Kind {
     }
 }
 
-/// What stands raw behind the body.
+/// The raw bytes that follow the body.
 #[inline]
 pub(super) fn request_payload(request: &Request) -> &[u8] {
     match request {
@@ -63,7 +63,7 @@ pub(super) fn request_payload(request: &Request) -> &[u8] {
     }
 }
 
-/// About what the body takes.
+/// Estimated body size.
 #[inline]
 fn body_bytes(request: &Request) -> usize {
     let long = match request {
@@ -77,7 +77,6 @@ fn body_bytes(request: &Request) -> usize {
     SMALL_FIELDS_BYTES + long
 }
 
-/// Writes the body's array.
 #[inline]
 pub(super) fn write_body(request: &Request, out: &mut BytesMut) {
     match request {
@@ -120,14 +119,14 @@ struct FormBody {
     change: ChangeBody,
 }
 
-/// What a payload is: the number in the body.
+/// Wire tags of the payload formats.
 pub(super) const FORMAT_BYTES: u8 = 0;
 pub(super) const FORMAT_JSON: u8 = 1;
 pub(super) const FORMAT_COUNTER: u8 = 2;
 pub(super) const FORMAT_SET: u8 = 3;
 pub(super) const FORMAT_TYPED: u8 = 4;
 
-/// What a patch is: the number in the body.
+/// Wire tags of the patch kinds.
 const PATCH_SET: u8 = 0;
 const PATCH_MERGE: u8 = 1;
 const PATCH_INCREMENT: u8 = 2;
@@ -171,7 +170,7 @@ fn read_put(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<Put, W
     })
 }
 
-/// Bytes of a content type, which is looked at where it comes in.
+/// Decodes a typed value, validating its content type at the protocol boundary.
 pub(super) fn typed(body: &BodyReader<'_>, packed: Bytes) -> Result<Typed, WireError> {
     Typed::from_packed(packed).map_err(|error| body.malformed("value", &error.to_string()))
 }
@@ -245,7 +244,7 @@ fn read_update(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<Upd
     Ok(update)
 }
 
-/// The last field says what an increment or a change of a set is; the others stand in the payload.
+/// Increments and set changes are in the body's last field; JSON patches are in the payload.
 fn read_patch(body: &mut BodyReader<'_>, contents: &Contents<'_>, number: u8, path: String) -> Result<PatchBody, WireError> {
     let json = contents.payload();
     match number {

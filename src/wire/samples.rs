@@ -1,4 +1,4 @@
-//! One sample of everything that can be said, for the tests: plain ones for each kind, and odd ones.
+//! Sample frames for tests: a typical one of each kind, plus edge cases.
 
 mod odd;
 mod peers;
@@ -14,7 +14,7 @@ use peers::{comparing, fences, gossip, probe, pull, rank, record};
 use smallvec::smallvec;
 use std::sync::Arc;
 
-/// Anything that a frame may be.
+/// Any decoded frame.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Said {
     Hello(Hello),
@@ -39,7 +39,7 @@ pub(super) fn encode(said: &Said) -> BytesMut {
     out
 }
 
-/// Reads a frame as what it is, by every decoder: exactly one may take it.
+/// Runs every decoder on a frame and asserts that at most one recognises its kind.
 pub(super) fn decode(frame: &Frame) -> Result<Said, WireError> {
     let mut taken = Vec::new();
     let mut refused = Vec::new();
@@ -186,7 +186,7 @@ fn path(encoded: &'static [u8]) -> Path {
     Path::from_encoded(Bytes::from_static(encoded)).expect("an encoded path")
 }
 
-/// One of each kind, in the order of the kinds: what the golden file is made of.
+/// One sample per kind, in numeric order. The golden file is built from these.
 pub(super) fn one_of_each() -> Vec<Said> {
     let key = Bytes::from_static(b"user7");
     let context = Bytes::from_static(b"sealed");

@@ -1,4 +1,4 @@
-//! The body of a `Status` reply: one flat array, because every version adds figures to it, and only the outermost array may grow.
+//! The body of a `Status` response. It is one flat array because new versions add metrics and only the outermost array may grow.
 
 use super::body_reader::sync_from_wire;
 use super::body_writer::sync_to_wire;

@@ -1,4 +1,4 @@
-//! The wire as a whole: what is said comes back, the bytes are stable, and nothing that arrives does harm.
+//! Codec tests: round trips, golden bytes and malformed input.
 
 use super::samples::{self, Said, decode, encode};
 use super::*;
@@ -14,7 +14,7 @@ fn frame_of(bytes: impl AsRef<[u8]>) -> Frame {
     frame
 }
 
-/// A frame put together by hand.
+/// Builds a frame without using the encoders.
 fn raw_frame(kind: u8, id: u64, body: &[u8], payload: &[u8]) -> Frame {
     let mut out = BytesMut::new();
     out.put_u32((13 + body.len() + payload.len()) as u32);
@@ -31,7 +31,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn what_is_said_is_what_is_heard() {
+fn every_sample_round_trips() {
     for said in samples::all() {
         let frame = frame_of(encode(&said));
         assert_eq!(decode(&frame).expect("what we write we read"), said);
@@ -39,7 +39,7 @@ fn what_is_said_is_what_is_heard() {
 }
 
 #[test]
-fn frames_behind_each_other_come_out_in_order_however_the_stream_is_cut() {
+fn frames_decode_in_order_for_any_chunk_size() {
     let all = samples::one_of_each();
     let stream: Vec<u8> = all.iter().flat_map(|said| encode(said).to_vec()).collect();
     for step in [1, 2, 3, 7, 16, 17, 18, 100, stream.len()] {
@@ -57,7 +57,7 @@ fn frames_behind_each_other_come_out_in_order_however_the_stream_is_cut() {
 }
 
 #[test]
-fn the_bytes_of_every_kind_are_those_of_the_golden_file() {
+fn every_kind_matches_the_golden_file() {
     let golden = include_str!("../../tests/golden/frames.txt");
     let now: Vec<String> = samples::one_of_each()
         .iter()
@@ -75,7 +75,7 @@ fn the_bytes_of_every_kind_are_those_of_the_golden_file() {
 }
 
 #[test]
-fn every_kind_stands_in_the_protocol_page_with_its_number() {
+fn the_protocol_page_lists_every_kind_and_its_number() {
     let page = include_str!("../../docs/protocol.md");
     for kind in Kind::ALL {
         let row = format!("| {} | {} |", *kind as u8, kind.name());
@@ -107,7 +107,7 @@ fn the_hashes_of_the_golden_file_are_xxh3() {
 }
 
 #[test]
-fn keys_contexts_and_values_are_slices_of_what_was_received() {
+fn keys_contexts_and_values_are_decoded_without_copying() {
     let frame = frame_of(encode(&Said::Request(1, Request::Put(long_put()))));
     let Ok(Request::Put(put)) = decode_request(&frame) else { panic!("a put") };
     let Body::Bytes(value) = put.body else { panic!("bytes") };
@@ -132,7 +132,7 @@ fn long_put() -> Put {
 }
 
 #[test]
-fn what_is_too_long_to_say_leaves_the_send_buffer_as_it_was() {
+fn an_oversized_frame_leaves_the_send_buffer_unchanged() {
     let mut out = BytesMut::from(&b"before"[..]);
     let body = Body::Bytes(Bytes::from(vec![0; FRAME_BYTES_MAX]));
     let error = encode_request(1, &Request::Put(Put { body, ..long_put() }), &mut out).unwrap_err();
@@ -163,7 +163,7 @@ fn a_header_that_contradicts_itself_ends_the_stream() {
 }
 
 #[test]
-fn an_unknown_kind_or_a_malformed_body_is_an_answer_and_not_the_end() {
+fn unknown_kinds_and_malformed_bodies_are_recoverable() {
     let unknown = decode_request(&raw_frame(99, 7, b"\x90", b"")).unwrap_err();
     assert_eq!(unknown.to_string(), "a frame of kind 99 is no request; see docs/protocol.md for the kinds of this version");
     let reply = decode_request(&raw_frame(Kind::Formed as u8, 7, b"\x90", b"")).unwrap_err();
@@ -177,7 +177,7 @@ fn an_unknown_kind_or_a_malformed_body_is_an_answer_and_not_the_end() {
 }
 
 #[test]
-fn bytes_whose_content_type_is_none_are_refused_where_they_come_in() {
+fn invalid_content_types_are_rejected_on_decode() {
     let [put, found, _] = &samples::typed()[..] else { panic!("three") };
     for said in [put, found] {
         let frame = frame_of(encode(said));
@@ -197,7 +197,7 @@ fn bytes_whose_content_type_is_none_are_refused_where_they_come_in() {
 }
 
 #[test]
-fn what_a_newer_version_appends_is_ignored_in_every_kind() {
+fn appended_fields_are_ignored_in_every_kind() {
     for said in samples::all() {
         let frame = frame_of(encode(&said));
         let body = frame.body();
@@ -236,13 +236,13 @@ fn a_missing_field_is_an_error_in_every_kind() {
 }
 
 #[test]
-fn no_hello_but_of_a_common_version_is_read_and_the_error_names_both() {
+fn a_hello_without_a_common_version_is_rejected() {
     let ours = Versions { min: 2, max: 4 };
     assert_eq!(ours.settle(Versions { min: 1, max: 3 }), Some(3));
     assert_eq!(ours.settle(Versions { min: 4, max: 9 }), Some(4));
     assert_eq!(ours.settle(Versions { min: 5, max: 9 }), None);
     assert_eq!(ours.settle(Versions { min: 0, max: 1 }), None);
-    // A hello of a later version, of which we know the first three fields alone.
+    // A hello from a later version, of which only the first three fields are understood.
     let later = raw_frame(Kind::Hello as u8, 0, b"\x94\xa4HNGE\x07\x09\x80", b"and more");
     let error = decode_hello(&later).unwrap_err();
     assert_eq!(Refused::hello(&error).code, RefusalCode::Version);
@@ -272,7 +272,7 @@ fn deep_nesting_is_refused_or_skipped_without_a_deep_stack() {
 
 #[test]
 fn a_claimed_count_is_refused_before_anything_is_allocated() {
-    // Each says: an array, text or byte string of 4,294,967,295, in place of any one field of any kind.
+    // Each declares an array, byte string, string or map of length `u32::MAX`, inserted at every offset of every kind.
     for claim in [&b"\xdd\xff\xff\xff\xff"[..], b"\xc6\xff\xff\xff\xff", b"\xdb\xff\xff\xff\xff", b"\xdf\xff\xff\xff\xff"] {
         for said in samples::one_of_each() {
             let frame = frame_of(encode(&said));
@@ -287,7 +287,7 @@ fn a_claimed_count_is_refused_before_anything_is_allocated() {
 }
 
 #[test]
-fn nothing_that_arrives_does_harm_and_what_is_understood_is_said_again_alike() {
+fn mutated_frames_are_rejected_or_round_trip() {
     let corpus: Vec<Vec<u8>> =
         samples::all().iter().map(|said| encode(said).to_vec()).filter(|bytes| bytes.len() < 5_000).collect();
     let mut random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
@@ -298,7 +298,7 @@ fn nothing_that_arrives_does_harm_and_what_is_understood_is_said_again_alike() {
         for _ in 0..=draw(3) {
             mutate(&mut bytes, &mut draw);
         }
-        // Half of the rounds: make the lengths of the header true again, or most would end there.
+        // Repair the header lengths in half of the rounds, or most inputs would never reach the body decoder.
         if round % 2 == 0 && bytes.len() >= 17 {
             let length = (bytes.len() - 4) as u32;
             bytes[..4].copy_from_slice(&length.to_be_bytes());
@@ -331,7 +331,7 @@ fn mutate(bytes: &mut Vec<u8>, draw: &mut impl FnMut(usize) -> usize) {
         bytes.extend((0..draw(40)).map(|_| draw(256) as u8));
         return;
     }
-    // Mostly behind the header: there is the variety.
+    // Mostly mutate past the header, where the formats differ.
     let at = if bytes.len() > 17 && draw(8) > 0 { 17 + draw(bytes.len() - 17) } else { draw(bytes.len()) };
     let marks =
         [0x00, 0x7f, 0x80, 0x90, 0x91, 0x9f, 0xa0, 0xc0, 0xc1, 0xc2, 0xc4, 0xc6, 0xcc, 0xcf, 0xd0, 0xd9, 0xdc, 0xdd, 0xdf, 0xff];

@@ -1,8 +1,8 @@
-//! Shapes that plain samples leave out.
+//! Edge-case samples.
 
 use super::*;
 
-/// Bytes of a content type: as they are written, and as they are found, alone and in conflict. They stand in the golden file, too.
+/// Values with a content type: in a put, in a read result, and as a sibling. Also part of the golden file.
 pub(in crate::wire) fn typed() -> Vec<Said> {
     let id = 0x0102_0304_0506_0708;
     let typed = |content_type, bytes: &[u8]| Typed::new(content_type, bytes).expect("a content type");
@@ -17,8 +17,8 @@ pub(in crate::wire) fn typed() -> Vec<Said> {
     ]
 }
 
-/// Every kind, then shapes that those leave out: the other variants of inner choices, empty things, largest numbers, and every request
-/// and reply wrapped.
+/// Every kind, plus the remaining inner variants, empty values, maximum numbers, and a forwarded copy of every request and
+/// response.
 pub(in crate::wire) fn all() -> Vec<Said> {
     let mut all = one_of_each();
     all.extend(typed());

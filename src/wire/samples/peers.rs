@@ -1,4 +1,4 @@
-//! What peers say to each other in the background: gossip, comparisons, promises.
+//! Samples of background peer traffic: gossip, anti-entropy and fences.
 
 use super::*;
 
