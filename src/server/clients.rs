@@ -1,4 +1,4 @@
-//! Client connections after their hello.
+//! Serves native client connections after the handshake.
 
 use super::connection::Connection;
 use super::core::{Core, SharedCore};
@@ -24,12 +24,12 @@ pub(super) async fn serve_client(core: SharedCore, greeted: Greeted) {
     let Some(refused) = refused else { return connection.close() };
     tracing::debug!(address = %connection.address, reason = %refused.message, "closed a client connection");
     handshake::turn_away(&connection, &refused);
-    // This shuts down our half.
+    // Dropping it shuts down the write half.
     drop(connection);
     reader.linger().await;
 }
 
-/// Serves requests until the connection ends. If it is for us to end it, it says why.
+/// Serves requests until the connection ends. Returns the refusal to send if the server must close it.
 async fn serve_requests(core: &SharedCore, reader: &mut FrameReader, connection: &Connection, client: u64) -> Option<Refused> {
     let mut has_waited = false;
     while !connection.is_closed() {
@@ -51,21 +51,22 @@ async fn serve_requests(core: &SharedCore, reader: &mut FrameReader, connection:
     None
 }
 
-/// What a reader does after its turn.
+/// A reader task's next action after submitting a batch.
 enum Turn {
-    /// Reads more.
+    /// Read more from the socket.
     Read,
-    /// Lets the others go first: it has more, but has had its share.
+    /// Yield to other tasks: this connection has used its share of the batch.
     Yield,
-    /// Waits until the client has taken its answers.
+    /// Wait for the client's in-flight requests or unread responses to drain.
     Wait,
-    /// Waits a moment: the peer has too much to do. To refuse at once would only have it asked again, and keep it from its work.
+    /// Pause because the peer is overloaded. Rejecting immediately would only add load through retries.
     WaitForRoom,
-    /// Nothing sound can follow what has arrived.
+    /// Close the connection after a framing error.
     End(WireError),
 }
 
-/// Hands over what has arrived in whole, up to one connection's share of a turn. `has_waited`: for room; then one request is handed over, whatever becomes of it.
+/// Submits buffered requests, up to one connection's share of a batch. After an overload pause (`has_waited`), submits one request
+/// even if the peer is still overloaded.
 fn take_turn(core: &SharedCore, reader: &mut FrameReader, client: u64, has_waited: bool) -> Turn {
     let mut core = core.borrow_mut();
     for number in 0..limits::FRAMES_PER_TURN_MAX {
@@ -88,7 +89,7 @@ fn take_turn(core: &SharedCore, reader: &mut FrameReader, client: u64, has_waite
     Turn::Yield
 }
 
-/// An error if nothing sound can follow this frame.
+/// Fails only if the stream is unusable after this frame.
 fn take_request(core: &mut Core, frame: &Frame, client: u64) -> Result<(), WireError> {
     match decode_request(frame) {
         Ok(request) => core.request(client, frame.id(), request),

@@ -1,14 +1,14 @@
-//! The clocks of the machine, as the peer is told them.
+//! Monotonic and wall-clock time for the peer.
 
 use crate::peer::Now;
 use std::cell::Cell;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Counts from the moment at which it was made.
+/// A clock whose monotonic time starts at its creation.
 #[derive(Clone)]
 pub(super) struct Clock {
     beginning: Instant,
-    /// What was told last: the other clock is asked once in a millisecond.
+    /// The last reading, cached so that the wall clock is read at most once per millisecond.
     last: Cell<Now>,
 }
 
@@ -25,15 +25,15 @@ impl Clock {
         self.last.get()
     }
 
-    /// The moment of a monotonic time. Rounded up, so that at that moment the peer is told at least that time.
+    /// The instant from which `now` returns at least `monotonic_ms`.
     pub(super) fn instant(&self, monotonic_ms: u64) -> tokio::time::Instant {
-        // A time beyond what the machine can name is as good as never.
+        // A time that overflows `Instant` effectively means never.
         let moment = self.beginning.checked_add(Duration::from_millis(monotonic_ms));
         moment.unwrap_or_else(|| self.beginning + Duration::from_secs(86_400 * 365)).into()
     }
 }
 
-/// Milliseconds since 1970; 0 on a machine whose clock stands before that.
+/// Unix time in milliseconds; 0 if the clock is set before 1970.
 pub(super) fn wall_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }

@@ -1,4 +1,4 @@
-//! What a server is told when it starts, and why it does not.
+//! Server configuration and errors.
 
 use crate::message::SyncMode;
 use crate::ring::{Change, MemberId};
@@ -8,40 +8,40 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What a server is told when it starts.
+/// Server configuration.
 #[derive(Clone)]
 pub struct Config {
-    /// The folder with the peer's data; made if it does not exist.
+    /// The data directory; created if missing.
     pub dir: PathBuf,
-    /// Where to listen, `HOST:PORT`. Port 0 takes any free one.
+    /// Listen address, as `HOST:PORT`. Port 0 selects a free port.
     pub listen: String,
-    /// Where other peers and clients reach this one, `HOST:PORT`; where it listens, if none is given.
+    /// Address advertised to peers and clients, as `HOST:PORT`. Defaults to the listen address.
     pub advertise: Option<String>,
-    /// What people call it.
+    /// Human-readable name of the peer.
     pub name: String,
     /// Its failure zone.
     pub zone: String,
-    /// Its share of the data: 1 to `limits::WEIGHT_MAX`.
+    /// Its relative share of the data: 1 to `limits::WEIGHT_MAX`.
     pub weight: u16,
-    /// The secret that all peers and clients of the cluster have to prove; needed unless it listens on loopback only.
+    /// Shared secret that authenticates peers and clients. Required unless listening on loopback.
     pub secret: Option<Secret>,
-    /// Forms a cluster of this one peer, unless it belongs to one already.
+    /// Bootstraps a single-member cluster, unless the peer is already in a cluster.
     pub found: bool,
-    /// Moves a damaged log, or one that others have refused, aside, and goes on with what can be read.
+    /// Moves aside a log that is corrupt or that other peers have refused, and continues with the readable data.
     pub quarantine: bool,
-    /// Takes the place of a member whose folder is lost, in a fresh folder.
+    /// Initialises an empty data directory to replace a member that lost its own.
     pub replace: Option<Replacement>,
-    /// When the log is synced.
+    /// When the write-ahead log is synced.
     pub sync: SyncMode,
-    /// Reads that wait longer than usual ask one replica more, and slow ones last.
+    /// Hedges slow reads to one extra replica, and queries slow replicas last.
     pub hedges: bool,
-    /// A request that takes longer is told of in the log of events.
+    /// Requests slower than this are logged.
     pub slow_request: Duration,
-    /// Memory that the whole process may take (bytes).
+    /// Memory limit of the whole process, in bytes.
     pub memory_bytes: usize,
-    /// Keys leave memory when nobody has asked for any of their partition for so long.
+    /// Idle time after which a partition's index is unloaded from memory.
     pub unload_after: Duration,
-    /// Stops gracefully at the end of standard input: so a peer ends with the process that started it.
+    /// Shuts down gracefully when standard input closes, so that the peer exits with its parent process.
     pub stop_at_eof: bool,
 }
 
@@ -53,90 +53,90 @@ pub struct ServeOptions {
     pub seeds: Vec<String>,
 }
 
-/// Whose place a fresh folder takes.
+/// The member that a new data directory replaces.
 #[derive(Clone)]
 pub struct Replacement {
     /// The member.
     pub member: MemberId,
-    /// Its last start, as far as a running peer knows.
+    /// Its latest generation, according to a running peer.
     pub last: Start,
-    /// The list of members, as a running peer has it, with the cluster's secret.
+    /// The membership log from a running peer, including the cluster's secret.
     pub changes: Vec<Change>,
 }
 
-/// Why a server does not start, or has stopped otherwise than it was asked to.
+/// Why a server failed to start or stopped without being asked to.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The address to listen on is none.
+    /// The listen address cannot be parsed or resolved.
     #[error("cannot listen on {listen}: {reason}; give it as HOST:PORT, for example 127.0.0.1:7401")]
     Address {
-        /// What was given.
+        /// The address as given.
         listen: String,
-        /// Why it is none.
+        /// Why it is invalid.
         reason: String,
     },
-    /// Somebody else listens there.
+    /// The port is already in use.
     #[error("the port of {listen} is in use: another peer or program listens there; stop that one, or choose another --listen")]
     PortInUse {
-        /// Where.
+        /// The listen address.
         listen: SocketAddr,
     },
-    /// The operating system does not let us listen there.
+    /// The address cannot be bound.
     #[error("cannot listen on {listen}: {reason}; choose another --listen")]
     Listen {
-        /// Where.
+        /// The listen address.
         listen: SocketAddr,
-        /// What the operating system says.
+        /// The cause, usually an operating system error.
         reason: String,
     },
-    /// Reachable from other machines, and no secret.
+    /// The listen address is not loopback and no secret is configured.
     #[error(
         "{listen} can be reached from other machines, and then --secret-file is needed: a file with the same secret for every peer and \
          client (make one with: head -c 32 /dev/urandom | base64 > henge.secret); or listen on 127.0.0.1"
     )]
     NoSecret {
-        /// Where.
+        /// The listen address.
         listen: SocketAddr,
     },
-    /// A door without a seal, reachable from other machines.
+    /// An unencrypted frontend would listen on a non-loopback address without `--insecure`.
     #[error(
         "the door --{door} at {listen} could be reached from other machines, and whatever passes it can be read on the way; \
          listen on 127.0.0.1, behind something that seals it, or say --insecure"
     )]
     PlainDoor {
-        /// Which.
+        /// The frontend's name.
         door: &'static str,
-        /// Where.
+        /// Its listen address.
         listen: SocketAddr,
     },
-    /// It listens on every address of the machine, so it cannot know by which of them others reach it.
+    /// The listen address is a wildcard, so an advertised address is required.
     #[error("{listen} is no address that others can dial; say with --advertise HOST:PORT where this peer is reached")]
     NoAdvertise {
-        /// Where.
+        /// The listen address.
         listen: SocketAddr,
     },
-    /// The folder cannot be used, or what lies in it cannot be read.
+    /// The data directory is unusable or its contents are unreadable.
     #[error("{reason}")]
     Store {
-        /// What is wrong with which folder, and what to do.
+        /// The directory, the problem and the remedy.
         reason: String,
     },
-    /// The operating system gives no thread.
+    /// A disk thread could not be spawned.
     #[error("the operating system gives no thread for the disk: {reason}")]
     Threads {
-        /// What it says.
+        /// The operating system error.
         reason: String,
     },
-    /// The peer has stopped itself, and is to be served again at once, by a new process: that finds again what this one has lost.
+    /// The peer stopped itself and should be restarted immediately in a new process, which recovers the lost data.
     #[error("{reason}: start the peer again")]
     StartAnew {
-        /// What was lost.
+        /// Description of the loss.
         reason: String,
     },
-    /// The peer has stopped itself: going on would risk data.
+    /// The peer stopped itself because continuing would put data at risk.
     #[error("stopped: {reason}")]
     Halted {
-        /// Why, and what to do.
+        /// The cause and the remedy.
         reason: String,
     },
 }

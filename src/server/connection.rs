@@ -1,4 +1,4 @@
-//! The sending side of one connection: what is queued for it, and what happens when it does not take it.
+//! The write half of a connection: send queue and backpressure.
 
 use crate::limits;
 use bytes::{Buf, BytesMut};
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 
-/// A number of bytes that several connections hold together.
+/// A byte count shared by several connections, with a soft limit.
 #[derive(Clone)]
 pub(super) struct Total {
     bytes: Rc<Cell<usize>>,
@@ -23,7 +23,7 @@ impl Default for Total {
 }
 
 impl Total {
-    /// Nothing yet. Above this bound, whoever has any is to wait.
+    /// Starts at zero. Above `bytes_max`, connections that hold buffered bytes must wait.
     pub(super) fn up_to(bytes_max: usize) -> Total {
         Total { bytes: Rc::default(), bytes_max }
     }
@@ -32,7 +32,6 @@ impl Total {
         self.bytes.get()
     }
 
-    /// True above the bound.
     pub(super) fn is_over(&self) -> bool {
         self.bytes() > self.bytes_max
     }
@@ -46,23 +45,23 @@ impl Total {
     }
 }
 
-/// The sending side of one connection, shared by its reader task, the core and the flusher; all of them on one thread.
+/// The write half of a connection. Shared by its reader task, the core and the flusher, which all run on one thread.
 pub(super) struct Connection {
-    /// `HOST:PORT` of the other side, for people.
+    /// Remote `HOST:PORT`, for logs.
     pub(super) address: String,
     socket: OwnedWriteHalf,
     /// Encoded frames that wait for the flusher.
     queue: RefCell<BytesMut>,
     /// Unsent bytes of all connections that share this bound.
     total: Total,
-    /// It stands in the flusher's list.
+    /// Whether the connection is in the flusher's list.
     listed: Cell<bool>,
-    /// The socket took less than there was: a task of its own waits for it, so that nobody else does.
+    /// A write would have blocked, so a dedicated task is draining the queue.
     stuck: Cell<bool>,
     closed: Cell<bool>,
-    /// The reader waits until there is room again.
+    /// Whether the reader is paused by backpressure.
     paused: Cell<bool>,
-    /// Wakes the reader task: there is room again, or the connection is closed.
+    /// Wakes the reader task when backpressure eases or the connection closes.
     wake: Notify,
 }
 
@@ -81,7 +80,7 @@ impl Connection {
         })
     }
 
-    /// Lets `encode` append to the queue. True if the flusher has to be told of this connection.
+    /// Lets `encode` append to the queue. Returns true if the caller must add this connection to the flusher's list.
     pub(super) fn queue(&self, encode: impl FnOnce(&mut BytesMut)) -> bool {
         if self.closed.get() {
             return false;
@@ -93,17 +92,16 @@ impl Connection {
         !self.listed.replace(true)
     }
 
-    /// The last bytes that were queued. Requires: so many of them wait for the socket.
+    /// The tail of the queue, which must hold at least `bytes` bytes.
     fn queued_last(&self, bytes: usize) -> Ref<'_, [u8]> {
         Ref::map(self.queue.borrow(), |queue| &queue[queue.len() - bytes..])
     }
 
-    /// Bytes that wait for the socket.
     pub(super) fn queued_bytes(&self) -> usize {
         self.queue.borrow().len()
     }
 
-    /// Writes what is queued with one system call, as far as the socket takes it; leaves the rest to a task that waits for it.
+    /// Writes as much of the queue as the socket accepts, usually in one system call, and spawns a task to drain the rest.
     pub(super) fn flush(self: &Rc<Self>) {
         self.listed.set(false);
         if self.stuck.get() || self.closed.get() {
@@ -117,7 +115,7 @@ impl Connection {
         }
     }
 
-    /// True if nothing is left, or the connection is closed.
+    /// Writes without blocking. Returns true if the queue is now empty or the connection closed.
     fn write_now(&self) -> bool {
         let mut queue = self.queue.borrow_mut();
         while !queue.is_empty() {
@@ -136,13 +134,13 @@ impl Connection {
             }
         }
         if queue.capacity() > QUEUE_BYTES_KEPT {
-            // One burst must not keep its memory for ever.
+            // Release the memory left by a burst.
             *queue = BytesMut::new();
         }
         true
     }
 
-    /// Closes the connection; its reader task ends and tells the core.
+    /// Closes the connection. Its reader task then exits and deregisters it from the core.
     pub(super) fn close(&self) {
         self.closed.set(true);
         let unsent = std::mem::take(&mut *self.queue.borrow_mut());
@@ -161,14 +159,14 @@ impl Connection {
         }
     }
 
-    /// Waits until there may be room again, or the connection is closed.
+    /// Waits until backpressure may have eased or the connection is closed.
     pub(super) async fn paused(&self) {
         self.paused.set(true);
         self.wake.notified().await;
         self.paused.set(false);
     }
 
-    /// Lets a paused reader look again.
+    /// Wakes a paused reader to recheck its limits.
     pub(super) fn resume(&self) {
         if self.paused.get() {
             self.wake.notify_one();
@@ -176,14 +174,14 @@ impl Connection {
     }
 }
 
-/// Appends the same to the queues of several connections: `encode` makes it once. Tells `list` of which the flusher has to be told.
+/// Encodes a frame once and queues it on several connections. Calls `list` for each one that must be added to the flusher's list.
 pub(super) fn queue_for_all<'a>(
     connections: impl Iterator<Item = &'a Rc<Connection>>,
     encode: impl Fn(&mut BytesMut),
     mut list: impl FnMut(&Rc<Connection>),
 ) {
     let mut made: Option<(&Connection, usize)> = None;
-    // One that is closed queues nothing, and has nothing to copy from.
+    // A closed connection queues nothing, so it cannot be the source of the copy.
     for connection in connections.filter(|connection| !connection.is_closed()) {
         let before = connection.queued_bytes();
         let unlisted = connection.queue(|out| match made {
@@ -197,7 +195,7 @@ pub(super) fn queue_for_all<'a>(
     }
 }
 
-/// A queue that has grown beyond this gives its memory back when it is empty (bytes).
+/// A queue with a larger capacity is freed once it is empty.
 const QUEUE_BYTES_KEPT: usize = 1 << 20;
 
 impl Drop for Connection {
@@ -206,7 +204,7 @@ impl Drop for Connection {
     }
 }
 
-/// Writes what is queued as the socket takes it. A socket that takes nothing for too long is closed.
+/// Drains the queue as the socket becomes writable. Closes a connection that makes no progress within `DRAIN_DEADLINE_MS`.
 async fn drain(connection: Rc<Connection>) {
     let patience = Duration::from_millis(limits::DRAIN_DEADLINE_MS);
     loop {
@@ -242,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_goes_to_several_comes_to_all_that_are_open() {
+    async fn a_broadcast_is_queued_on_every_open_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let connections = [connection(&listener).await, connection(&listener).await, connection(&listener).await];
         connections[0].close();

@@ -1,4 +1,4 @@
-//! The peer and everything that its outputs go to. One thread owns it; the tasks of the sockets borrow it in turns.
+//! The driver's state: the peer and the destinations of its outputs. One thread owns it, and the socket tasks borrow it.
 
 use super::clock::Clock;
 use super::connection::{Connection, Total, queue_for_all};
@@ -21,18 +21,18 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use tokio::sync::Notify;
 
-/// The core, as the tasks of one thread share it. It is borrowed for a turn and never across an await.
+/// The core, shared by the tasks of one thread. Never borrow it across an await.
 pub(super) type SharedCore = Rc<RefCell<Core>>;
 
-/// The peer, and where its outputs go.
+/// Batches inputs for the peer and routes its outputs.
 pub(super) struct Core {
     pub(super) peer: Peer,
     me: MemberId,
     pub(super) clock: Clock,
     pub(super) signals: Rc<Signals>,
-    /// What has arrived since the last turn, in order, and by which door if it is a request.
+    /// Inputs for the next batch, in arrival order, each with its frontend's name (used only for requests).
     inbox: Vec<(Input, &'static str)>,
-    /// How much that is.
+    /// Size of the pending batch, in `Input::parts`.
     arrived: usize,
     outbox: Vec<Output>,
     clients: SlotMap<DefaultKey, ClientSide>,
@@ -42,49 +42,49 @@ pub(super) struct Core {
     next_link: u64,
     held_replies: Held<(Origin, Reply)>,
     held_messages: Held<(Recipients, Message)>,
-    /// How far the held ones have been looked through.
+    /// The LSN up to which held outputs have been released.
     released: Position,
-    /// Connections with something for the flusher.
+    /// Connections with queued data for the flusher.
     unflushed: Vec<Rc<Connection>>,
     life: Life,
     /// None once the server has stopped.
     disk: Option<DiskThreads>,
-    /// Hashes of what was told of connections that were turned away.
+    /// Hashes of the refusal reasons already logged.
     told: BTreeSet<u64>,
     /// A link with more unsent bytes is closed.
     link_queue_bytes_max: usize,
-    /// When it was last asked what memory the process takes (monotonic milliseconds).
+    /// When resident memory was last measured, in monotonic milliseconds.
     measured_ms: u64,
-    /// Of all clients: bytes of answers not yet sent, and of frames not yet complete.
+    /// Bytes of unsent responses and of partially received frames, across all clients.
     pub(super) unsent: Total,
     pub(super) unfinished: Total,
 }
 
-/// What wakes the tasks beside the sockets.
+/// Notifications for the background tasks.
 #[derive(Default)]
 pub(super) struct Signals {
     flush: Notify,
     flush_due: Cell<bool>,
     /// The membership list has changed.
     pub(super) members: Notify,
-    /// A link has ended: whoever keeps that one looks after it.
+    /// A link closed, so its dialler should reconnect.
     pub(super) link_down: Notify,
-    /// The process is to stop: gracefully, or at once with this message.
+    /// The process must stop: immediately if `halted` is set, otherwise gracefully.
     pub(super) stop: Notify,
     halted: RefCell<Option<String>>,
-    /// Another start is to follow this one, for this reason.
+    /// The reason for a requested restart.
     again: RefCell<Option<String>>,
-    /// True if others have refused the folder as a copy.
+    /// Whether other peers refused the data directory as stale or cloned.
     pub(super) is_copy: Cell<bool>,
 }
 
-/// How far the server is on its way to its end.
+/// The server's shutdown phase.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Life {
     Serving,
-    /// What is under way is finished; clients begin nothing new.
+    /// Draining in-flight requests and rejecting new ones.
     Finishing,
-    /// The log is written to its end; nothing else reaches the peer.
+    /// Flushing the WAL. No other input reaches the peer.
     Stopping,
 }
 
@@ -100,7 +100,7 @@ struct LinkSide {
 }
 
 impl Signals {
-    /// Wakes the flusher behind the tasks that are ready now.
+    /// Schedules the flusher to run after the tasks that are already runnable.
     pub(super) fn want_flush(&self) {
         if !self.flush_due.replace(true) {
             self.flush.notify_one();
@@ -111,19 +111,19 @@ impl Signals {
         self.flush.notified().await;
     }
 
-    /// Stops the process at once, with a message for people.
+    /// Stops the process immediately, with a message for the operator.
     pub(super) fn halt(&self, reason: String) {
         self.halted.borrow_mut().get_or_insert(reason);
         self.stop.notify_one();
     }
 
-    /// Stops the process at once: others know that the folder is a copy.
+    /// Halts because other peers refused the data directory as stale or cloned.
     pub(super) fn halt_copy(&self, reason: String) {
         self.is_copy.set(true);
         self.halt(reason);
     }
 
-    /// Stops the process gracefully, so that it starts again.
+    /// Requests a graceful restart.
     pub(super) fn start_anew(&self, reason: String) {
         if self.again.borrow().is_none() {
             tracing::warn!("{reason}: this peer starts anew");
@@ -132,7 +132,7 @@ impl Signals {
         }
     }
 
-    /// Why another start is to follow; none: it is not.
+    /// The reason for a requested restart, if any.
     pub(super) fn again(&self) -> Option<String> {
         self.again.borrow().clone()
     }
@@ -172,7 +172,7 @@ impl Core {
         }
     }
 
-    /// Something has arrived: it waits for the next turn, which takes all that have come by then.
+    /// Adds an input to the pending batch, and runs the batch if it is full.
     fn arrive(&mut self, input: Input, door: &'static str) {
         self.arrived += input.parts();
         self.inbox.push((input, door));
@@ -182,33 +182,33 @@ impl Core {
         }
     }
 
-    /// True if something has arrived, and so little that it is worth a moment to see whether there is more.
+    /// Whether the pending batch is non-empty but small enough to be worth a brief wait for more.
     pub(super) fn has_few_inputs(&self) -> bool {
         (1..limits::INPUTS_WORTH_A_TURN).contains(&self.arrived)
     }
 
-    /// A message has come by a link.
+    /// Queues a message received on a link.
     pub(super) fn message(&mut self, from: MemberId, start: Start, message: Message) {
         self.arrive(Input::Message { from, start, message }, NATIVE);
     }
 
-    /// The disk has done something.
+    /// Queues a disk completion.
     pub(super) fn done(&mut self, done: DiskDone) {
         self.arrive(Input::Disk(done), NATIVE);
     }
 
-    /// A turn at once, with this behind what has arrived before.
+    /// Adds an input and runs the batch immediately.
     pub(super) fn step(&mut self, input: Input) {
         self.inbox.push((input, NATIVE));
         self.turn();
     }
 
-    /// The peer's turn: it takes what has arrived, in order, and settles all of it together.
+    /// Runs one batch: the peer handles each pending input in order, then flushes their effects together.
     fn turn(&mut self) {
         let mut inbox = std::mem::take(&mut self.inbox);
         let arrived = std::mem::take(&mut self.arrived);
         if self.life == Life::Stopping {
-            // Behind the clean mark nothing may be appended: only the log's own writes go on.
+            // Nothing may be appended after the clean-shutdown marker, so keep only the WAL's own completions.
             inbox.retain(|(input, _)| matches!(input, Input::Disk(DiskDone::Written(_) | DiskDone::Prepared(_))));
         }
         if !inbox.is_empty() && self.signals.halted.borrow().is_none() {
@@ -230,7 +230,7 @@ impl Core {
                 let found = found.next_of(input);
                 self.peer.take(now, input, found, &mut self.outbox);
                 if matches!(self.outbox.last(), Some(Output::Halt { .. })) {
-                    // What came behind it is not to be answered any more.
+                    // Inputs after a halt must get no response.
                     break;
                 }
             }
@@ -241,7 +241,7 @@ impl Core {
         self.inbox = inbox;
     }
 
-    /// Tells of a message that serves a client's request, under the name that the request has at the peer that coordinates it.
+    /// Logs a message that belongs to a client request, under the coordinator's request ID.
     fn trace(&self, from: MemberId, message: &Message) {
         if !tracing::enabled!(tracing::Level::DEBUG) {
             return;
@@ -260,13 +260,13 @@ impl Core {
         }
     }
 
-    /// Carries out what the peer has asked for, and lets go what has become durable.
+    /// Executes the peer's outputs and releases held ones whose LSN is now durable.
     pub(super) fn carry_out(&mut self) {
         self.timing.look();
         let released = self.peer.released();
         let mut outbox = std::mem::take(&mut self.outbox);
         for output in &mut outbox {
-            // Most is encoded where it lies, and never moved.
+            // Most outputs are encoded in place, which avoids moving them.
             match output {
                 Output::Send { to, message, after } if *after <= released => self.send(to, message),
                 Output::Reply { to, reply, after } if *after <= released => self.reply(*to, reply),
@@ -287,7 +287,7 @@ impl Core {
         self.signals.want_flush();
     }
 
-    /// Of what the peer has asked for: what has to wait for the disk, and all that is neither a message nor an answer.
+    /// Holds a message or response until its LSN is durable, or executes any other output.
     fn carry_out_one(&mut self, output: Output) {
         match output {
             Output::Send { to, message, after } => self.held_messages.push(after, (to, message)),
@@ -308,8 +308,8 @@ impl Core {
         }
     }
 
-    /// The flusher's turn, behind all who had something to read: the peer takes what has arrived, the next batch goes to the log, what is queued goes
-    /// to the sockets. Returns when the peer wants to be woken (monotonic milliseconds).
+    /// Runs the pending batch, submits the next WAL write and flushes the sockets. The flusher calls this after all runnable
+    /// readers. Returns the peer's next wake-up time, in monotonic milliseconds.
     pub(super) fn flush(&mut self) -> Option<u64> {
         self.turn();
         self.signals.flush_due.set(false);
@@ -337,7 +337,7 @@ impl Core {
         self.peer.next_wake()
     }
 
-    /// Takes a client connection in. None if there are too many.
+    /// Registers a client connection; `None` at the connection limit.
     pub(super) fn add_client(&mut self, connection: Rc<Connection>) -> Option<u64> {
         if self.clients.len() >= limits::CLIENT_CONNECTIONS_MAX {
             return None;
@@ -345,14 +345,14 @@ impl Core {
         Some(self.clients.insert(ClientSide { connection, in_flight: 0 }).data().as_ffi())
     }
 
-    /// Forgets a client connection; what is answered to it from now on is dropped.
+    /// Deregisters a client connection. Later responses to it are dropped.
     pub(super) fn remove_client(&mut self, client: u64) {
         if self.clients.remove(place_of(client)).is_some_and(|side| side.in_flight > 0) {
             self.timing.forget(client);
         }
     }
 
-    /// A request of a client begins.
+    /// Queues a request from a native client.
     pub(super) fn request(&mut self, client: u64, id: u64, request: Request) {
         if self.life != Life::Serving {
             return self.answer(client, id, stopping());
@@ -363,7 +363,7 @@ impl Core {
         }
     }
 
-    /// A request of somebody at a door begins.
+    /// Queues a request from the HTTP or RESP frontend.
     pub(super) fn request_at_door(&mut self, id: u64, door: &'static str, request: Request) {
         if self.life != Life::Serving {
             return self.doors.reply(id, Reply::Failed(stopping()));
@@ -371,7 +371,7 @@ impl Core {
         self.arrive(Input::Request { from: Origin { client: AT_DOORS, request: id }, request }, door);
     }
 
-    /// All figures of this peer, as text.
+    /// This peer's metrics, as OpenMetrics text.
     pub(super) fn figures(&mut self) -> String {
         let now = self.clock.now();
         let queues = Queues {
@@ -391,7 +391,7 @@ impl Core {
         Usage { resident_bytes, keys: store.keys(), expiring_keys: store.expiring_keys() }
     }
 
-    /// Answers a client out of turn: its frame was no request.
+    /// Fails a client's request directly, bypassing the peer.
     pub(super) fn answer(&mut self, client: u64, id: u64, failure: Failure) {
         if let Some(side) = self.clients.get_mut(place_of(client)) {
             side.in_flight += 1;
@@ -400,7 +400,7 @@ impl Core {
         }
     }
 
-    /// False while the client has to wait: too many of its requests are under way, or it does not take its answers.
+    /// Backpressure: false while the client has too many requests in flight or is not reading its responses.
     pub(super) fn may_read(&self, client: u64) -> bool {
         self.clients.get(place_of(client)).is_none_or(|side| {
             let unsent = side.connection.queued_bytes();
@@ -409,8 +409,8 @@ impl Core {
         })
     }
 
-    /// Takes a link in, in the place of an earlier one with that member; returns the number by which it is removed.
-    /// None if it may not come in any more: another start of that member has come in since it was judged.
+    /// Registers a link, replacing any existing one to that member, and returns its number for `remove_link`. Returns `None` if
+    /// another generation of the member has connected since the handshake was validated.
     pub(super) fn add_link(&mut self, other: &Introduction, connection: Rc<Connection>) -> Option<u64> {
         if self.peer.judge(other) != Verdict::Welcome {
             return None;
@@ -427,7 +427,7 @@ impl Core {
         Some(self.next_link)
     }
 
-    /// A link's connection has ended. Nothing happens if another has taken its place.
+    /// Deregisters a closed link, unless it has already been replaced.
     pub(super) fn remove_link(&mut self, member: MemberId, number: u64) {
         if self.links.get(&member).is_some_and(|link| link.number == number) {
             self.links.remove(&member);
@@ -437,7 +437,7 @@ impl Core {
         }
     }
 
-    /// Closes all connections. Whatever lies in them is not read: neither links nor clients are known any more.
+    /// Closes and deregisters all links and clients, so that their buffered input is never processed.
     fn hang_up(&mut self) {
         self.doors.hang_up();
         for (client, side) in self.clients.drain() {
@@ -457,7 +457,7 @@ impl Core {
         self.links.get(&member).is_some_and(|link| link.number == number)
     }
 
-    /// True if this has not been told yet, or so much has been told since that it may be told again.
+    /// Whether `text` has not been logged recently. Records it as logged.
     pub(super) fn is_news(&mut self, text: &str) -> bool {
         if self.told.len() >= TOLD_MAX {
             self.told.clear();
@@ -467,12 +467,11 @@ impl Core {
         self.told.insert(hasher.finish())
     }
 
-    /// True while there is a link to a member.
     pub(super) fn has_link(&self, member: MemberId) -> bool {
         self.links.contains_key(&member)
     }
 
-    /// The start of a member to which there is a link.
+    /// The generation of a linked member.
     pub(super) fn link_start(&self, member: MemberId) -> Option<Start> {
         self.links.get(&member).map(|link| link.start)
     }
@@ -490,7 +489,7 @@ impl Core {
         self.clients.values().all(|side| side.in_flight == 0) && self.doors.is_empty() && self.peer.is_ready_to_stop()
     }
 
-    /// Ends the log: from here on only its last writes are done. The links are closed, so that the others count on us no more.
+    /// Closes the WAL, after which only its final writes run. Also closes the links, so that other peers stop relying on this one.
     pub(super) fn stop(&mut self) {
         self.turn();
         self.links.values().for_each(|link| link.connection.close());
@@ -499,7 +498,8 @@ impl Core {
         self.carry_out();
     }
 
-    /// Closes all connections and ends the disk's threads, and with them the hold on the folder. The peer steps no more.
+    /// Closes all connections and stops the disk threads, which releases the data directory lock. The peer handles no further
+    /// input.
     pub(super) fn let_go(&mut self) {
         self.signals.halt("the server has stopped".to_string());
         self.disk = None;
@@ -512,7 +512,7 @@ impl Core {
         self.unflushed.clear();
     }
 
-    /// A member whose link is down gets nothing: the peer has been told of it, and asks others.
+    /// Skips members without a link: the peer has had a `LinkDown` for them and uses other replicas.
     fn send(&mut self, to: &[MemberId], message: &Message) {
         let links = to.iter().filter_map(|member| Some((member, &self.links.get(member)?.connection)));
         queue_for_all(
@@ -530,7 +530,7 @@ impl Core {
         }
     }
 
-    /// Answers a request. What is left of the answer is of no use.
+    /// Sends a response. May leave a placeholder in `reply`.
     fn reply(&mut self, to: Origin, reply: &mut Reply) {
         if let Some(from) = self.timing.end(to, reply) {
             self.hand_over(from, reply);
@@ -554,21 +554,21 @@ impl Core {
     }
 }
 
-/// The most that each kind of buffer of connections may take, of so many bytes for the whole process. What they take is taken from the cache.
+/// The limit for each kind of connection buffer, given the process's memory limit. Buffer use shrinks the cache.
 pub(super) fn share_of_buffers(memory_bytes: usize) -> usize {
     memory_bytes / 8
 }
 
-/// The system is asked this often what memory the process takes (milliseconds): the allocator gives back what is free after about as long.
+/// Interval between measurements of resident memory. The allocator takes about this long to return freed memory.
 const MEASURE_MS: u64 = 1_000;
 
-/// What the connection of a client takes while nothing waits in it (bytes, at most about).
+/// Approximate upper bound on the memory of an idle client connection.
 const CONNECTION_BYTES: usize = 24 << 10;
 
-/// What henge's own door is called in the figures.
+/// Metrics label of the native protocol frontend.
 const NATIVE: &str = "native";
 
-/// The client that stands for all who come through other doors. No connection gets this number.
+/// The client ID shared by all HTTP and RESP requests. No connection gets this ID.
 const AT_DOORS: u64 = u64::MAX - 1;
 
 fn stopping() -> Failure {
@@ -576,10 +576,10 @@ fn stopping() -> Failure {
     Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0 }
 }
 
-/// So many different reasons are remembered, so that none of them is told every second.
+/// Number of refusal reasons remembered, so that repeats are not logged every second.
 const TOLD_MAX: usize = 256;
 
-/// An answer that does not fit a frame becomes a failure that says so.
+/// Replaces a response that exceeds the frame limit with a `TooLarge` failure.
 fn encode_reply(id: u64, reply: &Reply, out: &mut bytes::BytesMut) {
     if let Err(error) = wire::encode_reply(id, reply, out) {
         let message = format!("the answer cannot be sent: {error}; read a path of the document, or a shorter page");

@@ -28,7 +28,7 @@ pub(super) fn check(dir: &Path) -> Result<(), String> {
     ))
 }
 
-/// The entries of `dir` that count. Fails unless it, or else its nearest existing ancestor, is writable.
+/// Lists `dir`, ignoring `VOLUME_ENTRIES`. Fails unless it, or else its nearest existing ancestor, is writable.
 fn list_writable(dir: &Path) -> io::Result<Vec<String>> {
     let dir = std::path::absolute(dir)?;
     let mut names: Vec<String> = match fs::read_dir(&dir) {

@@ -1,4 +1,4 @@
-//! The threads that do the disk's work: one for the log, in order; some for cold reads, and a few for upkeep.
+//! Disk threads: one for ordered WAL writes, a pool for cold reads and a pool for maintenance.
 
 use super::file_disk::FileDisk;
 use super::timing::histogram;
@@ -12,26 +12,26 @@ use std::thread;
 use std::time::Instant;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// The way to the disk's threads. They end when this is dropped.
+/// Handle to the disk threads, which exit when it is dropped.
 ///
-/// Their queues have no bound of their own: the peer has at most one log write under way, and bounds its reads by the
-/// requests that it takes.
+/// The queues are unbounded: the peer has at most one WAL write in flight, and its request limit bounds the reads.
 pub struct DiskThreads {
     log: Jobs,
     reads: Jobs,
     upkeep: Jobs,
     figures: DiskFigures,
-    /// For what needs no other thread.
+    /// For page cache reads on the calling thread.
     disk: Arc<FileDisk>,
     files: OpenFiles<FileDisk>,
     luck: Luck,
     done: UnboundedSender<DiskDone>,
 }
 
-/// Jobs for threads that share them. Dropped, it lets them end when nothing is left.
+/// The producer side of a pool's queue. After it is dropped, the threads drain the queue and exit.
 struct Jobs(Arc<Queue>);
 
-/// A lock and a signal, and no channel behind a lock: an idle thread would hold that, and each job would wake two of them.
+/// Uses a condition variable rather than a channel behind a mutex: an idle thread would hold that mutex, so each job would wake two
+/// threads.
 #[derive(Default)]
 struct Queue {
     waiting: Mutex<Waiting>,
@@ -41,35 +41,35 @@ struct Queue {
 #[derive(Default)]
 struct Waiting {
     jobs: VecDeque<DiskJob>,
-    /// Threads that wait for a job.
+    /// Number of threads waiting for a job.
     idle: usize,
-    /// Nobody hands over any more.
+    /// Whether the producer has been dropped.
     is_over: bool,
 }
 
-/// Whether the system may have the next record in memory. To ask for one that it does not have costs as much as to read it: it begins to.
+/// Exponential backoff for inline page cache reads. A miss costs as much as a read, because the kernel starts the I/O.
 #[derive(Default)]
 struct Luck {
-    /// So many times in a row it had none.
+    /// Consecutive misses.
     misses: u32,
-    /// So many records are not asked for.
+    /// Reads to skip before the next attempt.
     skips: u32,
 }
 
-/// How long the disk's jobs took.
+/// Latency histograms of disk jobs.
 #[derive(Clone)]
 pub(super) struct DiskFigures {
-    /// Batches of the log, written and, as the mode says, synced.
+    /// WAL batch writes, including the sync if the mode requires one.
     pub log: Histogram,
     /// Everything else: mostly cold reads.
     pub other: Histogram,
 }
 
 impl DiskThreads {
-    /// Starts the threads. What they have done comes out of the receiver.
+    /// Spawns the threads. Completions arrive on the returned receiver.
     ///
     /// # Errors
-    /// The system gives no more threads.
+    /// Fails if a thread cannot be spawned.
     pub fn start(disk: Arc<FileDisk>) -> io::Result<(DiskThreads, UnboundedReceiver<DiskDone>)> {
         let (done, results) = unbounded_channel();
         let figures = DiskFigures { log: histogram(), other: histogram() };
@@ -83,13 +83,13 @@ impl DiskThreads {
         &self.figures
     }
 
-    /// Hands over a log write. False if the thread is gone.
+    /// Submits a WAL write. Returns false if the thread has exited.
     pub fn write_log(&self, job: DiskJob) -> bool {
         self.log.add(job)
     }
 
-    /// Hands over any other job. False if the threads are gone. A record that the system may well have in memory is looked for there first,
-    /// right here.
+    /// Submits any other job. Returns false if the threads have exited. A read that is likely to hit the page cache is first tried
+    /// on the calling thread.
     pub fn run(&mut self, job: DiskJob) -> bool {
         if let DiskJob::Read(read) = &job
             && self.luck.is_worth_a_try()
@@ -106,7 +106,7 @@ impl DiskThreads {
 }
 
 impl Jobs {
-    /// False if nobody is there to do it.
+    /// Returns false if no worker thread is left.
     fn add(&self, job: DiskJob) -> bool {
         let mut waiting = self.0.lock();
         waiting.jobs.push_back(job);
@@ -129,7 +129,7 @@ impl Queue {
         self.waiting.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// The next jobs, so many at most; none when nobody hands any over any more.
+    /// Waits for jobs and takes up to `most`; `None` once the queue is closed and empty.
     fn next(&self, most: usize) -> Option<Vec<DiskJob>> {
         let mut waiting = self.lock();
         while waiting.jobs.is_empty() && !waiting.is_over {
@@ -149,17 +149,17 @@ impl Luck {
         is_due
     }
 
-    /// After each miss twice as many are skipped, after a hit none.
+    /// A miss doubles the backoff and a hit resets it.
     fn note(&mut self, was_there: bool) {
         self.misses = if was_there { 0 } else { (self.misses + 1).min(MISSES_COUNTED) };
         self.skips = (1 << self.misses) - 1;
     }
 }
 
-/// Of records that all lie on the disk alone, one in 2 to the power of this is asked for.
+/// Caps the backoff: if every read misses, one in `2^MISSES_COUNTED` is still tried inline.
 const MISSES_COUNTED: u32 = 6;
 
-/// Starts so many threads that share their jobs, and take so many of them at once at most.
+/// Spawns a pool of `count` threads, each taking up to `most` jobs at a time.
 fn start_some(
     name: &str,
     (count, most): (usize, usize),
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_never_finds_a_record_in_memory_rarely_asks_and_who_finds_one_always_does() {
+    fn inline_reads_back_off_on_misses_and_resume_on_a_hit() {
         let mut luck = Luck::default();
         let mut tries = |was_there: bool| {
             let is_tried = |_: &i32| {
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn every_job_is_done_once_and_the_threads_end_behind_the_last() {
+    fn workers_take_each_job_once_and_exit_after_the_last() {
         const JOBS: usize = 2_000;
         let jobs = Jobs(Arc::default());
         let workers: Vec<_> = (0..4)

@@ -1,7 +1,7 @@
-//! The way in for doors other than henge's own protocol.
+//! The in-process interface used by the HTTP and RESP frontends.
 //!
-//! A door runs in the process of its peer, on the same thread, and asks the same coordinator with the same plain requests as any client:
-//! what holds of one door holds of all of them. It never touches the peer itself.
+//! A frontend runs on the peer's thread and sends the coordinator the same requests as a native client, so all frontends have the
+//! same guarantees. It never accesses the peer directly.
 
 use super::core::{Core, SharedCore};
 use crate::limits;
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// A way to the coordinator of this very process.
+/// A frontend's client for the coordinator in this process.
 #[derive(Clone, Debug)]
 pub struct Door {
     name: &'static str,
@@ -24,7 +24,7 @@ pub struct Door {
     share: usize,
 }
 
-/// A connection through a door, counted while it lives.
+/// Guard that counts one open frontend connection until dropped.
 #[derive(Debug)]
 pub struct Seat(Arc<AtomicUsize>);
 
@@ -34,22 +34,22 @@ impl Drop for Seat {
     }
 }
 
-/// What all who stand at a door are told.
+/// Lifecycle state broadcast to all frontends.
 #[derive(Clone, Copy, Default, Debug)]
 struct Told {
-    /// The peer is asked to stop.
+    /// Whether shutdown has begun.
     stopping: bool,
-    /// How often it has hung up.
+    /// Number of times the peer has dropped all connections.
     hang_ups: u64,
 }
 
-/// What is asked through a door, and where the answer goes.
+/// A call from a frontend, with its response channel.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "almost all are requests")]
 pub(super) enum Call {
-    /// A request of a client.
+    /// A client request.
     Request(&'static str, Request, oneshot::Sender<Reply>),
-    /// The figures of this peer.
+    /// This peer's metrics.
     Figures(oneshot::Sender<String>),
     /// This peer's memory use and key counts.
     Usage(oneshot::Sender<Usage>),
@@ -67,24 +67,24 @@ pub struct Usage {
     pub expiring_keys: u64,
 }
 
-/// A door: what it is called, where it listens, who serves it.
+/// A frontend's name, listen address and server function.
 pub struct Gateway {
-    /// What people call it, and its flag: `http`, `resp`.
+    /// Its name, which is also its flag: `http` or `resp`.
     pub name: &'static str,
-    /// Where it listens, `HOST:PORT`; port 0 takes any free one.
+    /// Listen address, as `HOST:PORT`. Port 0 selects a free port.
     pub listen: String,
-    /// True: may listen where other machines reach it, though nothing it carries is sealed.
+    /// Allows a non-loopback listen address even though traffic is unencrypted.
     pub insecure: bool,
-    /// Serves those who call, until [`Door::stopping`] completes and the last of them has his answer.
+    /// Serves clients until [`Door::stopping`] completes and all pending responses are sent.
     pub serve: Serve,
 }
 
-/// Serves a listener, with at most so many connections at a time.
+/// Serves a listener. The last argument is the maximum number of concurrent connections.
 pub type Serve = Box<dyn FnOnce(TcpListener, Door, usize) -> Pin<Box<dyn Future<Output = ()>>>>;
 
 impl Door {
-    /// Asks this peer, and waits for its reply, which comes within the deadline of the request. A failure is a reply, too. Who does
-    /// not wait to the end takes back nothing.
+    /// Sends a request to the local peer and waits for the response, which arrives within the request's timeout. Errors are
+    /// returned as `Reply::Failed`. Dropping the future does not cancel a submitted request.
     pub async fn ask(&self, request: Request) -> Reply {
         let (answer, reply) = oneshot::channel();
         let is_write =
@@ -98,7 +98,7 @@ impl Door {
         })
     }
 
-    /// All figures of this peer, as text in the OpenMetrics format. Nothing if it stops.
+    /// This peer's metrics, as OpenMetrics text. `None` once it has stopped.
     pub async fn figures(&self) -> Option<String> {
         let (answer, figures) = oneshot::channel();
         self.calls.send(Call::Figures(answer)).await.ok()?;
@@ -112,25 +112,25 @@ impl Door {
         usage.await.ok()
     }
 
-    /// The most that the connections of this door may hold together (bytes): its share of the memory of the process.
+    /// Memory limit for all of this frontend's connections together, in bytes.
     pub fn bytes_max(&self) -> usize {
         self.share
     }
 
-    /// A connection has come: it is counted until the seat is dropped.
+    /// Counts a new connection until the returned guard is dropped.
     pub fn sit_down(&self) -> Seat {
         self.open.fetch_add(1, Ordering::Relaxed);
         Seat(self.open.clone())
     }
 
-    /// Completes when the peer is asked to stop: from then on nobody new is served.
+    /// Completes when shutdown begins. New requests are rejected from then on.
     pub async fn stopping(&self) {
-        // If nobody can tell any more, it has stopped.
+        // A closed channel also means that the peer has stopped.
         let _ = self.told.clone().wait_for(|told| told.stopping).await;
     }
 
-    /// Completes when the peer hangs up on everybody: it stood still for so long that who has asked meanwhile has given up, and nothing that lies in
-    /// a connection may be read any more.
+    /// Completes when the peer drops all connections after a long process pause. Clients have timed out by then, so requests still
+    /// buffered in their connections must not be read.
     pub fn hung_up(&self) -> impl Future<Output = ()> + use<> {
         let (mut told, before) = (self.told.clone(), self.told.borrow().hang_ups);
         async move {
@@ -143,73 +143,72 @@ fn stopping(kind: FailureKind, outcome: &str) -> Reply {
     Reply::Failed(Failure { kind, message: format!("this peer is stopping; {outcome}; ask another"), retry_after_ms: 0 })
 }
 
-/// What comes through the doors.
+/// Receives the calls of all frontends.
 pub(super) type Calls = mpsc::Receiver<Call>;
 
-/// What comes through all doors, and the peer's side of them.
-/// `share`: what the connections of each may hold (bytes).
+/// Creates the call channel and the core's frontend state. `share` is the connection memory limit per frontend, in bytes.
 pub(super) fn doors(share: usize) -> (Calls, Doors) {
     let (sender, calls) = mpsc::channel(limits::FRAMES_PER_TURN_MAX);
     let (tell, _) = watch::channel(Told::default());
     (calls, Doors { replies: HashMap::new(), next: 0, tell, sender, open: Vec::new(), share })
 }
 
-/// The peer's side of all doors: those who wait for replies.
+/// The core's state for all frontends, including their pending responses.
 pub(super) struct Doors {
     replies: HashMap<u64, oneshot::Sender<Reply>>,
     next: u64,
     tell: watch::Sender<Told>,
     sender: mpsc::Sender<Call>,
-    /// Connections through each door.
+    /// Open connections per frontend.
     open: Vec<(&'static str, Arc<AtomicUsize>)>,
     share: usize,
 }
 
 impl Doors {
-    /// Makes a door of this name.
+    /// Registers a frontend and returns its client.
     pub(super) fn door(&mut self, name: &'static str) -> Door {
         let open = Arc::new(AtomicUsize::new(0));
         self.open.push((name, open.clone()));
         Door { name, calls: self.sender.clone(), told: self.tell.subscribe(), open, share: self.share }
     }
 
-    /// How many connections there are through each door.
+    /// Open connections per frontend.
     pub(super) fn connections(&self) -> impl Iterator<Item = (&'static str, usize)> {
         self.open.iter().map(|(name, open)| (*name, open.load(Ordering::Relaxed)))
     }
 
-    /// Somebody waits: the number of his request.
+    /// Registers a pending response and returns its request ID.
     fn add(&mut self, answer: oneshot::Sender<Reply>) -> u64 {
         self.next += 1;
         self.replies.insert(self.next, answer);
         self.next
     }
 
-    /// His reply has come. He may be gone.
+    /// Delivers a response if its caller is still waiting.
     pub(super) fn reply(&mut self, request: u64, reply: Reply) {
         if let Some(answer) = self.replies.remove(&request) {
             let _ = answer.send(reply);
         }
     }
 
-    /// True if nobody waits.
+    /// Whether no response is pending.
     pub(super) fn is_empty(&self) -> bool {
         self.replies.is_empty()
     }
 
-    /// Nobody new is to be let in.
+    /// Signals the frontends to stop accepting clients.
     pub(super) fn finish(&self) {
         self.tell.send_modify(|told| told.stopping = true);
     }
 
-    /// All connections are to be closed.
+    /// Signals the frontends to close all connections.
     pub(super) fn hang_up(&mut self) {
         self.replies.clear();
         self.tell.send_modify(|told| told.hang_ups += 1);
     }
 }
 
-/// Hands what comes through the doors to the peer, up to a turn's share at a time, for ever.
+/// Forwards frontend calls to the core in bounded batches.
 pub(super) async fn serve_doors(core: SharedCore, mut calls: Calls) {
     let mut batch = Vec::new();
     while calls.recv_many(&mut batch, limits::FRAMES_PER_TURN_MAX).await > 0 {
@@ -224,7 +223,7 @@ fn take(core: &mut Core, call: Call) {
             let number = core.doors.add(answer);
             core.request_at_door(number, door, request);
         }
-        // Who has asked may be gone.
+        // The caller may have stopped waiting.
         Call::Figures(answer) => drop(answer.send(core.figures())),
         Call::Usage(answer) => drop(answer.send(core.usage())),
     }

@@ -1,7 +1,7 @@
-//! The figures of a peer, for Prometheus and whatever else reads the OpenMetrics text format (openmetrics.io, version 1.0.0).
+//! Prometheus metrics in the OpenMetrics text format (openmetrics.io, version 1.0.0).
 //!
-//! Counts and histograms of requests and of the disk are kept as they happen (`timing`, `disk`); everything else is read from the peer when it is
-//! asked for. Names follow Prometheus' conventions: base units (seconds, bytes), `_total` for what only grows, one label per way of telling apart.
+//! Request and disk metrics are recorded as events occur (`timing`, `disk`); the rest are read from the peer at scrape time. Names
+//! follow Prometheus conventions: base units (seconds, bytes), `_total` for counters, and one label per dimension.
 
 use super::disk::DiskFigures;
 use super::names::DisplayNames;
@@ -20,23 +20,23 @@ use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 
-/// What waits where in the process.
+/// The driver's connection counts and queue depths.
 pub(super) struct Queues {
-    /// Open connections by door.
+    /// Open connections per frontend.
     pub connections: Vec<(&'static str, usize)>,
-    /// Answers and messages that wait for this peer's disk.
+    /// Responses and messages waiting for local WAL durability.
     pub held_replies: usize,
     pub held_messages: usize,
-    /// Bytes of answers that clients have not taken yet.
+    /// Response bytes queued for clients.
     pub unsent_bytes: usize,
-    /// Bytes that wait for each link.
+    /// Bytes queued on each link.
     pub links: Vec<(MemberId, usize)>,
 }
 
 type Labelled<M> = Family<Vec<(&'static str, String)>, M>;
 type Real = Gauge<f64, AtomicU64>;
 
-/// A page of figures under construction.
+/// Builder for one scrape.
 struct Page {
     registry: Registry,
 }
@@ -66,7 +66,7 @@ impl Page {
         self.registry.register(name, help, counter);
     }
 
-    /// A gauge for each of several things.
+    /// Registers one gauge per label value.
     fn gauges(&mut self, name: &str, help: &str, label: &'static str, values: impl IntoIterator<Item = (String, i64)>) {
         let family = Labelled::<Gauge>::default();
         for (who, value) in values {
@@ -92,7 +92,7 @@ impl Page {
     }
 }
 
-/// All figures, as text.
+/// Renders all metrics.
 pub(super) fn text(peer: &Peer, now: Now, timing: &Timing, queues: &Queues, disk: Option<&DiskFigures>) -> String {
     let mut page = Page { registry: Registry::with_prefix("henge") };
     let mut status = peer.status(now);
@@ -112,13 +112,13 @@ pub(super) fn text(peer: &Peer, now: Now, timing: &Timing, queues: &Queues, disk
     let mut text = String::new();
     encode(&mut text, &page.registry).expect("a string takes everything");
     let process = process();
-    // The process's own figures have the names that all programs give them, without our prefix. They go before the mark of the end.
+    // Process metrics use their standard, unprefixed names, and must precede the EOF marker.
     let end = text.rfind("# EOF").unwrap_or(text.len());
     text.insert_str(end, &process);
     text
 }
 
-/// How long requests took, by kind and door.
+/// Request latency by kind and frontend.
 #[derive(Debug)]
 struct Latencies(Vec<(Labels, Durations)>);
 
@@ -302,7 +302,7 @@ fn others(page: &mut Page, status: &Status, queues: &Queues) {
     page.gauge("clock_trouble", "1 while this peer does not trust its own clock", u64::from(gossip.clock_trouble.is_some()));
 }
 
-/// What the system knows of the process, where it has `/proc`.
+/// Process metrics, on systems with `/proc`.
 fn process() -> String {
     let mut text = String::new();
     let mut tell = |name: &str, kind: &str, help: &str, suffix: &str, value: f64| {
@@ -320,7 +320,7 @@ fn process() -> String {
     text
 }
 
-/// Memory that the process takes, as the system counts it; none where it has no `/proc`.
+/// Resident set size; `None` on systems without `/proc`.
 pub(super) fn resident_bytes() -> Option<f64> {
     let text = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -329,7 +329,8 @@ pub(super) fn resident_bytes() -> Option<f64> {
 
 fn cpu_seconds() -> Option<f64> {
     let text = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The name in brackets may hold spaces; behind it the fields are numbers: user and system time are the 12th and 13th, in hundredths.
+    // The parenthesised command name may contain spaces. User and system time are the 12th and 13th fields after it, in hundredths
+    // of a second.
     let mut fields = text.rsplit_once(')')?.1.split_whitespace().skip(11);
     let (user, system) = (fields.next()?.parse::<f64>().ok()?, fields.next()?.parse::<f64>().ok()?);
     Some((user + system) / 100.0)

@@ -1,6 +1,6 @@
-//! The disk as it is: a folder of the file system.
+//! The file system implementation of [`Disk`].
 //!
-//! `preadv2`, `fadvise` and `fallocate` are used on Linux only. Other platforms get the default methods of [`Disk`].
+//! `preadv2`, `fadvise` and `fallocate` are used on Linux only. Other platforms get the trait's default methods.
 
 use super::data_dir::{self, DIR_MODE, FILE_MODE};
 use crate::storage::{Call, Disk, DiskError, Mode, Reason};
@@ -18,46 +18,46 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 
-/// So many things may have been made that are not taken in yet.
+/// Capacity of the channel in `pipe`.
 const PIPED: usize = 4;
 
-/// A folder that this process has for itself.
+/// A data directory, locked exclusively by this process.
 pub struct FileDisk {
     root: PathBuf,
-    /// Files that are written in place, by their paths, as long as somebody has them open: of several threads that want one, only the first has to open it.
+    /// Files currently open in `Mode::Write`, by path, so that threads share one descriptor.
     shared: Mutex<HashMap<String, Weak<File>>>,
-    /// Held as long as the disk is used; the operating system lets it go when the process ends, however that happens.
+    /// The directory lock. The operating system releases it however the process exits.
     _lock: File,
 }
 
-/// An open file and its path, which errors name.
+/// An open file, with its path for error messages.
 pub struct OpenFile {
     file: Arc<File>,
     path: String,
 }
 
-/// Why a folder cannot be used.
+/// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FileDiskError {
-    /// Another process uses it.
+    /// Another process holds its lock.
     #[error("another henge process ({holder}) is using the folder {root:?}; stop it, or give this one a folder of its own")]
     InUse {
-        /// The folder.
+        /// The data directory.
         root: PathBuf,
-        /// Who: `pid N`, as far as it is known.
+        /// The lock holder, as `pid N` if known.
         holder: String,
     },
-    /// It cannot be made, read or written.
+    /// It cannot be created, read or written.
     #[error("the folder {root:?} cannot be used: {}; give a folder that this user may write to", why(error))]
     Io {
-        /// The folder.
+        /// The data directory.
         root: PathBuf,
-        /// What the operating system says.
+        /// The operating system error.
         error: io::Error,
     },
 }
 
-/// The system's words for a file in place of a folder (`File exists`) lead astray.
+/// Rewords the misleading system error (`File exists`) for a file in place of a directory.
 fn why(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::AlreadyExists | ErrorKind::NotADirectory => "it, or what should be a folder above it, is a file".to_string(),
@@ -66,7 +66,8 @@ fn why(error: &io::Error) -> String {
 }
 
 impl FileDisk {
-    /// Takes the folder, making it if needed, and holds it until the disk is dropped.
+    /// Opens the data directory, creating it if needed, and locks it until the disk is dropped. Fails if it is locked or
+    /// inaccessible.
     pub fn open(root: &Path) -> Result<FileDisk, FileDiskError> {
         let failed = |error| FileDiskError::Io { root: root.into(), error };
         data_dir::create(root).map_err(failed)?;
@@ -92,13 +93,13 @@ impl FileDisk {
         Ok(FileDisk { root: root.into(), shared: Mutex::default(), _lock: lock })
     }
 
-    /// The folder.
+    /// The data directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
     fn shared(&self) -> MutexGuard<'_, HashMap<String, Weak<File>>> {
-        // Whatever somebody was doing who panicked, each entry is right by itself.
+        // Entries are independent, so a panic cannot leave the map inconsistent.
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -137,7 +138,7 @@ impl Disk for FileDisk {
         };
         let file = Arc::new(options.open(self.root.join(path)).map_err(|e| error(Call::Open, path, e))?);
         if mode == Mode::Write {
-            // Of a file that is written in place single records are read, anywhere: what lies beside them is of no use. Advice need not be taken.
+            // These files get random single-record reads, so readahead is wasted. The advice is best effort.
             #[cfg(target_os = "linux")]
             let _ = fadvise(&*file, 0, None, Advice::Random);
             self.shared().insert(path.into(), Arc::downgrade(&file));
@@ -161,13 +162,13 @@ impl Disk for FileDisk {
     #[cfg(target_os = "linux")]
     fn read_in_memory(&self, file: &OpenFile, offset: u64, into: &mut [u8]) -> Result<usize, DiskError> {
         let mut into = [io::IoSliceMut::new(into)];
-        // Whatever it says instead, the ordinary way says it better.
+        // On any error, fall back to an ordinary read, which reports it properly.
         Ok(preadv2(&*file.file, &mut into, offset, ReadWriteFlags::NOWAIT).unwrap_or(0))
     }
 
     #[cfg(target_os = "linux")]
     fn begin_read(&self, file: &OpenFile, offset: u64, bytes: usize) {
-        // No more than a hint.
+        // Best effort.
         let _ = fadvise(&*file.file, offset, std::num::NonZeroU64::new(bytes as u64), Advice::WillNeed);
     }
 
@@ -177,7 +178,7 @@ impl Disk for FileDisk {
 
     #[cfg(target_os = "linux")]
     fn set_aside(&self, file: &OpenFile, size: u64) -> Result<bool, DiskError> {
-        // Some file systems give up when the process gets a signal.
+        // Some file systems return `EINTR` when the process gets a signal.
         match retry_on_intr(|| fallocate(&*file.file, FallocateFlags::empty(), 0, size)) {
             Ok(()) => Ok(true),
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
@@ -195,7 +196,7 @@ impl Disk for FileDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        // Nobody gets either of them meanwhile.
+        // Hold the lock so that no thread gets a cached handle for either path during the rename.
         let mut shared = self.shared();
         [from, to].into_iter().for_each(|path| drop(shared.remove(path)));
         fs::rename(self.root.join(from), self.root.join(to)).map_err(|e| error(Call::Rename, from, e))
@@ -230,7 +231,7 @@ impl Disk for FileDisk {
     fn pipe<T: Send, R: Send>(&self, make: impl FnOnce(&mut dyn FnMut(T)) -> R + Send, take: impl FnMut(T) + Send) -> R {
         thread::scope(|scope| {
             let (into, from) = sync_channel(PIPED);
-            // Who takes goes away only in a panic, and that ends both.
+            // The send fails only if the consumer panicked, and that panic propagates.
             let maker = scope.spawn(move || make(&mut |made| drop(into.send(made))));
             from.into_iter().for_each(take);
             maker.join().unwrap_or_else(|panic| resume_unwind(panic))
@@ -246,7 +247,7 @@ mod tests {
     use super::*;
     use crate::storage::{DiskJob, OpenOptions, Record, execute, open, read_at_once};
 
-    /// A folder of its own for a test, removed in the end.
+    /// A temporary directory, removed on drop.
     pub(super) struct Folder(pub(super) PathBuf);
 
     impl Folder {
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_used_by_one_at_a_time() {
+    fn the_data_directory_lock_is_exclusive() {
         let folder = Folder::new("lock");
         let disk = FileDisk::open(&folder.0).unwrap();
         let refused = FileDisk::open(&folder.0).err().expect("it is in use").to_string();
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_cannot_be_made_is_refused_by_name() {
+    fn the_error_for_an_unusable_directory_includes_its_path() {
         let folder = Folder::new("file");
         fs::write(&folder.0, b"").unwrap();
         let refused = FileDisk::open(&folder.0).err().expect("it is a file").to_string();
@@ -297,7 +298,7 @@ mod tests {
         assert_eq!(disk.read_at(&file, 0, &mut bytes), Ok(6));
         assert_eq!(&bytes, b"\0\0\0abc\x09\x09");
         assert_eq!(disk.read_at(&file, 7, &mut bytes), Ok(0));
-        // Some file systems never say what is in memory.
+        // Some file systems do not support non-blocking page cache reads.
         let found = disk.read_in_memory(&file, 3, &mut bytes).unwrap();
         assert!(bytes.starts_with(&b"abc"[..found]) && (found == 0 || found == 3));
         let again = disk.open("log/a", Mode::Write).unwrap();
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn room_that_is_set_aside_reads_as_zeros_beside_what_was_written() {
+    fn preallocation_keeps_existing_data_and_reads_as_zeros() {
         let folder = Folder::new("room");
         let disk = FileDisk::open(&folder.0).unwrap();
         let file = disk.open("a", Mode::Create).unwrap();
@@ -326,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_makes_another_takes_in_the_same_order() {
+    fn pipe_preserves_order() {
         let folder = Folder::new("pipe");
         let disk = FileDisk::open(&folder.0).unwrap();
         let mut taken = Vec::new();
@@ -335,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_in_a_folder_comes_back() {
+    fn a_written_record_is_recovered_on_reopen() {
         let folder = Folder::new("store");
         let disk = FileDisk::open(&folder.0).unwrap();
         let options = OpenOptions { segment_bytes_min: 8 << 10, ..OpenOptions::new(0, 1) };

@@ -1,25 +1,26 @@
-//! How many connections the system's bound on file handles leaves room for.
+//! Derives connection limits from the file descriptor limit.
 
 use crate::limits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Connections of all kinds at henge's own door, those without a hello included: so many that clients at their bound leave room for every peer.
+/// Limit on all native protocol connections, including unfinished handshakes. Leaves room for every peer when clients are at their
+/// limit.
 const OWN: u64 = (limits::CLIENT_CONNECTIONS_MAX + limits::MEMBERS_MAX) as u64;
 
-/// Connections that are taken however few handles there are: else nobody could even ask.
+/// Minimum connection limit, so that the peer stays reachable with very few descriptors.
 const LEAST: u64 = 64;
 
-/// How many connections may be open at a time.
+/// Limits on concurrent connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Connections {
-    /// At henge's own door.
+    /// For the native protocol.
     pub own: usize,
-    /// At each of the others.
+    /// For each other frontend.
     pub each_gateway: usize,
 }
 
-/// Raises the soft bound as far as needed and allowed, and shares what it leaves. The log must always find a handle for its next
-/// segment: a crowd of connections must not stop the peer.
+/// Raises the soft descriptor limit as far as needed and allowed, and divides it among the listeners. Keeps a reserve so that a
+/// flood of connections cannot prevent the WAL from opening its next segment.
 pub(super) fn connections(gateways: usize) -> Connections {
     let wanted = wanted(gateways as u64) + limits::HANDLES_RESERVED;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
@@ -40,7 +41,7 @@ fn wanted(gateways: u64) -> u64 {
     OWN + gateways * limits::GATEWAY_CONNECTIONS_MAX as u64
 }
 
-/// What is left of so many handles, in the proportion in which it is wanted.
+/// Divides the unreserved descriptors in proportion to the listeners' full limits.
 fn share(handles: u64, gateways: u64) -> Connections {
     let wanted = wanted(gateways);
     let left = handles.saturating_sub(limits::HANDLES_RESERVED).min(wanted);
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn enough_handles_leave_every_door_its_bound_and_few_leave_it_a_part() {
+    fn connection_limits_scale_with_the_descriptor_limit() {
         let plenty = share(1 << 20, 2);
         assert_eq!(plenty, Connections { own: OWN as usize, each_gateway: limits::GATEWAY_CONNECTIONS_MAX });
         let half = share(limits::HANDLES_RESERVED + wanted(2) / 2, 2);

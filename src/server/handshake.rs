@@ -1,4 +1,4 @@
-//! Hellos and proofs, from both sides. Nothing else is taken from a connection before they are done.
+//! Both sides of the handshake: hellos, then proofs. No other frame is processed until it completes.
 //!
 //! With a secret, input that precedes the sender's proof can only fail its own connection. That includes refusals.
 
@@ -19,14 +19,13 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Who this server is to others, beside its introduction.
 #[derive(Clone)]
 pub(super) struct Credentials {
-    /// What both sides have to prove, if there is a secret.
+    /// The shared secret that both sides must prove, if any.
     pub(super) secret: Option<Secret>,
 }
 
-/// Who has said hello.
+/// The sender of a hello.
 pub(super) enum Caller {
     Client,
     Peer(Introduction),
@@ -38,27 +37,27 @@ pub(super) struct Greeted {
     pub(super) connection: Rc<Connection>,
 }
 
-/// Why dialling a peer has not led to a link.
+/// Why a dial did not establish a link.
 pub(super) enum DialError {
-    /// For the events' log; it is tried again.
+    /// The reason is logged and the dial retried.
     Failed(String),
-    /// The other side knows a newer start of us, or another one of this number: we have to stop.
+    /// The remote peer has seen a newer generation of this member, or another process with the same one. This process must stop.
     WeAreACopy(String),
 }
 
-/// How a handshake ends that does not succeed.
+/// How a handshake failed.
 enum End {
-    /// We turn the other side away.
+    /// We refuse the remote side.
     Refuse(Refused),
-    /// It turns us away.
+    /// The remote side refused us.
     Refused(Refused),
     /// It sent a refusal without proving the secret. Only the message is kept, for the log.
     UnprovenRefusal(String),
-    /// The connection ended, or what came makes no sense.
+    /// The connection closed or the input was malformed.
     Broken(String),
 }
 
-/// Greets a connection that was accepted. None if it has been turned away, or was none of ours.
+/// Runs the handshake on an accepted connection; `None` if it fails or times out.
 pub(super) async fn accept(core: &SharedCore, stream: TcpStream, address: String, own: &Credentials) -> Option<(Caller, Greeted)> {
     let mut greeting = Greeting::new(stream, own);
     let deadline = Duration::from_millis(limits::HELLO_DEADLINE_MS);
@@ -98,7 +97,7 @@ fn log_refusal(core: &SharedCore, address: &str, refused: &Refused) {
     }
 }
 
-/// Dials a peer, for a link.
+/// Dials a peer to establish a link.
 pub(super) async fn dial(core: &SharedCore, address: &str, own: &Credentials) -> Result<(Introduction, Greeted), DialError> {
     let (greeting, other) = connect(address, &hello(core, own), own).await.map_err(DialError::Failed)?;
     match other.and_then(|other| judge(core, &other).map(|()| other).map_err(End::Refuse)) {
@@ -130,19 +129,19 @@ async fn connect(address: &str, ours: &Hello, own: &Credentials) -> Result<(Gree
     tokio::time::timeout(Duration::from_millis(limits::CONNECT_TIMEOUT_MS), dialling).await.map_err(|_| "no answer in time")?
 }
 
-/// A refusal that makes this process stop, with who said it.
+/// Formats a fatal refusal with its sender's address.
 pub(super) fn said_by(address: &str, refused: &Refused) -> String {
     format!("the peer at {address} says: {}", refused.message)
 }
 
-/// Sends a refusal as far as the socket takes it at once, and closes the connection.
+/// Sends a refusal without blocking (best effort) and closes the connection.
 pub(super) fn turn_away(connection: &Rc<Connection>, refused: &Refused) {
     connection.queue(|out| write_refused(refused, out));
     connection.flush();
     connection.close();
 }
 
-/// A connection on which the hellos are under way.
+/// A connection whose handshake is in progress.
 struct Greeting {
     stream: TcpStream,
     inbox: BytesMut,
@@ -158,7 +157,8 @@ impl Greeting {
         Greeting { stream, inbox: BytesMut::new(), before_refusal: BytesMut::new(), is_trusted: own.secret.is_none() }
     }
 
-    /// The side that was dialled. A stranger learns who we are; it learns whether it may come in when it has proved the secret.
+    /// The acceptor's side. An unauthenticated caller gets our identity, but must prove the secret before it learns whether it is
+    /// admitted.
     async fn accept(&mut self, core: &SharedCore, own: &Credentials) -> Result<Caller, End> {
         let first = self.frame().await?;
         let theirs = decode_hello(&first).map_err(|error| End::Refuse(Refused::hello(&error)))?;
@@ -180,7 +180,7 @@ impl Greeting {
             let proof = prove(secret, Side::Acceptor, hellos);
             if let Err(refused) = admit() {
                 if refused.code == RefusalCode::OldStart {
-                    // An old copy stops only for a refusal that follows our proof.
+                    // A peer with a stale data directory halts only for a refusal that follows our proof.
                     encode_proof(&proof, &mut self.before_refusal).map_err(|error| End::Broken(error.to_string()))?;
                 }
                 return Err(End::Refuse(refused));
@@ -190,7 +190,7 @@ impl Greeting {
         Ok(caller)
     }
 
-    /// The side that dials.
+    /// The dialler's side.
     async fn dial(&mut self, ours: &Hello, own: &Credentials) -> Result<Introduction, End> {
         self.send(|out| encode_hello(ours, out)).await?;
         let answer = self.frame().await?;
@@ -220,7 +220,7 @@ impl Greeting {
         if self.is_trusted { Ok(()) } else { Err(End::Refuse(Refused::secret_wrong())) }
     }
 
-    /// The next frame, unless it is a refusal.
+    /// Reads the next frame, turning a refusal into an error.
     async fn frame(&mut self) -> Result<Frame, End> {
         loop {
             let taken = take_frame(&mut self.inbox, limits::FRAME_BYTES_BEFORE_HELLO_MAX);
@@ -245,7 +245,7 @@ impl Greeting {
         self.stream.write_all(&out).await.map_err(|error| End::Broken(error.to_string()))
     }
 
-    /// Says why, as far as the socket takes it at once, and ends the connection.
+    /// Sends a refusal without blocking (best effort), then does a lingering close.
     async fn refuse(mut self, refused: &Refused) {
         let mut out = self.before_refusal.split();
         write_refused(refused, &mut out);
@@ -293,8 +293,8 @@ fn write_refused(refused: &Refused, out: &mut BytesMut) {
     }
 }
 
-/// Our hello. Of its 16 random bytes the first eight are drawn at each start and tell twins apart, and the last eight at each hello,
-/// so that no proof can be used twice.
+/// Builds our hello. The first 8 nonce bytes are drawn at startup and distinguish cloned peers. The last 8 are drawn per hello and
+/// prevent replay of proofs.
 fn hello(core: &SharedCore, own: &Credentials) -> Hello {
     let Introduction { member, actor, start, previous, earlier, nonce: start_nonce, cluster, address, name } =
         core.borrow().peer.introduction();
@@ -321,7 +321,7 @@ fn check_secrets(own: &Credentials, theirs: &Hello) -> Result<(), End> {
     if theirs.has_secret == ours { Ok(()) } else { Err(End::Refuse(Refused::secret_missing(ours))) }
 }
 
-/// Whether a peer may come in.
+/// Validates a remote peer's identity.
 fn judge(core: &SharedCore, other: &Introduction) -> Result<(), Refused> {
     let core = core.borrow();
     let (code, message) = match core.peer.judge(other) {

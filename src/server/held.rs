@@ -1,9 +1,9 @@
-//! What may not leave before the log is durable up to some position.
+//! Outputs held until the WAL is durable up to their LSN.
 
 use crate::message::Position;
 use std::collections::VecDeque;
 
-/// A queue ordered by position; things of one position keep their order. Almost all arrive in order, at the back.
+/// A queue ordered by LSN, and FIFO among equal LSNs. Almost all pushes go to the back.
 pub(super) struct Held<T> {
     queue: VecDeque<(Position, T)>,
 }
@@ -27,7 +27,7 @@ impl<T> Held<T> {
         self.queue.len()
     }
 
-    /// The next thing that may leave, if any.
+    /// Pops the first item if its LSN is at most `released`.
     pub(super) fn take(&mut self, released: Position) -> Option<T> {
         self.queue.front().filter(|(after, _)| *after <= released)?;
         self.queue.pop_front().map(|(_, thing)| thing)
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn things_leave_in_the_order_of_their_positions_and_none_before_its_own() {
+    fn items_are_released_in_lsn_order_and_never_early() {
         let mut held = Held::new();
         for (position, name) in [(3, 'a'), (5, 'b'), (3, 'c'), (4, 'd'), (9, 'e'), (5, 'f')] {
             held.push(Position(position), name);

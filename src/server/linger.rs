@@ -1,16 +1,16 @@
-//! Closing a connection so that the other side can read why.
+//! Lingering close, which lets the remote side read a final error.
 
 use crate::limits::{LINGER_BYTES_MAX, LINGER_MS};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
-/// Takes what still comes from the other side, and throws it away, until it has ended its side or has had enough time and bytes.
+/// Reads and discards input until the remote side closes or a time or byte limit is reached.
 ///
-/// Whoever is told that we stop listening may be in the middle of what he sends. If the socket were closed with some of that unread, or while more
-/// is on its way, the system would answer with a reset: he fails while he writes, and our last words are lost.
+/// The remote side may still be sending. Closing with unread or in-flight input would trigger a TCP reset, which fails its write
+/// and discards our final message.
 ///
-/// Requires: our side has sent all that it has to say, and shut down its half of the connection.
+/// The caller must have sent all its output and shut down its write half.
 pub async fn linger(socket: &mut (impl AsyncRead + Unpin)) {
     let mut waste = vec![0; 16 << 10];
     let taking = async {
@@ -21,7 +21,7 @@ pub async fn linger(socket: &mut (impl AsyncRead + Unpin)) {
             left -= read;
         }
     };
-    // A side that goes on for longer is cut off.
+    // On timeout, close anyway.
     let _ = timeout(Duration::from_millis(LINGER_MS), taking).await;
 }
 
@@ -31,16 +31,16 @@ mod tests {
     use tokio::io::{AsyncWriteExt, repeat};
 
     #[tokio::test]
-    async fn who_goes_on_to_speak_is_heard_out_and_who_never_ends_is_cut_off() {
+    async fn linger_drains_input_up_to_its_byte_and_time_limits() {
         let (mut ours, mut theirs) = tokio::io::duplex(1 << 10);
         let speaking = async {
             theirs.write_all(&[7; 100_000]).await.expect("it is taken");
             drop(theirs);
         };
         tokio::join!(linger(&mut ours), speaking);
-        // An endless one: it would never return.
+        // Endless input hits the byte limit.
         linger(&mut repeat(7)).await;
-        // A silent one.
+        // A silent connection hits the time limit.
         let (mut ours, _theirs) = tokio::io::duplex(1 << 10);
         linger(&mut ours).await;
     }

@@ -1,5 +1,5 @@
-//! Links between peers: one duplex connection per pair. Of two members the one with the smaller id dials; the other one does when there has
-//! been no link for a while, since the first may not know where it is now.
+//! Peer links: one duplex connection per pair of members. The member with the smaller ID dials. The other dials too after a delay,
+//! because the first may not have its current address.
 
 use super::connection::Connection;
 use super::core::{Core, SharedCore};
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-/// Serves one link until its connection ends or another takes its place.
+/// Serves a link until it closes or is replaced.
 pub(super) async fn serve_link(core: SharedCore, other: Introduction, greeted: Greeted) {
     let Greeted { mut reader, connection } = greeted;
     let (member, start) = (other.member, other.start);
@@ -37,7 +37,7 @@ pub(super) async fn serve_link(core: SharedCore, other: Introduction, greeted: G
     connection.close();
 }
 
-/// Hands over the messages that have arrived in whole. True if there may be more.
+/// Submits buffered messages, up to one connection's share of a batch. Returns true if there may be more.
 fn take_turn(
     core: &SharedCore,
     reader: &mut FrameReader,
@@ -63,7 +63,7 @@ fn take_turn(
     Ok(true)
 }
 
-/// Keeps a link to every other member, for ever.
+/// Spawns a task to maintain the link to each other member. Never returns.
 pub(super) async fn keep_links(core: SharedCore, own: Credentials) {
     let mut kept = BTreeSet::new();
     let signals = core.borrow().signals.clone();
@@ -79,7 +79,7 @@ pub(super) async fn keep_links(core: SharedCore, own: Credentials) {
     }
 }
 
-/// Dials one member again and again while there is no link to it, less and less often.
+/// Redials a member with exponential backoff whenever it has no link.
 async fn keep_link(core: SharedCore, me: MemberId, member: MemberId, own: Credentials) {
     let mut wait_ms = limits::REDIAL_MS_MIN;
     let mut search = Search { member, said: BTreeMap::new(), met: BTreeMap::new(), rounds: 0 };
@@ -87,14 +87,14 @@ async fn keep_link(core: SharedCore, me: MemberId, member: MemberId, own: Creden
         let begun = Instant::now();
         wait_for_no_link(&core, member).await;
         if me > member {
-            // It is the other's turn first: dialling both at once would only replace one link by another.
+            // Let the other member dial first: simultaneous dials would replace each other's link.
             tokio::time::sleep(Duration::from_millis(limits::REDIAL_OUT_OF_TURN_MS)).await;
         }
         if !core.borrow().has_link(member) {
             search.go_round(&core, &own).await;
         }
         if begun.elapsed() >= Duration::from_millis(limits::REDIAL_MS_MAX) && search.said.is_empty() {
-            // It was up for a while: it is probably back soon.
+            // The link was stable, so the member will probably be back soon.
             wait_ms = limits::REDIAL_MS_MIN;
         }
         let jitter = rand::random::<u64>() % (wait_ms / 2 + 1);
@@ -103,19 +103,19 @@ async fn keep_link(core: SharedCore, me: MemberId, member: MemberId, own: Creden
     }
 }
 
-/// The search for one member.
+/// Dial state for one member.
 struct Search {
     member: MemberId,
-    /// Why it was not reached, by the addresses that were tried: the same reason is not told twice in a row.
+    /// The last failure logged for each address, to suppress repeats.
     said: BTreeMap<String, String>,
-    /// Who else was met at which address, and in which start.
+    /// Other members found at the dialled addresses, with their generations.
     met: BTreeMap<String, (MemberId, Start)>,
-    /// How often it has been tried.
+    /// Dial rounds so far.
     rounds: usize,
 }
 
 impl Search {
-    /// Dials the places where the member may be, one after the other, until there is a link to it; and serves that as long as it lasts.
+    /// Dials the member's candidate addresses in order until it is linked, then serves that link until it closes.
     async fn go_round(&mut self, core: &SharedCore, own: &Credentials) {
         for (at, place) in self.places(core).into_iter().enumerate() {
             if core.borrow().has_link(self.member) {
@@ -145,7 +145,7 @@ impl Search {
                     self.said.clear();
                     return serve_link(core.clone(), other, greeted).await;
                 }
-                // Another member is there: it was not looked for, and it is as good, since it may know where this one is.
+                // A different member answered. Keep the link: its gossip may have the target's address.
                 Ok((other, greeted)) => {
                     self.say_once(at, &place, format!("{} is there now; start the peer, at whatever address", other.name));
                     self.met.insert(place, (other.member, other.start));
@@ -157,8 +157,9 @@ impl Search {
         }
     }
 
-    /// Where to look this time: at the member's own places, and in turn at one of all places where anybody of the cluster was, as long as nobody
-    /// known is there. So two halves of a cluster that have both moved find each other as soon as one of them is where any member was.
+    /// This round's candidates: the member's own addresses, plus one (in rotation) of the cluster's other known addresses that no
+    /// linked member occupies. Two halves of a cluster that have both moved thus reconnect once any peer is at any member's former
+    /// address.
     fn places(&mut self, core: &SharedCore) -> Vec<String> {
         let core = core.borrow();
         let mut places: Vec<String> = core.peer.places_of(self.member).into_iter().map(str::to_owned).collect();
@@ -172,15 +173,15 @@ impl Search {
         places
     }
 
-    /// A member to which there is a link, if it is known to be at an address, or was met there: dialling there would only replace its link, again
-    /// and again.
+    /// The name of a linked member that advertises `place` or was found there. Dialling it would keep replacing its link.
     fn holder_of(&self, core: &Core, place: &str) -> Option<String> {
         let met = self.met.get(place).filter(|(other, start)| core.link_start(*other) == Some(*start)).map(|(other, _)| *other);
         let is_there = |other: MemberId| core.has_link(other) && (met == Some(other) || core.peer.address_of(other) == Some(place));
         core.peer.founders().iter().find(|founder| is_there(founder.member)).map(|founder| founder.name.clone())
     }
 
-    /// Says why a member is not reached at an address, but the same reason not twice in a row. Only the first place is where it should be.
+    /// Logs a dial failure unless it repeats the last one for that address. Only the first candidate, the expected address, gets a
+    /// warning.
     fn say_once(&mut self, at: usize, place: &str, reason: String) {
         if self.said.get(place) == Some(&reason) {
             return;
@@ -204,7 +205,6 @@ fn with_default_port(recorded: &str, own_address: &str) -> String {
     }
 }
 
-/// Returns when there is no link to a member.
 async fn wait_for_no_link(core: &SharedCore, member: MemberId) {
     let signals = core.borrow().signals.clone();
     while core.borrow().has_link(member) {

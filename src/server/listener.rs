@@ -1,4 +1,4 @@
-//! Where the server listens, and what becomes of those who call.
+//! Listening sockets and the accept loop.
 
 use super::clients::serve_client;
 use super::config::{Config, ServeError};
@@ -18,33 +18,31 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::task::JoinHandle;
 
-/// A port that is ours, at which nobody is let in yet: who dials meanwhile is told so at once, and need not wait.
+/// A port that is bound but not yet listening, so that connections during startup are refused rather than left waiting.
 pub(super) struct Reserved {
     socket: TcpSocket,
     at: SocketAddr,
-    /// Where others reach this peer.
+    /// The advertised address.
     pub(super) address: String,
 }
 
 impl Reserved {
-    /// Lets callers in.
     pub(super) fn listen(self) -> Result<TcpListener, ServeError> {
         let at = self.at;
         self.socket.listen(BACKLOG).map_err(|error| refused(at, &error))
     }
 }
 
-/// Callers that the operating system lets wait for us.
 const BACKLOG: u32 = 1_024;
 
-/// Reserves the port. Nothing of the peer's folder is touched before this has succeeded.
+/// Binds the native port. The data directory is not modified until this succeeds.
 pub(super) async fn reserve(config: &Config) -> Result<Reserved, ServeError> {
     let (socket, at) = bind(address_of(config).await?)?;
     let address = config.advertise.clone().unwrap_or_else(|| super::address::advertised(&config.listen, at));
     Ok(Reserved { socket, at, address })
 }
 
-/// Where a peer is to listen.
+/// Resolves and validates the native listen address.
 pub(super) async fn address_of(config: &Config) -> Result<SocketAddr, ServeError> {
     let listen = resolve(&config.listen).await?;
     if !listen.ip().is_loopback() && config.secret.is_none() {
@@ -56,13 +54,13 @@ pub(super) async fn address_of(config: &Config) -> Result<SocketAddr, ServeError
     Ok(listen)
 }
 
-/// Reserves the port of a door.
+/// Binds a frontend's port.
 pub(super) async fn reserve_door(gateway: &Gateway) -> Result<Reserved, ServeError> {
     let (socket, at) = bind(address_of_door(gateway).await?)?;
     Ok(Reserved { socket, at, address: at.to_string() })
 }
 
-/// Where a door is to listen. Nothing that it carries is sealed, so it opens to other machines only on demand.
+/// Resolves a frontend's listen address. Its traffic is unencrypted, so a non-loopback address requires `insecure`.
 pub(super) async fn address_of_door(gateway: &Gateway) -> Result<SocketAddr, ServeError> {
     let listen = resolve(&gateway.listen).await?;
     if !listen.ip().is_loopback() && !gateway.insecure {
@@ -74,7 +72,7 @@ pub(super) async fn address_of_door(gateway: &Gateway) -> Result<SocketAddr, Ser
 fn bind(listen: SocketAddr) -> Result<(TcpSocket, SocketAddr), ServeError> {
     let bound = (|| {
         let socket = if listen.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        // A port on which connections of an earlier start are still dying is free; one on which somebody listens is not.
+        // Allows binding while a previous process's connections are in `TIME_WAIT`, but not while another socket is listening.
         socket.set_reuseaddr(true)?;
         socket.bind(listen)?;
         let at = socket.local_addr()?;
@@ -96,13 +94,13 @@ async fn resolve(listen: &str) -> Result<SocketAddr, ServeError> {
     found.next().ok_or_else(|| wrong("the name has no address".to_string()))
 }
 
-/// After a failed accept (no more file handles, mostly) it is tried again after this long.
+/// Delay after a failed accept, usually caused by running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The tasks of connections that are still in their handshake, in order of arrival.
 type Handshakes = Rc<RefCell<BTreeMap<u64, JoinHandle<()>>>>;
 
-/// Takes connections in, for ever.
+/// The accept loop. Runs until aborted.
 pub(super) async fn accept_all(core: SharedCore, listener: TcpListener, own: Credentials, connections_max: usize) {
     let open = Rc::new(Cell::new(0_usize));
     let handshakes = Handshakes::default();
@@ -151,7 +149,7 @@ fn turn_away(stream: &TcpStream, connections_max: usize) {
     }
 }
 
-/// One open connection, counted while it lives.
+/// Guard that counts one open connection until dropped.
 struct Counted(Rc<Cell<usize>>);
 
 impl Counted {

@@ -1,9 +1,9 @@
-//! The rim: listeners, links between peers, the disk's threads, and the loop that drives the peer.
+//! The I/O driver: listeners, peer links, disk threads and the event loop that runs the peer.
 //!
-//! One thread owns the sockets and the peer, in turns. A reader task for each socket takes what is ready, parses it in place and
-//! steps the peer inline; one flusher task, woken by the first of them, runs behind those that are ready: it hands one batch
-//! to the log and makes one write for each connection. So batches form by themselves under load, and a lone request waits for
-//! nobody. Only the disk's work leaves the thread; no request ever crosses one.
+//! One thread owns the sockets and the peer. Each socket has a reader task that parses frames in place and queues them for the
+//! peer. The first reader wakes a flusher task, which runs after all runnable readers: it runs the batch through the peer, submits
+//! one WAL write and writes once to each connection. Batches thus form naturally under load, and a lone request is not delayed.
+//! Only disk jobs leave the thread.
 
 mod address;
 mod clients;

@@ -1,4 +1,4 @@
-//! The receiving side of one connection: takes what is ready, parses it in place, steps the peer.
+//! The read half of a connection: buffering and zero-copy framing.
 
 use super::connection::{Connection, Total};
 use super::linger::linger;
@@ -15,36 +15,36 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::io::poll_read_buf;
 
-/// The receiving side of one connection.
+/// Reads frames from one connection.
 pub(super) struct FrameReader {
     socket: OwnedReadHalf,
     inbox: BytesMut,
-    /// Largest frame that is taken (bytes).
+    /// Frame size limit.
     frame_bytes_max: usize,
-    /// How much the next read may take: grows while the socket has more, shrinks when it has little.
+    /// Size of the next read, adapted by `next_read_bytes`.
     read_bytes: usize,
-    /// Since when the inbox holds an unfinished frame, if it does.
+    /// When the wait for the rest of a partial frame began.
     unfinished_since: Option<Instant>,
-    /// Unfinished bytes of all connections that share this bound, and how many of them are ours.
+    /// Bytes of partial frames across all connections that share the limit; `counted` is this connection's part.
     unfinished: Total,
     counted: usize,
 }
 
 thread_local! {
-    /// Where the next connection that has something reads it to. What the connections of a thread bring lies side by side, so that it stays in the
-    /// processor's caches: with a buffer for each of them every read would go to another place.
+    /// Read buffer shared by the thread's connections. Consecutive reads are adjacent in memory and stay in the CPU cache, unlike
+    /// with a buffer per connection.
     static ROOM: RefCell<BytesMut> = RefCell::default();
 }
 
-/// So much room is made at once (bytes).
+/// Allocation size of the shared read buffer.
 const ROOM_BYTES: usize = 64 << 10;
-/// The least that a read of a socket may take (bytes): some dozens of small requests.
+/// Minimum size of a socket read, in bytes: enough for a few dozen small requests.
 pub const READ_BYTES_MIN: usize = 8 << 10;
-/// Who has to wait for memory looks again this often. It happens under attack only.
+/// Polling interval while partial frames exceed their memory limit, which is expected only under attack.
 const MEMORY_PAUSE: Duration = Duration::from_millis(20);
 
 impl FrameReader {
-    /// Goes on where the handshake has ended: `inbox` holds what came behind it.
+    /// `inbox` holds any bytes received after the handshake.
     pub(super) fn new(socket: OwnedReadHalf, inbox: BytesMut) -> FrameReader {
         FrameReader {
             socket,
@@ -57,13 +57,13 @@ impl FrameReader {
         }
     }
 
-    /// For clients: frames are shorter, and what is unfinished counts against a bound for all of them.
+    /// Applies the client limits: a smaller frame size, and a shared budget for partial frames.
     pub(super) fn restrict(&mut self, frame_bytes_max: usize, unfinished: Total) {
         self.frame_bytes_max = frame_bytes_max;
         self.unfinished = unfinished;
     }
 
-    /// A frame that has arrived in whole, if there is one.
+    /// Returns the next frame if it is fully buffered.
     pub(super) fn take(&mut self) -> Result<Option<Frame>, WireError> {
         let taken = take_frame(&mut self.inbox, self.frame_bytes_max)?;
         if taken.is_some() {
@@ -72,8 +72,7 @@ impl FrameReader {
         Ok(taken)
     }
 
-    /// Reads what is ready, waiting for it if need be. False at the end of the stream, when a frame is not finished in time, or when the
-    /// connection has been closed.
+    /// Waits for more input. Returns false at end of stream, if a partial frame times out, or if the connection was closed.
     pub(super) async fn read(&mut self, connection: &Connection) -> bool {
         self.count();
         let read = if self.inbox.is_empty() {
@@ -111,14 +110,14 @@ impl FrameReader {
         }
     }
 
-    /// Reads into the room that all connections share; what belongs to an unfinished frame, behind that.
+    /// Appends to the inbox if it holds a partial frame; otherwise reads into the shared buffer.
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let socket = Pin::new(&mut self.socket);
         if !self.inbox.is_empty() {
             self.inbox.reserve(self.read_bytes);
             return poll_read_buf(socket, context, &mut (&mut self.inbox).limit(self.read_bytes));
         }
-        // Nobody who is idle keeps any of it.
+        // An idle connection must not keep the shared buffer alive.
         self.inbox = BytesMut::new();
         ROOM.with_borrow_mut(|room| {
             if !room.try_reclaim(self.read_bytes) {
@@ -130,14 +129,14 @@ impl FrameReader {
         })
     }
 
-    /// Gives up what has arrived, and throws away what still comes, so that the other side gets to read why we end the connection.
+    /// Discards buffered and incoming data, so that the remote side can read the refusal before the socket closes.
     pub(super) async fn linger(mut self) {
         self.inbox = BytesMut::new();
         self.count();
         linger(&mut self.socket).await;
     }
 
-    /// Keeps our part of the total up to date.
+    /// Updates this connection's part of the shared total.
     fn count(&mut self) {
         self.unfinished.add(self.inbox.len());
         self.unfinished.subtract(self.counted);
@@ -151,7 +150,7 @@ impl Drop for FrameReader {
     }
 }
 
-/// How much the next read of a socket may take (bytes): a read that filled its room is followed by a larger one, a small one by a smaller one.
+/// The size of the next socket read, in bytes. Doubles after a read that filled `room` and halves after a small one, within limits.
 pub fn next_read_bytes(current: usize, read: usize, room: usize) -> usize {
     if read == room {
         (current * 2).min(limits::READ_BYTES_PER_TURN)

@@ -1,6 +1,7 @@
 //! Lifetime of the `REFUSED` marker, which makes `--quarantine` set all data aside.
 //!
-//! The marker describes the latest start only. Every start that opens the store removes it; a real old copy is refused again and rewrites it.
+//! The marker describes only the latest startup. Every startup that opens the store removes it; a peer whose data directory really
+//! is stale is refused again and rewrites it.
 
 use super::file_disk::FileDisk;
 use crate::storage::{Disk, DiskError, REFUSED_FILE, Reason, store_refusal};

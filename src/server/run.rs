@@ -1,4 +1,4 @@
-//! The server's life: start, serve, stop.
+//! Server startup, event loop and shutdown.
 
 use super::clock::{Clock, wall_ms};
 use super::config::{Config, Replacement, ServeError, ServeOptions};
@@ -30,12 +30,13 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Runs one peer, with these further doors, until SIGTERM, SIGINT, or the end of standard input if the configuration says so. Calls `ready` when
-/// the log has been read and callers are let in.
+/// Runs a peer and the given frontends until SIGTERM, SIGINT or, if configured, the end of standard input. Calls `ready` once the
+/// WAL is replayed and connections are accepted.
 ///
-/// Requires: a tokio runtime on the current thread, with time, I/O and signals.
+/// Requires a tokio runtime on the current thread with time, I/O and signals enabled.
 ///
-/// Errors: it could not start; or it has stopped itself, because going on would risk data, or so that another process serves the folder
+/// # Errors
+/// Fails if startup fails, if the peer halts to protect data, or if it needs a restart in a new process
 /// ([`ServeError::StartAnew`]).
 pub async fn serve(config: Config, gateways: Vec<Gateway>, ready: impl FnOnce()) -> Result<(), ServeError> {
     serve_with(config, ServeOptions::default(), gateways, ready).await
@@ -98,7 +99,7 @@ async fn serve_here(config: Config, options: ServeOptions, gateways: Vec<Gateway
     let mut stopped = stop(&core).await;
     let last_answers = async {
         for gateway in serving {
-            // One that has panicked has ended, too.
+            // A task that panicked also counts as finished.
             let _ = gateway.await;
         }
     };
@@ -112,12 +113,12 @@ async fn serve_here(config: Config, options: ServeOptions, gateways: Vec<Gateway
     {
         stopped = Err(ServeError::StartAnew { reason });
     }
-    // The process ends now. Giving the tries back node by node would keep a large store's process alive for seconds.
+    // The process is about to exit, and freeing a large store's tries node by node would take seconds.
     std::mem::forget(core);
     stopped
 }
 
-/// Lets callers in at the other doors.
+/// Starts the HTTP and RESP frontends.
 fn open_doors(
     core: &SharedCore,
     doors: Vec<(Reserved, Gateway)>,
@@ -133,7 +134,7 @@ fn open_doors(
     Ok(serving)
 }
 
-/// Opens the folder. Blocking: nobody is served before it is done.
+/// Opens the data directory. Blocking is fine, because nothing is served yet.
 fn open_peer(config: &Config, address: String) -> Result<(Peer, Arc<FileDisk>, Clock), ServeError> {
     let disk = Arc::new(FileDisk::open(&config.dir).map_err(|error| match error {
         FileDiskError::Io { error, .. } if is_full(&error) => disk_full(&error),
@@ -181,7 +182,7 @@ fn disk_full(error: &dyn std::fmt::Display) -> ServeError {
     ServeError::Halted { reason: format!("the disk is too full to start ({error}); free some space and start the peer again") }
 }
 
-/// Feeds what the disk has done to the peer.
+/// Feeds disk completions to the peer.
 async fn take_results(core: SharedCore, mut results: UnboundedReceiver<DiskDone>) {
     let mut done = Vec::new();
     while results.recv_many(&mut done, limits::FRAMES_PER_TURN_MAX).await > 0 {
@@ -190,10 +191,10 @@ async fn take_results(core: SharedCore, mut results: UnboundedReceiver<DiskDone>
     }
 }
 
-/// The flusher, which also wakes the peer when it wants to be woken. It does not tick: an idle peer costs nothing.
+/// The flusher task, which also runs the peer's timer. There is no periodic tick, so an idle peer uses no CPU.
 async fn flush_behind(core: SharedCore) {
     let (signals, clock) = (core.borrow().signals.clone(), core.borrow().clock.clone());
-    // Far away, and moved as soon as the peer names a time.
+    // Placeholder deadline, reset when the peer requests a wake-up.
     let sleep = sleep_until(Instant::now() + Duration::from_secs(86_400));
     tokio::pin!(sleep);
     let mut armed = None;
@@ -206,8 +207,8 @@ async fn flush_behind(core: SharedCore) {
             () = &mut sleep, if armed.is_some() => true,
         };
         if !due && core.borrow().has_few_inputs() {
-            // Whoever else wants this processor goes first: clients and peers on the same machine bring more meanwhile, and a turn costs much the same for all
-            // of it. With a processor to spare that takes a microsecond.
+            // Yield the CPU so that clients and peers on this machine can add to the batch, whose cost is largely fixed. With an
+            // idle core, the yield takes about a microsecond.
             std::thread::yield_now();
             tokio::task::yield_now().await;
         }
@@ -228,7 +229,7 @@ async fn flush_behind(core: SharedCore) {
     }
 }
 
-/// Forms a cluster of this one peer, unless it belongs to one.
+/// Bootstraps a single-member cluster, unless the peer is already in a cluster.
 fn found_alone(core: &SharedCore, config: &Config) {
     let mut core = core.borrow_mut();
     if !core.peer.founders().is_empty() {
@@ -250,16 +251,16 @@ fn found_alone(core: &SharedCore, config: &Config) {
         placement_rule: limits::PLACEMENT_RULE,
         founders: vec![founder],
     };
-    // Nobody waits for the answer; the number is one that no client gets.
+    // No client has this ID, so the response is discarded.
     let from = Origin { client: u64::MAX, request: 0 };
     core.step(Input::Request { from, request: Request::Form(Form { change }) });
 }
 
-/// The ways in which somebody asks the process to stop.
+/// Sources of shutdown requests.
 struct CallsToStop {
     terminate: Option<Signal>,
     interrupt: Option<Signal>,
-    /// The end of standard input, if that counts.
+    /// End of standard input, if `stop_at_eof` is set.
     end: Option<oneshot::Receiver<()>>,
 }
 
@@ -272,7 +273,7 @@ impl CallsToStop {
         }
     }
 
-    /// Returns when somebody does.
+    /// Waits for a shutdown request.
     async fn next(&mut self) {
         tokio::select! {
             () = received(self.terminate.as_mut()) => tracing::info!("SIGTERM: stopping"),
@@ -281,7 +282,7 @@ impl CallsToStop {
         }
     }
 
-    /// True if somebody has meanwhile.
+    /// Whether a shutdown request is pending.
     async fn has_one(&mut self) -> bool {
         timeout(Duration::ZERO, self.next()).await.is_ok()
     }
@@ -301,22 +302,22 @@ async fn ended_input(ended: Option<&mut oneshot::Receiver<()>>) {
     }
 }
 
-/// Completes at the end of standard input. A thread of its own reads it: nothing else can be asked to stop reading.
+/// Completes at the end of standard input. Uses a detached thread, because the blocking read cannot be cancelled.
 fn end_of_input() -> oneshot::Receiver<()> {
     let (ended, end) = oneshot::channel();
     std::thread::spawn(move || {
-        // An error is an end, too.
+        // A read error counts as end of input.
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         let _ = ended.send(());
     });
     end
 }
 
-/// The most that a clean stop may take: what is left then is as safe as after a crash.
+/// Timeout for the final writes of a clean shutdown. Past it, the data is as safe as after a crash.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
-/// The most that requests which are under way may take before the log is ended.
+/// Time for in-flight requests to finish before the WAL is closed.
 const FINISH_DEADLINE: Duration = Duration::from_secs(2);
-/// How often a stopping server looks whether it is done.
+/// Polling interval during shutdown.
 const STOP_LOOK: Duration = Duration::from_millis(5);
 
 async fn wait_until(done: impl Fn() -> bool) {
@@ -325,7 +326,8 @@ async fn wait_until(done: impl Fn() -> bool) {
     }
 }
 
-/// A clean stop: what is under way is finished and written, then the connections are closed. Or an unclean one, if the peer has stopped itself.
+/// Shuts down cleanly: drains in-flight requests, closes the links and flushes the WAL. Returns an error immediately if the peer
+/// has halted.
 async fn stop(core: &SharedCore) -> Result<(), ServeError> {
     let signals = core.borrow().signals.clone();
     if let Some(reason) = signals.halted() {

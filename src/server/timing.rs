@@ -1,4 +1,4 @@
-//! What each request costs, by what it asks, through which door it came, and how it ended; and those that took long.
+//! Request metrics by kind, frontend and outcome, and the slow request log.
 
 use crate::message::{Expire, Get, List, OperationId, Put, Remove, Reply, Request, Update, Why};
 use crate::peer::Origin;
@@ -10,7 +10,7 @@ use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use std::time::{Duration, Instant};
 use std::{fmt, ptr};
 
-/// What requests are told apart by.
+/// Labels of the latency histograms: request kind and frontend.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 pub(super) struct Labels {
     kind: &'static str,
@@ -18,13 +18,13 @@ pub(super) struct Labels {
 }
 
 impl Labels {
-    /// True if they are the same. Mostly the very same texts, so that nothing has to be compared.
+    /// Equality, with a pointer comparison as the fast path.
     fn is(&self, other: Labels) -> bool {
         (ptr::eq(self.kind, other.kind) && ptr::eq(self.door, other.door)) || *self == other
     }
 }
 
-/// And by how they ended.
+/// Labels of the request counter, which add the outcome.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 pub(super) struct Ended {
     kind: &'static str,
@@ -32,77 +32,77 @@ pub(super) struct Ended {
     outcome: &'static str,
 }
 
-/// The requests of one kind through one door that have been answered.
+/// Metrics of the completed requests of one kind and frontend.
 pub(super) struct Series {
     pub labels: Labels,
-    /// From when the peer takes them until the answer goes out.
+    /// Time from when the peer handles a request until its response is sent.
     pub latency: Durations,
-    /// Until the quorum is complete; what follows is the wait for this peer's own disk.
+    /// Time until the quorum is reached. The rest of the latency is the wait for local durability.
     pub quorum: Durations,
-    /// How many there were, by how they ended, in the order of [`OUTCOMES`].
+    /// Request counts, indexed like [`OUTCOMES`].
     requests: [u64; OUTCOMES.len()],
 }
 
-/// How long something took, each time. Numbers of one thread: the histograms of `prometheus_client` take a lock for each.
+/// A single-threaded latency histogram. Those of `prometheus_client` take a lock per observation.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Durations {
-    /// For each of `BUCKETS` those that ended in it, and behind them the longer ones.
+    /// One count per entry of `BUCKETS`, then an overflow bucket.
     counts: [u64; BUCKETS.len() + 1],
     nanoseconds: u64,
 }
 
-/// The requests that are under way, and what has become of all others.
+/// Tracks in-flight requests and the metrics of completed ones.
 pub(super) struct Timing {
-    /// Those that took longer than the bound.
+    /// Requests that reached the slow threshold.
     pub slow: u64,
-    /// Reads that found siblings, and shows them.
+    /// Reads that returned siblings.
     pub siblings: u64,
     /// Siblings that last-writer-wins has hidden.
     pub hidden: u64,
-    /// All that have been met: some dozens at most.
+    /// One per label combination seen so far; a few dozen at most.
     pub series: Vec<Series>,
-    /// Found by their places, and not by numbers that others choose.
+    /// In-flight requests, keyed by slot rather than by client-chosen IDs.
     under_way: SlotMap<DefaultKey, Begun>,
     started: Instant,
-    /// When it last looked at the clock (nanoseconds since it was started, as all times here: two of them are quickly told apart).
+    /// The cached clock reading. Times here are nanoseconds since `started`, which are cheap to subtract.
     now: u64,
-    /// How long a request may take before it is told of.
+    /// Threshold for the slow request log.
     slow_bound: Duration,
     told: Told,
 }
 
-/// A request under way.
+/// An in-flight request.
 struct Begun {
-    /// Who asked, as he numbers his requests.
+    /// The client and its own request ID.
     from: Origin,
-    /// Which series.
+    /// Index into `Timing::series`.
     series: usize,
     key: Bytes,
     id: RequestId,
     at: u64,
-    /// When its answer was complete.
+    /// When the response became ready, if it was then held for durability.
     answered: Option<u64>,
 }
 
-/// A name for a request that no other has: the peer that took it, and the number of its operation there. The same name stands in what the peers tell
-/// of the messages that serve it.
+/// A cluster-wide unique request ID: the receiving peer and its operation ID. Other peers log the request's messages under the same
+/// ID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct RequestId {
     pub member: MemberId,
     pub operation: OperationId,
 }
 
-/// How much has been told in this second.
+/// Rate limiter for the slow request log.
 struct Told {
     since: Instant,
     count: u32,
 }
 
-/// Upper ends of the histograms' buckets (seconds): from what a request in memory takes to the longest deadline.
+/// Upper bounds of the histogram buckets, in seconds, from an in-memory request to beyond the default timeout.
 const BUCKETS: [f64; 16] =
     [0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
-/// The same in nanoseconds.
+/// `BUCKETS` in nanoseconds.
 const BUCKETS_NS: [u64; BUCKETS.len()] = {
     let (mut ends, mut at) = ([0; BUCKETS.len()], 0);
     while at < ends.len() {
@@ -112,7 +112,7 @@ const BUCKETS_NS: [u64; BUCKETS.len()] = {
     ends
 };
 
-/// How a request may end.
+/// Values of the `outcome` label.
 const OUTCOMES: [&str; 13] = [
     "done",
     "siblings",
@@ -129,9 +129,9 @@ const OUTCOMES: [&str; 13] = [
     "out_of_memory",
 ];
 
-/// So many slow requests are told of in a second; the others are only counted.
+/// Maximum slow requests logged per second. The rest are only counted.
 const TOLD_PER_SECOND: u32 = 10;
-/// So many bytes of a key are told.
+/// Keys are truncated to this length in logs.
 const KEY_BYTES_TOLD: usize = 64;
 
 /// A histogram of seconds.
@@ -140,7 +140,7 @@ pub(super) fn histogram() -> Histogram {
 }
 
 impl Series {
-    /// How many there were, for each way in which any has ended.
+    /// The non-zero request counts, by outcome.
     pub(super) fn ended(&self) -> impl Iterator<Item = (Ended, u64)> {
         let Labels { kind, door } = self.labels;
         let by_outcome = OUTCOMES.iter().zip(self.requests).filter(|(_, count)| *count > 0);
@@ -154,7 +154,7 @@ impl Durations {
         self.nanoseconds += took;
     }
 
-    /// Tells them as a histogram of seconds.
+    /// Encodes the histogram in seconds.
     pub(super) fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         let ends = BUCKETS.into_iter().chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> = ends.zip(self.counts).collect();
@@ -177,12 +177,12 @@ impl Timing {
         }
     }
 
-    /// Looks at the clock, for all that begins and ends until it does so again.
+    /// Refreshes the cached time, which all events use until the next call.
     pub(super) fn look(&mut self) {
         self.now = self.started.elapsed().as_nanos() as u64;
     }
 
-    /// A request has come. Returns the name under which the peer is to answer it, which no other request has or will have.
+    /// Starts tracking a request. Returns a unique origin to which the peer addresses its response.
     pub(super) fn begin(&mut self, from: Origin, door: &'static str, request: &Request, id: RequestId) -> Origin {
         let (kind, key) = kind_and_key(request);
         tracing::debug!(request = %id, door, kind, key = %shown(&key), "a request begins");
@@ -191,14 +191,14 @@ impl Timing {
         Origin { request: self.under_way.insert(begun).data().as_ffi(), ..from }
     }
 
-    /// Its answer is complete, and may have to wait for this peer's disk.
+    /// Records that the response is ready but may have to wait for local durability.
     pub(super) fn answered(&mut self, origin: Origin) {
         if let Some(begun) = self.under_way.get_mut(place_of(origin.request)) {
             begun.answered = Some(self.now);
         }
     }
 
-    /// Its answer goes out: to whom? None if he is gone.
+    /// Records a completed request. Returns the client's own origin, or `None` if it has disconnected.
     pub(super) fn end(&mut self, origin: Origin, reply: &Reply) -> Option<Origin> {
         let Begun { from, series, key, id, at, answered } = self.under_way.remove(place_of(origin.request))?;
         let outcome = outcome(reply);
@@ -206,7 +206,7 @@ impl Timing {
             self.siblings += u64::from(!found.conflicts.is_empty());
             self.hidden += u64::from(found.hidden);
         }
-        // What was never held has not waited for this peer's disk.
+        // A response that was never held spent no time waiting for local durability.
         let took = self.now - at;
         let quorum = answered.map_or(took, |answered| answered - at);
         let series = &mut self.series[series];
@@ -237,13 +237,13 @@ impl Timing {
         })
     }
 
-    /// Whoever asked is gone, and nobody is told.
+    /// Drops the in-flight requests of a disconnected client.
     pub(super) fn forget(&mut self, client: u64) {
         self.under_way.retain(|_, begun| begun.from.client != client);
     }
 }
 
-/// Where that stands which has this number: a request under way, or a client.
+/// Converts a request or client ID to its slot map key.
 pub(super) fn place_of(number: u64) -> DefaultKey {
     KeyData::from_ffi(number).into()
 }
@@ -277,7 +277,7 @@ fn kind_and_key(request: &Request) -> (&'static str, Bytes) {
     }
 }
 
-/// The place of an outcome in [`OUTCOMES`].
+/// The response's index in [`OUTCOMES`].
 fn outcome(reply: &Reply) -> usize {
     match reply {
         Reply::Found(found) if !found.conflicts.is_empty() => 1,
@@ -287,7 +287,7 @@ fn outcome(reply: &Reply) -> usize {
     }
 }
 
-/// The beginning of a key, for people.
+/// A truncated, escaped key for logs.
 fn shown(key: &[u8]) -> impl fmt::Display + '_ {
     key[..key.len().min(KEY_BYTES_TOLD)].escape_ascii()
 }
@@ -298,7 +298,7 @@ mod tests {
     use crate::message::{Failure, FailureKind};
 
     #[test]
-    fn each_way_to_fail_is_counted_under_its_name() {
+    fn each_failure_kind_has_its_own_outcome_label() {
         let mut timing = Timing::new(Duration::MAX);
         let id = RequestId { member: MemberId(1), operation: OperationId(1) };
         for kind in (1..).map_while(|number| FailureKind::try_from(number).ok()) {
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_goes_to_nobody_when_another_request_has_taken_the_place_of_its_own() {
+    fn a_late_response_is_dropped_after_its_slot_is_reused() {
         let mut timing = Timing::new(Duration::MAX);
         let id = RequestId { member: MemberId(1), operation: OperationId(1) };
         let mut begin = |client| timing.begin(Origin { client, request: 7 }, "native", &Request::Status, id);
