@@ -1,7 +1,7 @@
-//! A look at the folder of a store that is not running: everything under a checksum is read, nothing is changed.
+//! Offline, read-only verification of every checksum in a data directory.
 //!
-//! It sees more than a start does, which reads of the log only what the checkpoint lacks, and less than the other owners: that something was
-//! lost with its proof, nobody can see who looks at this folder alone.
+//! This finds more than recovery, which replays only the WAL after the checkpoint. It cannot detect data that was lost together
+//! with the proof of its durability; that takes a comparison with the other replicas.
 
 mod segments;
 mod untouched;
@@ -26,69 +26,69 @@ use crate::storage::tables::Tables;
 use std::collections::BTreeMap;
 use untouched::Untouched;
 
-/// What has been found in a folder.
+/// The result of checking a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checked {
-    /// Whose folder it is, as the newest whole slot says.
+    /// The node identity, from the newest intact slot.
     pub identity: Identity,
-    /// The segments of the log, in order.
+    /// WAL segments in order, followed by cold segments.
     pub segments: Vec<CheckedSegment>,
-    /// The files of the checkpoint, with their sizes in bytes, and what is wrong with them.
+    /// Checkpoint files: path, size in bytes, and error if any.
     pub images: Vec<(String, u64, Option<String>)>,
-    /// What a start would come to.
+    /// The state that recovery would produce; `None` if replay fails.
     pub holds: Option<Holds>,
-    /// What is not as it should be, and may be what a crash has left.
+    /// Anomalies that a crash can explain.
     pub notes: Vec<String>,
-    /// What is bad, and what there is to be done about it; nothing: the folder is sound. No crash leads to any of it.
+    /// Problems that no crash can explain, with their remedies. Empty if the directory is intact.
     pub findings: Vec<Finding>,
 }
 
-/// Something bad.
+/// A problem found by [`check`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
-    /// Which file.
+    /// The affected file.
     pub file: String,
-    /// What is wrong with it, and what comes of it.
+    /// The problem and its consequence.
     pub what: String,
-    /// True if the peer does not start with it as it is.
+    /// True if the problem prevents startup.
     pub prevents_start: bool,
 }
 
-/// What a store holds.
+/// A summary of the recovered state.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Holds {
-    /// Members of the cluster; 0: it is in none.
+    /// Number of cluster members; 0 if the peer is not in a cluster.
     pub members: usize,
-    /// Partitions, and how many of them have lost something and are not whole again yet.
+    /// Number of partitions.
     pub partitions: usize,
-    /// See there.
+    /// Number of partitions that lost data and have not been repaired yet.
     pub incomplete: usize,
     /// Live keys.
     pub keys: u64,
-    /// Bytes of their records.
+    /// Total size of the live keys' records, in bytes.
     pub bytes: u64,
-    /// What is kept for owners that are down, in keys.
+    /// Number of keys with a pending hint.
     pub hints: u64,
-    /// Records that a start reads of the log.
+    /// Number of WAL records that startup would replay.
     pub replayed: u64,
-    /// True if they are what a checkpoint lacks; false: they are all that there are.
+    /// True if replay starts from a checkpoint, false if it reads the whole WAL.
     pub has_images: bool,
-    /// Bytes that a power cut has left behind the end of the log; nobody was told that they were safe.
+    /// Bytes of torn writes after the end of the WAL. They were never reported as durable.
     pub torn_bytes: u64,
-    /// True if it was stopped, and not killed.
+    /// True if the last shutdown was clean.
     pub was_clean: bool,
 }
 
-/// Why nothing can be said of a folder.
+/// Why a data directory could not be checked.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CheckError {
-    /// The disk refused.
+    /// An I/O error.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// There is no identity in it.
+    /// The directory has no identity file.
     #[error("NODE.0 and NODE.1 are not there: this is no folder of a peer")]
     NoStore,
-    /// It cannot be read.
+    /// The identity cannot be read.
     #[error(transparent)]
     Identity(#[from] super::IdentityError),
     /// It was written by a newer version of henge.
@@ -96,7 +96,7 @@ pub enum CheckError {
     Newer(RecoveryError),
 }
 
-/// Reads all of a folder. Blocks. Requires: no process uses it.
+/// Verifies a whole data directory, blocking until done. No other process may be using it.
 pub fn check<D: Disk>(disk: &D) -> Result<Checked, CheckError> {
     let identity = load_identity(disk)?.ok_or(CheckError::NoStore)?;
     let disk = &Untouched { disk, first_segment: identity.first_segment };
@@ -140,8 +140,8 @@ pub fn check<D: Disk>(disk: &D) -> Result<Checked, CheckError> {
     Ok(checked)
 }
 
-/// Makes a folder with which a peer cannot go on one with which it can, as `serve --quarantine` does: what can be read is kept under a new actor, the
-/// damaged log is moved to `quarantine/`, and nothing is deleted. True if that was done; false if a start is not refused anyway.
+/// Makes a data directory usable again, as `serve --quarantine` does: readable data is kept under a new actor, the corrupt WAL
+/// moves to `quarantine/`, and nothing is deleted. Returns false if the peer could already start.
 pub fn repair<D: Disk>(disk: &D, options: &OpenOptions) -> Result<bool, OpenError> {
     let before = load_identity(disk)?.map(|identity| identity.actor);
     let begun = begin(disk, &OpenOptions { quarantine: true, ..*options })?;
@@ -157,7 +157,7 @@ impl Checked {
         self.findings.push(Finding { file: file.to_string(), what: what.into(), prevents_start });
     }
 
-    /// Looks at what a start would come to, and at every record on which that stands.
+    /// Checks the recovered state and every record it references.
     fn look_at<D: Disk>(&mut self, disk: &D, replayed: &Replayed, cold: &[ColdSegment]) -> Result<(), DiskError> {
         let Replayed { replay, recovered, manifest, wear, .. } = replayed;
         if let Some(reason) = &replay.senseless {
@@ -231,19 +231,19 @@ impl Checked {
     }
 }
 
-/// So many bytes of a key are shown.
+/// Keys in findings are truncated to this length.
 const KEY_BYTES_SHOWN: usize = 64;
 
-/// The records of a log, by their places.
+/// Reads records by location.
 struct Records<'a, D: Disk> {
     disk: &'a D,
-    /// In order.
+    /// Sorted by id.
     segments: Vec<SegmentInfo>,
     files: BTreeMap<u32, D::File>,
 }
 
 impl<D: Disk> Records<'_, D> {
-    /// The size in bytes of the record of a key at this place; or why there is none.
+    /// Verifies that `location` holds a record for the key. Returns its size in bytes, or the reason it is invalid.
     fn read(
         &mut self,
         location: Location,

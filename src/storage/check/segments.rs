@@ -1,4 +1,4 @@
-//! Reading all of a segment, whatever is bad in it.
+//! Scans whole segments, continuing past corruption.
 
 use crate::message::Position;
 use crate::storage::compaction::ColdSegment;
@@ -13,31 +13,31 @@ use crate::storage::segment::{
 };
 use crate::storage::window::Window;
 
-/// What a segment of the log holds.
+/// The result of scanning a segment.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct CheckedSegment {
-    /// Its file.
+    /// The file's path.
     pub file: String,
     /// The size of the file in bytes.
     pub bytes: u64,
-    /// Whole records, marks and seals included.
+    /// Number of intact records, including marks and seals.
     pub records: u64,
-    /// The positions of the first and the last of them; none: it has been made, and not been written to.
+    /// First and last LSN; `None` for an unwritten or cold segment.
     pub positions: Option<(u64, u64)>,
-    /// Where the last of them ends, in bytes.
+    /// Byte offset of the end of the last intact record.
     pub end: u64,
-    /// What cannot be read: from which byte on, up to which, and why.
+    /// Corrupt ranges: start offset, end offset and reason.
     pub damage: Vec<(u64, u64, String)>,
 }
 
-/// A segment whose header can be read, and the position of its first record, if that can.
+/// A segment with an intact header, and the LSN of its first record if that is readable.
 struct Readable {
     at: usize,
     info: SegmentInfo,
     first: Option<Position>,
 }
 
-/// Reads all cold segments. What is bad in one is found with the keys that need it, or is nothing but what a crash has left.
+/// Scans all cold segments. Corruption is not reported here: either the per-key check finds it, or it is crash debris.
 pub(super) fn check_cold<D: Disk>(disk: &D, segments: &[ColdSegment]) -> Result<Vec<CheckedSegment>, DiskError> {
     let check = |segment: &ColdSegment| {
         let mut checked = CheckedSegment { file: segment_path(segment.info.id), bytes: segment.end, ..CheckedSegment::default() };
@@ -50,11 +50,11 @@ pub(super) fn check_cold<D: Disk>(disk: &D, segments: &[ColdSegment]) -> Result<
     segments.iter().map(check).collect()
 }
 
-/// Reads all segments of the log. Compaction may have dropped some.
+/// Scans all WAL segments. Compaction may have left gaps in the sequence.
 pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, DiskError> {
     let mut ids: Vec<u32> = disk.list(LOG_DIR)?.iter().filter_map(|name| parse_file_name(name)).collect();
     ids.sort_unstable();
-    // They are numbered in one row with those of the log.
+    // Cold and WAL segments share one number sequence.
     let cold: Vec<u32> = cold_segments(disk)?.into_iter().map(number).collect();
     let mut checked = Vec::new();
     let mut readable = Vec::new();
@@ -81,7 +81,8 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
     let mut expected = Position(1);
     let mut was_whole = true;
     for (index, segment) in readable.iter().enumerate() {
-        // If compaction has dropped what lay between, nobody knows where this one ends: what lies behind its last record may be what a power cut has left.
+        // If compaction dropped the segments in between, this segment's last LSN is unknown, so bytes after its last record may be
+        // a torn write.
         let begun = readable[index + 1..].iter().find(|later| later.first.is_some());
         let is_there = |number| cold.binary_search(&number).is_ok() || readable.iter().any(|other| other.info.id == number);
         let is_whole = begun.is_none_or(|next| (segment.info.id + 1..next.info.id).all(is_there));
@@ -90,7 +91,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
         let (info, place) = (segment.info, &mut checked[segment.at]);
         let begin = match (segment.first, next) {
             (Some(first), _) => Some((HEADER_BYTES, first)),
-            // It has not been written to, or all of it was torn; or else something whole is left of it.
+            // The segment is unwritten or entirely torn, unless an intact record turns up further in.
             (None, Some(next)) if was_whole => find_record(disk, info, (Position(expected.0 - 1), next))?,
             (None, _) => None,
         };
@@ -98,20 +99,20 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
         if at > HEADER_BYTES {
             place.damage.push((HEADER_BYTES, at, "its first record is not whole".to_string()));
         }
-        // Records that are missing behind the last one here may have stood in one whose beginning is damaged.
+        // Records missing from the end may belong to a following segment whose start is corrupt.
         let is_followed = is_whole && readable.get(index + 1).is_some_and(|next| next.at == segment.at + 1 && next.first.is_some());
         expected = walk(disk, info, (at, first), (next, is_followed), place)?;
     }
     Ok(checked)
 }
 
-/// The first whole record of a segment with a position between these two: where it lies, and its position.
+/// Returns the offset and LSN of the first intact record with an LSN strictly inside `between`.
 fn find_record<D: Disk>(disk: &D, info: SegmentInfo, between: (Position, Position)) -> Result<Option<(u64, Position)>, DiskError> {
     let file = disk.open(&segment_path(info.id), Mode::Read)?;
     following(&mut Window::new(disk, &file, info.size), info, HEADER_BYTES, between)
 }
 
-/// Reads the records of a segment from a place on, up to the first of the `next`. Returns the position that comes next.
+/// Scans from offset `at` up to `next`, the following segment's first LSN. Returns the next expected LSN.
 fn walk<D: Disk>(
     disk: &D,
     info: SegmentInfo,
@@ -139,7 +140,7 @@ fn walk<D: Disk>(
         };
         let limit = match next {
             Some(next) if expected < next => next,
-            // What lies behind the end of the log may be torn, unless a mark says that it was durable.
+            // A bad record at the WAL's tail may be a torn write, unless a later mark proves that it was durable.
             None if search(&mut window, info, at, expected)?.proof.is_some() => Position(u64::MAX),
             _ => break,
         };
@@ -159,7 +160,7 @@ fn walk<D: Disk>(
     Ok(expected)
 }
 
-/// Where the next whole record lies behind a bad place, and its position.
+/// Returns the offset and LSN of the next intact record after a corrupt range.
 fn following<D: Disk>(
     window: &mut Window<'_, D>,
     info: SegmentInfo,

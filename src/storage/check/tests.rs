@@ -1,11 +1,11 @@
-//! A look at a folder finds what is bad in it, says what a start would come to, and changes nothing.
+//! Tests that the offline check finds corruption, predicts recovery and modifies nothing.
 
 use super::*;
 use crate::storage::identity::store_identity;
 use crate::storage::machine::{Machine, copy, with_images};
 use crate::storage::memory_disk::MemoryDisk;
 
-/// A store that has been in use, and has ended.
+/// An idle store with data, hints and a checkpoint.
 fn used() -> Machine {
     let mut machine = with_images();
     for number in 2_000..2_040u16 {
@@ -13,7 +13,7 @@ fn used() -> Machine {
         machine.step((8, (number % 256) as u8, number));
     }
     machine.settle();
-    // As a start would have left it, both slots are there.
+    // Write the second identity slot, as a restart would.
     let identity = load_identity(&machine.disk).expect("it can be read").expect("it is there");
     store_identity(&machine.disk, identity).expect("it is stored");
     machine
@@ -31,7 +31,7 @@ fn holds(checked: &Checked) -> &Holds {
 }
 
 #[test]
-fn a_sound_folder_holds_what_its_store_held_and_nothing_is_said_against_it() {
+fn intact_directory_matches_the_store_and_has_no_findings() {
     let machine = used();
     let sound = checked(&machine.disk);
     assert_eq!((&sound.findings[..], &sound.notes[..]), (&[][..], &[][..]));
@@ -45,7 +45,7 @@ fn a_sound_folder_holds_what_its_store_held_and_nothing_is_said_against_it() {
 }
 
 #[test]
-fn a_flipped_bit_anywhere_that_counts_is_found_and_its_file_is_named() {
+fn bit_flips_are_reported_with_the_file_name() {
     let machine = used();
     let sound = checked(&machine.disk);
     let (mut flips, mut torn) = (0, 0);
@@ -55,7 +55,7 @@ fn a_flipped_bit_anywhere_that_counts_is_found_and_its_file_is_named() {
             Some(segment) if segment.positions.is_some() => &[(0, 64), (2_048, 2_112), (4_096, segment.end as usize)],
             Some(_) => &[(0, 64), (2_048, 2_112)],
             None if path.starts_with("NODE") => &[(0, 128)],
-            // What nobody reads.
+            // Never read.
             None if path.starts_with("tmp/") => &[],
             None => &[(0, bytes.len())],
         };
@@ -68,7 +68,7 @@ fn a_flipped_bit_anywhere_that_counts_is_found_and_its_file_is_named() {
                 let is_of_log = finding.file == "log" && finding.what.contains(&path);
                 finding.file == path || is_of_log
             }) || found.notes.iter().any(|note| note.contains(&path));
-            // Behind the last proof it may have been torn by a power cut.
+            // After the last durability proof, corruption is indistinguishable from a torn write.
             let is_torn = found.holds.as_ref().is_some_and(|holds| holds.torn_bytes > 0);
             assert!(is_named || is_torn, "{path} at byte {at}: {:?}", found.findings);
             torn += u32::from(is_torn);
@@ -78,10 +78,10 @@ fn a_flipped_bit_anywhere_that_counts_is_found_and_its_file_is_named() {
 }
 
 #[test]
-fn damage_that_the_checkpoint_hides_from_a_start_is_found_with_the_keys_that_lie_in_it() {
+fn corruption_before_the_checkpoint_is_reported_with_affected_keys() {
     let machine = used();
     let disk = copy(&machine.disk);
-    // The oldest record that is still needed.
+    // The oldest live record.
     let keys = (0..3)
         .flat_map(|partition| machine.store.list(&[partition], b"user:", &[], 100).0.into_iter().map(move |key| (partition, key)));
     let locations = keys.filter_map(|(partition, listed)| Some(machine.store.lost(PartitionId(partition), &listed.key)?.location));
@@ -98,7 +98,7 @@ fn damage_that_the_checkpoint_hides_from_a_start_is_found_with_the_keys_that_lie
 }
 
 #[test]
-fn a_folder_with_which_no_peer_starts_is_repaired_and_nothing_of_it_is_deleted() {
+fn repair_allows_startup_and_deletes_nothing() {
     let machine = used();
     let disk = copy(&machine.disk);
     let (path, bytes) = disk.files("log/").remove(0);
@@ -118,6 +118,6 @@ fn a_folder_with_which_no_peer_starts_is_repaired_and_nothing_of_it_is_deleted()
 }
 
 #[test]
-fn a_folder_without_a_peer_is_said_to_be_none() {
+fn empty_directory_reports_no_store() {
     assert_eq!(check(&MemoryDisk::default()), Err(CheckError::NoStore));
 }

@@ -1,10 +1,10 @@
-//! A disk that can be read, and on which nothing changes, whatever is asked of it.
+//! A read-only view of a disk.
 
 use crate::storage::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::segment::{COLD_DIR, LOG_DIR, parse_file_name};
 
-/// Another disk, which it leaves as it is. A folder that is not there is empty; segments before the first one of the log, which the next start moves
-/// aside, are not there.
+/// Wraps a disk and discards all writes. Missing directories list as empty. Segments below `first_segment` are hidden, because the
+/// next startup would move them aside.
 pub(super) struct Untouched<'a, D> {
     pub disk: &'a D,
     pub first_segment: u32,
