@@ -1,17 +1,17 @@
-//! What images and the manifest have in common: a header, and blocks behind it up to the end of the file.
+//! The container format of checkpoint files and the manifest: a header followed by blocks.
 //!
 //! ```text
 //!  0  u64  magic "HENGECHK"             32  u64  actor under which the store wrote
-//!  8  u32  format version               40  u32  start in which it was made
-//! 12  u32  kind: 1 image of a           44  u32  partition; 0 in other kinds
-//!          partition, 2 of the tables,  48  u64  position in the log: what it reflects
+//!  8  u32  format version               40  u32  generation that wrote the file
+//! 12  u32  kind: 1 snapshot of a        44  u32  partition; 0 in other kinds
+//!          partition, 2 of the tables,  48  u64  LSN of the snapshot
 //!          3 manifest                   56  u32  zero
-//! 16  u64  number, never used again     60  u32  CRC32C of the 60 bytes before
+//! 16  u64  file number, never reused    60  u32  CRC32C of the 60 bytes before
 //! 24  u64  salt, random for each file   64  ...  blocks
 //! ```
 //!
-//! A block is framed like a record of the log: its CRC begins with the file's salt and the block's place in the file, and where a record has
-//! its position stands the number of the block, from 1. The last block says that it is the last, and there the file ends.
+//! Blocks use the WAL's record framing. The CRC is seeded with the file's salt and the block's offset, and the LSN field holds the
+//! block number, starting at 1. The file ends immediately after an `END` block.
 
 use crate::message::Position;
 use crate::storage::disk::{Disk, DiskError};
@@ -21,72 +21,72 @@ use crate::storage::window::Window;
 use crate::vclock::{Actor, Start};
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Where the blocks begin.
+/// Offset of the first block.
 pub(in crate::storage) const HEADER_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"HENGECHK";
 /// The version of the format that this program reads and writes.
 pub(super) const VERSION: u32 = 1;
 
-/// What a file of a checkpoint holds.
+/// The type of a checkpoint file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::storage) enum FileKind {
-    /// The image of a partition.
+    /// A snapshot of one partition.
     Partition(u16),
-    /// The image of what belongs to no partition.
+    /// A snapshot of the store-wide tables.
     Tables,
-    /// The list of the images.
+    /// The list of current checkpoint files.
     Manifest,
 }
 
-/// What the header of a file says.
+/// A decoded file header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::storage) struct Header {
-    /// What the file holds.
+    /// The file type.
     pub kind: FileKind,
-    /// Its number.
+    /// The file number; never reused.
     pub number: u64,
     /// The salt of its blocks.
     pub salt: u64,
-    /// Under which the store wrote: a log begun anew has another, and counts positions from 1 again.
+    /// The store's actor. A rebuilt WAL has a new actor and restarts LSNs at 1.
     pub actor: Actor,
-    /// The start in which it was made.
+    /// The generation that wrote the file.
     pub start: Start,
-    /// What it holds is what the records up to this one come to.
+    /// The LSN at which the snapshot was taken.
     pub position: Position,
 }
 
-/// The kinds of blocks. Numbers are never used again for something else.
+/// Block types. Numbers are never reused.
 pub(in crate::storage) mod block {
-    /// The last one.
+    /// End-of-file marker.
     pub const END: u8 = 0;
-    /// Of a partition: all but what the following hold.
+    /// Partition metadata: trie root, completeness, clock and authors.
     pub const FACTS: u8 = 1;
-    /// Chunks of its trie.
+    /// Trie chunks.
     pub const CHUNKS: u8 = 2;
     /// Explicit contexts.
     pub const CONTEXTS: u8 = 3;
-    /// When versions expire.
+    /// Expiry times.
     pub const EXPIRIES: u8 = 4;
-    /// What is kept for other owners.
+    /// Hints for other owners.
     pub const HINTS: u8 = 5;
-    /// Of the tables: records as in a batch.
+    /// Store-wide records, in batch encoding.
     pub const RECORDS: u8 = 6;
-    /// Places of the log that have been healed.
+    /// Corrupt WAL ranges that have been repaired.
     pub const GAPS: u8 = 7;
-    /// Of the manifest: the images.
+    /// The manifest's file list.
     pub const IMAGES: u8 = 8;
 }
 
-/// Why a file is not what it should be.
+/// Why a checkpoint file cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(in crate::storage) enum BadFile {
-    /// The disk refused.
+    /// An I/O error.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Written by a newer version of henge.
     #[error("format version {0}, but this program knows only version {VERSION}")]
     Version(u32),
-    /// Anything else.
+    /// Corrupt or inconsistent contents.
     #[error("{0}")]
     Damaged(String),
 }
@@ -95,18 +95,17 @@ pub(in crate::storage) fn damaged(what: impl Into<String>) -> BadFile {
     BadFile::Damaged(what.into())
 }
 
-/// A file in the making.
+/// Builds a checkpoint file in memory.
 pub(in crate::storage) struct Writer {
     bytes: BytesMut,
     salt: u64,
     blocks: u64,
 }
 
-/// A block takes no more once it has this many bytes.
+/// A block is closed once it reaches this size.
 const BLOCK_BYTES: usize = 256 << 10;
 
 impl Writer {
-    /// Begins a file.
     pub(in crate::storage) fn new(header: &Header) -> Writer {
         Writer { bytes: BytesMut::from(&encode_header(header)[..]), salt: header.salt, blocks: 0 }
     }
@@ -125,7 +124,7 @@ impl Writer {
         frame::place(&mut self.bytes[begin..], self.salt, begin as u64, Position(self.blocks));
     }
 
-    /// Appends rows, in as many blocks as they need; none for no row.
+    /// Appends rows, split into blocks as needed. Writes nothing if there are no rows.
     pub(in crate::storage) fn rows<T>(&mut self, kind: u8, rows: impl Iterator<Item = T>, mut put: impl FnMut(&mut BytesMut, T)) {
         let mut rows = rows.peekable();
         while rows.peek().is_some() {
@@ -140,7 +139,7 @@ impl Writer {
         }
     }
 
-    /// The whole file.
+    /// Appends the `END` block and returns the file's bytes.
     pub(in crate::storage) fn finish(mut self) -> Bytes {
         self.block(block::END, |_| {});
         self.bytes.freeze()
@@ -194,7 +193,7 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
     read().ok_or_else(|| damaged("its header makes no sense"))
 }
 
-/// Reads a file: its header, and each of its blocks in order but the last.
+/// Passes every block except `END` to `take`, in order, and returns the header.
 pub(in crate::storage) fn read_file<D: Disk>(
     disk: &D,
     file: &D::File,
@@ -203,7 +202,7 @@ pub(in crate::storage) fn read_file<D: Disk>(
     read_blocks(disk, file, (BlockPlace::FIRST, u64::MAX), take).map(|(header, _)| header)
 }
 
-/// Where a block lies in its file, and its number.
+/// A block's file offset and sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BlockPlace {
     at: u64,
@@ -211,16 +210,16 @@ pub struct BlockPlace {
 }
 
 impl BlockPlace {
-    /// That of the first one.
     pub(in crate::storage) const FIRST: BlockPlace = BlockPlace { at: HEADER_BYTES as u64, number: 1 };
 
-    /// Its first byte.
+    /// The block's byte offset.
     pub fn byte(&self) -> u64 {
         self.at
     }
 }
 
-/// Reads the blocks of a file from one on, for about so many bytes. Says where the next one lies; none: that was the last.
+/// Reads about `bytes_max` bytes of blocks starting at `place`. Returns the header and where to resume, or `None` at the end of the
+/// file.
 pub(in crate::storage) fn read_blocks<D: Disk>(
     disk: &D,
     file: &D::File,

@@ -1,16 +1,16 @@
-//! The image of a partition: all that replaying its records would come to.
+//! A partition's checkpoint file: the state that replaying its records would produce.
 //!
 //! ```text
-//! facts     root of the trie u32 · standing: flags u8 (1: incomplete), slice as in a Standing record · clock slice
-//!           · authors number, per author: actor u64, start u32
+//! facts     root of the trie u32 · completeness: flags u8 (1: incomplete), slice as in a Standing record · clock slice
+//!           · authors varint, per author: actor u64, generation u32
 //! chunks    chunks of the trie, one after the other (`trie/image.rs`)
 //! contexts  per key: key slice · context slice
-//! expiries  per key: key slice · first number · hidden number
-//! hints     per key: key slice · segment u32 · offset u32 · class u8 · position number · since number · bytes number · members slice
-//!           · authors number, per author: actor u64, start u32 · dots slice
+//! expiries  per key: key slice · first varint · hidden varint
+//! hints     per key: key slice · segment u32 · offset u32 · class u8 · LSN varint · since varint · bytes varint · members slice
+//!           · authors varint, per author: actor u64, generation u32 · dots slice
 //! ```
-//! A slot of the trie names the author of its dot by an alias: here that is the place in the list of authors, whatever aliases the store that
-//! loads the image gives out.
+//! A trie slot identifies its dot's author (actor and generation) by an alias. In the file, the alias is an index into the author
+//! list; loading remaps it to the store's own aliases.
 
 use super::file::{BadFile, Header, Writer, block, damaged};
 use crate::message::Position;
@@ -32,7 +32,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 type Author = (Actor, Start);
 
-/// Writes the image of a partition as it is now.
+/// Encodes a snapshot of a partition.
 pub(in crate::storage) fn encode_partition(header: &Header, tables: &Tables, partition: PartitionId) -> Bytes {
     let place = tables.partition(partition);
     let mut writer = Writer::new(header);
@@ -82,11 +82,11 @@ fn put_location(out: &mut BytesMut, location: Location) {
     out.put_u8(location.class);
 }
 
-/// A partition that is being made of its image.
+/// Builds a partition from its checkpoint file.
 pub(in crate::storage) struct PartitionInMaking {
     partition: PartitionId,
     root: Option<u32>,
-    /// Those whom it lists, and whether a slot names them.
+    /// The file's author list, with a flag for those that a slot references.
     authors: Vec<(Author, bool)>,
     usage: Usage,
     trie: TrieInMaking,
@@ -107,7 +107,7 @@ impl PartitionInMaking {
         }
     }
 
-    /// Takes the next block in.
+    /// Decodes the next block.
     pub(in crate::storage) fn take(&mut self, kind: u8, body: &[u8]) -> Result<(), BadFile> {
         let mut reader = Reader::new(body);
         if kind == block::FACTS {
@@ -174,13 +174,13 @@ impl PartitionInMaking {
         Some(())
     }
 
-    /// Looks at all of it, once all its blocks have been taken in.
+    /// Validates the partition. Call after the last block.
     pub(in crate::storage) fn check(&mut self) -> Result<(), BadFile> {
         let root = self.root.ok_or_else(|| damaged("it has no facts"))?;
         let (authors, usage) = (&mut self.authors, &mut self.usage);
         let (mut is_known, mut used) = (true, (0, 0));
         let show = |slot: Slot| {
-            // Records that were written together are mostly kept together.
+            // Neighbouring slots usually point into the same segment, so update usage once per run.
             if used.0 != slot.segment {
                 usage.add_bytes(used.0, std::mem::take(&mut used.1));
                 used.0 = slot.segment;
@@ -198,7 +198,7 @@ impl PartitionInMaking {
         if is_known { Ok(()) } else { Err(damaged("a slot names an author that is not listed")) }
     }
 
-    /// Its keys, with the aliases that the authors of their dots have here. Requires: nothing is wrong with it.
+    /// Takes the trie, remapping author aliases to those in `known`. Requires a successful `check`.
     pub(in crate::storage) fn take_keys(&mut self, known: &mut Authors) -> Trie {
         let mut alias = |(author, is_needed): &(Author, bool)| is_needed.then(|| known.alias_of(*author)).flatten();
         let aliases: Vec<Option<u16>> = self.authors.iter().map(&mut alias).collect();
@@ -207,14 +207,14 @@ impl PartitionInMaking {
             self.trie.change_slots(|slot| match aliases.get(usize::from(slot.author)) {
                 _ if slot.flags & PLAIN == 0 => slot,
                 Some(Some(author)) => Slot { author: *author, ..slot },
-                // All are given out: the dot has to be read from its record.
+                // Aliases are exhausted, so the dot must be read from its record.
                 _ => Slot { author: 0, count: 0, flags: slot.flags & !PLAIN, ..slot },
             });
         }
         std::mem::replace(&mut self.trie, TrieInMaking::new()).finish()
     }
 
-    /// Puts the partition into its place. Requires: nothing is wrong with it; the tables have the partition, and nothing of it.
+    /// Installs the partition in the index, where it must exist and be empty. Requires a successful `check`.
     pub(in crate::storage) fn finish(mut self, tables: &mut Tables) -> Result<(), BadFile> {
         let trie = self.take_keys(&mut tables.authors);
         if let Some(key) = self.rest.expiries.keys().find(|key| trie.get(key).is_none()) {
@@ -241,7 +241,7 @@ fn take_authors(reader: &mut Reader<'_>) -> Option<Vec<Author>> {
     Some(coded.chunks_exact(12).map(one).collect())
 }
 
-/// A set of dots that takes all of these bytes.
+/// Decodes a dot set, rejecting trailing bytes.
 fn decoded_whole(bytes: &[u8]) -> Option<Seen> {
     if bytes.is_empty() {
         return Some(Seen::new());

@@ -1,4 +1,4 @@
-//! When which image is made: the store's side of checkpoints while it runs.
+//! Schedules checkpoint writes in a running store.
 
 use super::MANIFEST_PATHS;
 use super::file::{FileKind, Header};
@@ -20,7 +20,7 @@ use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
 
-/// The parts to which a record belongs: 0 is what belongs to no partition, n is partition n − 1.
+/// Calls `each` with the parts that a record modifies. Part 0 is the store-wide tables; part n is partition n − 1.
 pub(in crate::storage) fn parts_of(record: &Record<'_>, each: &mut impl FnMut(usize)) {
     let of = |partition: u16| usize::from(partition) + 1;
     match record {
@@ -45,12 +45,12 @@ pub(in crate::storage) fn parts_of(record: &Record<'_>, each: &mut impl FnMut(us
     }
 }
 
-/// Of each part, the first record that an image of it lacks.
+/// Per part, the first LSN missing from its checkpoint file; `None` if the part is clean.
 #[derive(Clone, Debug, Default)]
 pub(in crate::storage) struct Lags(Vec<Option<Position>>);
 
 impl Lags {
-    /// A record of this part has come.
+    /// Marks a part dirty as of `position`, unless it already is.
     #[inline]
     pub(in crate::storage) fn note(&mut self, part: usize, position: Position) {
         if part >= self.0.len() {
@@ -72,69 +72,69 @@ impl Lags {
     }
 }
 
-/// An image that is stored and not named yet.
+/// A new checkpoint file that is not in the manifest yet.
 #[derive(Clone, Copy, Debug)]
 struct Fresh {
     named: Named,
-    /// The first record that it lacks.
+    /// The first LSN missing from the file.
     lacks: Option<Position>,
 }
 
-/// What is being done.
+/// The state of the checkpoint writer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// Nothing, until so many bytes have been written to the log.
+    /// Idle until the WAL has grown enough.
     Resting,
-    /// Images are being made: so many bytes and images more.
+    /// Writing a batch of files; the fields are its remaining budget.
     Making { bytes: u64, images: usize },
-    /// One of them is on its way to the disk.
+    /// A file write is in flight.
     Storing { part: usize, bytes: u64, images: usize },
-    /// The log is on its way to be durable up to what they reflect.
+    /// Waiting for the WAL to be durable up to the LSN that the new files reflect.
     Waiting { until: Position },
-    /// The manifest is on its way to the disk.
+    /// The manifest write is in flight.
     Naming,
 }
 
 /// The checkpoints of a store.
 #[derive(Debug)]
 pub(in crate::storage) struct Checkpoints {
-    /// The images that the manifest on the disk names, by part.
+    /// The files in the durable manifest, indexed by part.
     named: Vec<Named>,
-    /// What they lack.
+    /// The first LSN missing from each of those files.
     lags: Lags,
-    /// The last record of each part in this start.
+    /// Each part's last LSN in this generation.
     last: Vec<Position>,
     fresh: BTreeMap<usize, Fresh>,
     stage: Stage,
-    /// The part at whose turn it is.
+    /// Round-robin cursor over the parts.
     turn: usize,
     /// The number of the next file.
     next: u64,
-    /// Files that no manifest will name any more.
+    /// Files replaced before any manifest listed them.
     needless: Vec<u64>,
-    /// Files that were set aside: the next images are written over them, so that there are never more of them than images in a batch.
+    /// Obsolete files available for reuse. New files overwrite them, which bounds the list to one batch.
     aside: Vec<u64>,
-    /// Bytes written to the log for which no images have been made yet.
+    /// WAL bytes not yet matched by checkpoint work.
     owed: u64,
-    /// So many bytes of images more than were due have been made: the next ones are due later.
+    /// Bytes by which the last batch exceeded its budget; delays the next batch.
     ahead: u64,
-    /// Bytes that the log had when that was counted last.
+    /// The WAL's appended byte count when `owed` was last updated.
     counted: u64,
-    /// A round of all images is made in so many bytes of log, and in so many at least.
+    /// WAL bytes per round over all parts.
     round_bytes: u64,
     round_bytes_min: u64,
-    /// Bytes of all images that are named.
+    /// Total size of the files in the manifest.
     image_bytes: u64,
-    /// Bytes of all that were made since the start.
+    /// Checkpoint bytes written since startup.
     made_bytes: u64,
-    /// What all images that the durable manifest names reflect, and what those of the one on its way do.
+    /// The minimum reflected LSN of the durable manifest, and of the manifest in flight.
     reflected: (Position, Position),
     pub(in crate::storage) retries: RetryLog,
     random: ChaCha8Rng,
 }
 
 impl Checkpoints {
-    /// Those of a store that has just been opened: with these images, of which the log has brought back what they lack, so many bytes.
+    /// Creates the state after recovery, which loaded `images` and replayed `read_bytes` of WAL.
     pub(in crate::storage) fn new(images: Vec<Named>, lags: Lags, (next, read_bytes, seed): (u64, u64, u64)) -> Checkpoints {
         Checkpoints {
             image_bytes: images.iter().map(|named| named.bytes).sum(),
@@ -159,23 +159,23 @@ impl Checkpoints {
         }
     }
 
-    /// A record has been appended.
+    /// Tracks a record appended to the WAL.
     pub(in crate::storage) fn note(&mut self, record: &Record<'_>, position: Position) {
         parts_of(record, &mut |part| self.note_part(part, position));
         match record {
-            // What they wrote may have been dropped with the copy.
+            // The writes that these dedup entries refer to may have been dropped with the partition.
             Record::Batch(batch) => batch.iter().for_each(|record| {
                 if let Record::PartitionDropped { partition, .. } = record {
                     self.retries.forget(PartitionId(partition));
                 }
             }),
-            // A place that has been healed is passed over only by who reads all of the log: as soon as may be nobody needs to read it.
+            // Only a full replay can skip a repaired range, so checkpoint past it as soon as possible.
             Record::Healed { .. } => self.hurry(),
             _ => {}
         }
     }
 
-    /// A record of this part has been appended.
+    /// Tracks an appended record that modifies `part`.
     #[inline(always)]
     pub(in crate::storage) fn note_part(&mut self, part: usize, position: Position) {
         self.lags.note(part, position);
@@ -188,33 +188,33 @@ impl Checkpoints {
         }
     }
 
-    /// The last record of a part in this start; 0: there is none.
+    /// The part's last LSN in this generation, or 0 if there is none.
     pub(in crate::storage) fn last(&self, part: usize) -> Position {
         self.last.get(part).copied().unwrap_or_default()
     }
 
-    /// The image of a part is bad, or is none: another one is made as soon as may be. `next`: the position of the record that comes next.
+    /// Schedules an immediate rewrite of a part whose file is corrupt or missing. `next` is the WAL's next LSN.
     pub(in crate::storage) fn renew(&mut self, part: usize, next: Position) {
         self.lags.note(part, next);
         self.hurry();
     }
 
-    /// The next round of images begins at once.
+    /// Makes the next round due immediately.
     pub(in crate::storage) fn hurry(&mut self) {
         self.owed = u64::MAX / 2;
     }
 
-    /// True while images are due, be it that they were hurried.
+    /// True while a batch is due, including after `hurry`.
     pub(in crate::storage) fn are_due(&self) -> bool {
         self.owed >= self.step_bytes(self.named.len())
     }
 
-    /// True while a manifest is on its way to the disk.
+    /// True while a manifest write is in flight.
     pub(in crate::storage) fn is_naming(&self) -> bool {
         self.stage == Stage::Naming
     }
 
-    /// The files that are there for sure, and to which part they belong; the manifest is made anew with the tables.
+    /// Maps each file that must exist to its part. The manifest counts as part 0, since rewriting the tables rewrites it too.
     pub(in crate::storage) fn files(&self) -> BTreeMap<String, usize> {
         let named = self.named.iter().enumerate().filter(|(_, named)| named.number > 0);
         let images = named.clone().map(|(part, named)| (image_path(named.number), part));
@@ -223,34 +223,34 @@ impl Checkpoints {
         images.chain(spares).chain(manifests).collect()
     }
 
-    /// No start reads the log up to this record.
+    /// The LSN up to which startup no longer needs the WAL.
     pub(in crate::storage) fn reflected(&self) -> Position {
         self.reflected.0
     }
 
-    /// The image of a part that the manifest names.
+    /// The manifest entry for a part.
     pub(in crate::storage) fn named(&self, part: usize) -> Named {
         self.named.get(part).copied().unwrap_or_default()
     }
 
-    /// True if that lacks nothing, and no other one is about to take its place.
+    /// True if the part's file in the manifest is up to date and no replacement is pending.
     pub(in crate::storage) fn has_all_of(&self, part: usize) -> bool {
         self.named(part).number > 0 && self.lags.of(part).is_none() && !self.fresh.contains_key(&part)
     }
 
-    /// Bytes of all images that were made since the start.
+    /// Checkpoint bytes written since startup.
     pub(in crate::storage) fn made_bytes(&self) -> u64 {
         self.made_bytes
     }
 
-    /// The next batch of images is due after so many bytes of log.
+    /// WAL bytes until the next batch is due.
     fn step_bytes(&self, parts: usize) -> u64 {
         let batches = (self.image_bytes / CHECKPOINT_BATCH_BYTES).max((parts / CHECKPOINT_BATCH_IMAGES) as u64) + 1;
         let step = (self.round_bytes / batches).max(1);
         (step + step.saturating_mul(self.ahead) / CHECKPOINT_BATCH_BYTES).min(self.round_bytes)
     }
 
-    /// The next part whose image lacks something, from the one on at whose turn it is.
+    /// The next dirty part in round-robin order.
     fn next_part(&self, parts: usize) -> Option<usize> {
         let lacks = |part: usize| match self.fresh.get(&part) {
             Some(fresh) => fresh.lacks.is_some(),
@@ -259,7 +259,7 @@ impl Checkpoints {
         (0..parts).map(|step| (self.turn + step) % parts).find(|part| lacks(*part))
     }
 
-    /// What nobody needs once a manifest names all images that are there.
+    /// The files that the next manifest makes obsolete.
     fn not_named_any_more(&self) -> Vec<u64> {
         let replaced = self.fresh.keys().map(|part| self.named(*part).number).filter(|number| *number > 0);
         replaced.chain(self.needless.iter().copied()).collect()
@@ -273,13 +273,13 @@ impl Checkpoints {
 }
 
 impl Store {
-    /// A round of all images is made in so many bytes of log at least.
+    /// Sets the minimum number of WAL bytes per checkpoint round.
     pub(in crate::storage) fn set_checkpoint_bytes_min(&mut self, bytes: u64) {
         self.checkpoints.round_bytes_min = bytes;
         self.pace_checkpoints();
     }
 
-    /// Frequent images cost the disk; rare ones a start, which reads what they lack.
+    /// Recomputes the round length, trading write amplification against replay time at startup.
     pub(in crate::storage) fn pace_checkpoints(&mut self) {
         let keys = self.tables.partitions.iter().map(|partition| partition.summary().count).sum::<u64>().max(1);
         let read_by_a_start = (self.tables.live_bytes() / keys).saturating_mul(CHECKPOINT_RECORDS_MAX);
@@ -288,7 +288,7 @@ impl Store {
         checkpoints.round_bytes = for_the_disk.min(read_by_a_start).max(checkpoints.round_bytes_min);
     }
 
-    /// The next job of checkpoints, if there is one and none is under way.
+    /// Returns the next checkpoint job, if one is due and none is in flight.
     pub(in crate::storage) fn take_checkpoint_job(&mut self) -> Option<DiskJob> {
         let parts = self.tables.partitions.len() + 1;
         if parts == 1 || !self.log.is_running() {
@@ -308,7 +308,7 @@ impl Store {
         }
         if let Stage::Making { bytes, images } = self.checkpoints.stage {
             match self.checkpoints.next_part(parts).filter(|_| bytes > 0 && images > 0) {
-                // What has been said of it since is no key: all the same its image is made of all of it.
+                // Only metadata changed since the partition was unloaded, but its checkpoint needs the keys too.
                 Some(part) if part > 0 && !self.ensure_loaded(PartitionId(part as u16 - 1)) => return None,
                 Some(part) => return Some(DiskJob::StoreImage(self.make_image(part, (bytes, images), parts))),
                 None if self.checkpoints.fresh.is_empty() => self.checkpoints.stage = Stage::Resting,
@@ -383,7 +383,7 @@ impl Store {
         StoreManifest { bytes: manifest.encode(), needless }
     }
 
-    /// An image has been stored, or could not be. A full disk is no error: another one is made when more has been written.
+    /// Completes a checkpoint file write. A full disk is not an error: the write is retried after the WAL has grown.
     pub(in crate::storage) fn on_image_stored(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
         let Stage::Storing { part, bytes, images } = self.checkpoints.stage else { panic!("an image is on its way") };
         match result {
@@ -397,7 +397,7 @@ impl Store {
         Ok(())
     }
 
-    /// The manifest has been stored, or could not be.
+    /// Completes a manifest write.
     pub(in crate::storage) fn on_manifest_stored(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
         let checkpoints = &mut self.checkpoints;
         checkpoints.stage = Stage::Resting;
@@ -425,12 +425,12 @@ impl Store {
         Ok(())
     }
 
-    /// Bytes of the images that the manifest names.
+    /// Total size of the checkpoint files in the manifest, in bytes.
     pub fn checkpoint_bytes(&self) -> u64 {
         self.checkpoints.image_bytes
     }
 
-    /// How many of the last records a start would read, if it came now, at least.
+    /// A lower bound on the number of WAL records that a restart would replay now.
     pub fn checkpoint_lag(&self) -> u64 {
         let parts = self.tables.partitions.len() + 1;
         let lags = (0..parts).filter_map(|part| self.checkpoints.lags.of(part));

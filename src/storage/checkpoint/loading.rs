@@ -1,4 +1,4 @@
-//! Reading a checkpoint at a start.
+//! Loads the checkpoint at startup.
 
 use super::file::{BadFile, FileKind, Header, damaged, read_file};
 use super::image::PartitionInMaking;
@@ -16,31 +16,31 @@ use crate::vclock::Actor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 
-/// A checkpoint that has been read.
+/// A loaded checkpoint.
 pub(in crate::storage) struct Loaded {
-    /// The tables with what the images hold. What the log holds behind that is to be visited.
+    /// The restored state, ready for replay of the rest of the WAL.
     pub replay: Replay,
-    /// The manifest by which they were found.
+    /// The manifest that was used.
     pub manifest: Manifest,
-    /// What is to be made anew, and what is to be moved aside.
+    /// Files to rewrite or quarantine.
     pub wear: Wear,
 }
 
-/// What a start has found to be bad in a checkpoint that can be used all the same.
+/// Corruption in a checkpoint that is still usable.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(in crate::storage) struct Wear {
-    /// The copies of the manifest are not the same.
+    /// The manifest's two copies differ.
     pub manifest: bool,
-    /// The image of the tables was read from what is kept beside it.
+    /// The store-wide tables were read from their spare copy.
     pub tables: bool,
-    /// The partitions whose images cannot be read.
+    /// Partitions whose checkpoint files are unreadable.
     pub partitions: Vec<PartitionId>,
-    /// The bad files.
+    /// Paths of the corrupt files.
     pub files: Vec<String>,
 }
 
 impl Wear {
-    /// The images that are to be kept, by their parts.
+    /// The manifest's entries indexed by part, with those of unreadable partitions cleared.
     pub(in crate::storage) fn usable_images(&self, manifest: Manifest) -> Vec<Named> {
         let is_lost =
             |part: &Part| matches!(part, Part::Partition(partition) if self.partitions.contains(&PartitionId(*partition)));
@@ -48,21 +48,21 @@ impl Wear {
     }
 }
 
-/// What a start finds of a checkpoint.
+/// The result of loading a checkpoint.
 #[derive(Default)]
 pub(in crate::storage) struct Found {
-    /// Up to this record the log was durable once.
+    /// The LSN up to which the manifest proves that the WAL was durable.
     pub proven: Position,
-    /// The images; none: there are none, or they are not to be believed.
+    /// `None` if the checkpoint is missing or unusable.
     pub loaded: Option<Box<Loaded>>,
-    /// The bad files of a checkpoint that is not to be believed.
+    /// The corrupt files of an unusable checkpoint.
     pub refused: Vec<String>,
 }
 
-/// Reads the checkpoint of a store. What is bad in it is told to people, and not believed.
+/// Loads a store's checkpoint. Corrupt files are logged and ignored.
 ///
 /// # Errors
-/// It was written by a newer version of henge; or the disk refused to open a file, which says nothing of what is in it.
+/// A file was written by a newer version of henge, or opening it failed with an I/O error, which is no evidence of corruption.
 pub(in crate::storage) fn load<D: Disk>(disk: &D, identity: &Identity) -> Result<Found, RecoveryError> {
     let copies = Copies::read(disk);
     let mut refused = Vec::new();
@@ -70,7 +70,7 @@ pub(in crate::storage) fn load<D: Disk>(disk: &D, identity: &Identity) -> Result
         tell(&path, bad, "the other copy of the manifest counts, if that is whole")?;
         refused.push(path);
     }
-    // One of another actor is that of a log that was given up.
+    // A manifest with a different actor belongs to an abandoned WAL.
     let Some(manifest) = copies.manifest.filter(|manifest| manifest.header.actor == identity.actor) else {
         return Ok(Found { refused, ..Found::default() });
     };
@@ -87,8 +87,8 @@ pub(in crate::storage) fn load<D: Disk>(disk: &D, identity: &Identity) -> Result
     }
 }
 
-/// The files of the checkpoint, with their sizes in bytes, and what is wrong with them. Files that the manifest does not name are left out: a crash leaves
-/// such, and the next start removes them; so does it with those of a log that was given up, which had another actor.
+/// Verifies the checkpoint files and returns the path, size in bytes and error of each. Omits files that the next startup removes:
+/// those left out of the manifest by a crash, and those of an abandoned WAL, which have a different actor.
 pub(in crate::storage) fn images<D: Disk>(disk: &D, actor: Actor) -> Result<Vec<(String, u64, Option<String>)>, DiskError> {
     let copies = Copies::read(disk);
     let mut bad: BTreeMap<String, BadFile> = copies.bad.into_iter().collect();
@@ -96,13 +96,13 @@ pub(in crate::storage) fn images<D: Disk>(disk: &D, actor: Actor) -> Result<Vec<
     for path in MANIFEST_PATHS {
         match (bad.remove(path), disk.open(path, Mode::Read)) {
             (Some(BadFile::Disk(error)), _) => return Err(error),
-            // The power has failed before the second copy was there.
+            // Power was lost before the second copy was written.
             (None, Err(error)) if error.reason == Reason::NotFound => {}
             (bad, opened) => files.push((path.to_string(), disk.size(&opened?)?, bad.map(|bad| bad.to_string()))),
         }
     }
     let Some(manifest) = copies.manifest.filter(|manifest| manifest.header.actor == actor) else {
-        // Those of a log that was given up are removed by the next start.
+        // The next startup removes the files of an abandoned WAL.
         return Ok(files.into_iter().filter(|(.., bad)| bad.is_some()).collect());
     };
     for (part, named) in manifest.images.iter().filter(|(_, named)| named.number > 0) {
@@ -119,7 +119,7 @@ pub(in crate::storage) fn images<D: Disk>(disk: &D, actor: Actor) -> Result<Vec<
     Ok(files)
 }
 
-/// What the image of the tables still says of members and promises, for a store whose log is damaged; nothing, if it cannot be read.
+/// Salvages membership and fences from the checkpoint when the WAL is corrupt. Passes every readable record to `take`.
 pub(in crate::storage) fn surviving_tables<D: Disk>(disk: &D, mut take: impl FnMut(&Record<'_>)) {
     let Some(manifest) = Copies::read(disk).manifest else { return };
     let tables = manifest.images.get(&Part::Tables).copied().unwrap_or_default();
@@ -129,7 +129,7 @@ pub(in crate::storage) fn surviving_tables<D: Disk>(disk: &D, mut take: impl FnM
             Ok(())
         })
     };
-    // Whatever is said twice is the same.
+    // Falling back to the spare may repeat records; the duplicates are identical.
     let read = read_image(disk, manifest.header.actor, (Part::Tables, tables), &mut take_it);
     if read.is_err()
         && let Err((path, bad)) = read_spare(disk, manifest.header.actor, tables, take_it)
@@ -138,7 +138,7 @@ pub(in crate::storage) fn surviving_tables<D: Disk>(disk: &D, mut take: impl FnM
     }
 }
 
-/// Tells people of a bad file, and what comes of it.
+/// Logs a corrupt file and the consequence. Returns errors other than corruption.
 fn tell(path: &str, bad: BadFile, consequence: &str) -> Result<(), RecoveryError> {
     match bad {
         BadFile::Version(_) => Err(RecoveryError::Newer { file: path.to_string(), offset: 0, found: bad.to_string() }),
@@ -150,12 +150,12 @@ fn tell(path: &str, bad: BadFile, consequence: &str) -> Result<(), RecoveryError
     }
 }
 
-/// True if an error says that the file is gone, or a part of it cannot be read: that is damage like any other.
+/// True if the file is missing or partly unreadable, which is treated as corruption.
 fn is_of_file(error: &DiskError) -> bool {
     error.reason == Reason::NotFound || error.call == Call::Read
 }
 
-/// Reads a file once more if the disk has refused: what a bad image costs is too much for a call that went wrong once.
+/// Retries once after an I/O error: discarding a checkpoint file is too costly a response to a transient failure.
 fn with_patience<T>(mut read: impl FnMut() -> Result<T, (String, BadFile)>) -> Result<T, (String, BadFile)> {
     match read() {
         Err((_, BadFile::Disk(error))) if error.reason != Reason::NotFound => read(),
@@ -164,7 +164,8 @@ fn with_patience<T>(mut read: impl FnMut() -> Result<T, (String, BadFile)>) -> R
 }
 
 impl Loaded {
-    /// Reads the images. None if there is nothing to be gained by them. The error says which of them is bad, where nothing can be done without it.
+    /// Loads the manifest's files. Returns `None` if they would save no replay, and an error with the path if an essential file is
+    /// unusable.
     fn read<D: Disk>(disk: &D, manifest: Manifest, mut wear: Wear) -> Result<Option<Loaded>, (String, BadFile)> {
         let tables = manifest.images.get(&Part::Tables).copied().unwrap_or_default();
         if manifest.from() == Position(0) || tables.number == 0 {
@@ -220,7 +221,7 @@ impl Loaded {
                 _ => None,
             })
             .collect();
-        // Of each two images one side reads the first, and the other one the second.
+        // Load in parallel: the producer reads the first file of each pair and the consumer the second.
         disk.pipe(
             |hand_over| images.chunks(2).for_each(|two| hand_over((read(two[0]), two.get(1).copied()))),
             |(first, second)| {
@@ -235,7 +236,7 @@ impl Loaded {
     }
 }
 
-/// A partition cannot be read from its image.
+/// Records that a partition's checkpoint file is unreadable.
 fn lose(replay: &mut Replay, wear: &mut Wear, (partition, path, bad): (PartitionId, String, BadFile)) {
     tracing::warn!(partition = partition.0, "{path}, the image of a partition, cannot be used ({bad})");
     replay.lose(partition);
@@ -254,7 +255,7 @@ fn take_of_tables(replay: &mut Replay, header: &Header, block: (u8, &[u8])) -> R
     Ok(())
 }
 
-/// Reads a partition from its image, and looks at all of it.
+/// Reads and validates a partition's checkpoint file.
 pub(in crate::storage) fn read_partition<D: Disk>(
     disk: &D,
     actor: Actor,
@@ -281,7 +282,7 @@ fn read_image<D: Disk>(
     read_named(disk, image_path(named.number), (actor, kind, named, Some(named.bytes)), take)
 }
 
-/// Reads what is kept beside the image of the tables.
+/// Reads the spare copy of the store-wide tables.
 fn read_spare<D: Disk>(
     disk: &D,
     actor: Actor,
@@ -311,14 +312,14 @@ fn read_named<D: Disk>(
     check().map_err(|bad| (path, bad))
 }
 
-/// Makes the folder what the manifest that is believed says: both copies of it, and no image that it does not name. Without one all of a checkpoint is removed. Bad
-/// files were moved aside before. Says which number is the next.
+/// Restores both copies of `manifest` and removes the files it does not list; with `None`, removes the whole checkpoint. Corrupt
+/// files must already be quarantined. Returns the next file number.
 pub(in crate::storage) fn sweep<D: Disk>(disk: &D, manifest: Option<&Manifest>, are_copies_same: bool) -> Result<u64, DiskError> {
     let named: BTreeSet<u64> =
         manifest.into_iter().flat_map(|manifest| manifest.images.values().map(|named| named.number)).collect();
     let mut newest = manifest.map_or(0, |manifest| manifest.header.number);
     match manifest {
-        // Neither copy may name what is gone.
+        // Neither copy may list a file that is about to be removed.
         Some(manifest) if !are_copies_same => {
             store_manifest(disk, &StoreManifest { bytes: manifest.encode(), needless: Vec::new() })?
         }
@@ -329,7 +330,7 @@ pub(in crate::storage) fn sweep<D: Disk>(disk: &D, manifest: Option<&Manifest>, 
         }
     }
     for name in disk.list(IMAGE_DIR)? {
-        // What is no image is a manifest, or somebody else's.
+        // Skip manifests and foreign files.
         let Some(number) = parse_image_name(&name) else { continue };
         newest = newest.max(number);
         if !named.contains(&number) {

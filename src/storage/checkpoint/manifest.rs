@@ -1,13 +1,14 @@
-//! The manifest: which images a checkpoint consists of, and up to which record of the log each of them goes.
+//! The manifest lists the current checkpoint files and the LSN that each reflects.
 //!
 //! ```text
-//! images  per part: part number (0: the tables, n: partition n − 1) · number of its image u64, 0: none, nothing had come to be there
-//!         · size of the image number · position in its header number · reflects number
+//! images  per part: part varint (0: the tables, n: partition n − 1) · file number u64 (0: no file, the part is empty)
+//!         · file size varint · header LSN varint · reflected LSN varint
 //! ```
-//! An image reflects more than the position in its header says, as long as nothing of its part has been written since.
+//! A file's reflected LSN advances past the LSN in its header for as long as its part is unmodified.
 //!
-//! It lies there twice, and is stored one copy after the other: the newer whole one counts. What either of them names is there, since images are
-//! removed only when both copies are durable and name them no more; a start that finds that the copies differ makes them the same before it removes anything.
+//! The manifest has two copies, written in sequence; the newer intact one wins. Every file that either copy lists exists, because a
+//! file is removed only after both copies have durably dropped it. If the copies differ at startup, they are made equal before
+//! anything is removed.
 
 use super::file::{BadFile, FileKind, Header, Writer, block, damaged, read_file};
 use super::{IMAGE_DIR, MANIFEST_PATHS};
@@ -17,44 +18,44 @@ use crate::storage::varint::{Reader, put_varint};
 use bytes::{BufMut, Bytes};
 use std::collections::BTreeMap;
 
-/// What an image is of.
+/// The unit of checkpointing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(in crate::storage) enum Part {
-    /// What belongs to no partition.
+    /// Store-wide state that belongs to no partition.
     Tables,
     /// A partition.
     Partition(u16),
 }
 
-/// An image as the manifest names it.
+/// A manifest entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(in crate::storage) struct Named {
-    /// The number of its file; 0: there is none, and nothing of this part had come to be.
+    /// The file number; 0 if the part has no state and so no file.
     pub number: u64,
     /// The size of its file in bytes.
     pub bytes: u64,
-    /// The position in its header.
+    /// The LSN in the file's header.
     pub position: Position,
-    /// It is what the records up to this one come to.
+    /// The file equals the part's state as of this LSN.
     pub reflects: Position,
 }
 
-/// What a manifest says.
+/// A decoded manifest.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::storage) struct Manifest {
     /// Its header.
     pub header: Header,
-    /// The images by their parts.
+    /// The entry for each part.
     pub images: BTreeMap<Part, Named>,
 }
 
 impl Manifest {
-    /// The last record of which it proves that it was durable.
+    /// The highest LSN that the manifest proves was durable.
     pub fn proven(&self) -> Position {
         self.images.values().map(|named| named.reflects).max().unwrap_or_default()
     }
 
-    /// The last record that is reflected by every image: the log is needed behind it.
+    /// The highest LSN that every file reflects. Replay starts after it.
     pub fn from(&self) -> Position {
         self.images.values().map(|named| named.reflects).min().unwrap_or_default()
     }
@@ -77,7 +78,7 @@ impl Manifest {
         writer.finish()
     }
 
-    /// Reads a copy of the manifest; none if there is none.
+    /// Reads one copy of the manifest; `None` if the file does not exist.
     fn read<D: Disk>(disk: &D, path: &str) -> Result<Option<Manifest>, BadFile> {
         let file = match disk.open(path, Mode::Read) {
             Err(error) if error.reason == Reason::NotFound => return Ok(None),
@@ -100,19 +101,18 @@ impl Manifest {
     }
 }
 
-/// What the two copies of the manifest come to.
+/// The result of reading both copies of the manifest.
 #[derive(Debug, Default)]
 pub(in crate::storage) struct Copies {
-    /// The newer whole one; none: there is none.
+    /// The newer intact copy, if any.
     pub manifest: Option<Manifest>,
-    /// Those that cannot be believed, and why.
+    /// The path and error of each unreadable copy.
     pub bad: Vec<(String, BadFile)>,
-    /// Both are there and say the same.
+    /// Both copies exist and are equal.
     pub are_same: bool,
 }
 
 impl Copies {
-    /// Reads both.
     pub(in crate::storage) fn read<D: Disk>(disk: &D) -> Copies {
         let (mut whole, mut bad) = (Vec::new(), Vec::new());
         for path in MANIFEST_PATHS {
@@ -136,17 +136,17 @@ fn take_row(reader: &mut Reader<'_>) -> Option<(Part, Named)> {
     (position <= reflects).then_some((part, Named { number, bytes, position, reflects }))
 }
 
-/// The path of an image.
+/// The path of a checkpoint file.
 pub(in crate::storage) fn image_path(number: u64) -> String {
     format!("{IMAGE_DIR}/{number:016x}.img")
 }
 
-/// The path of what is kept beside an image of the tables: the same without what is remembered of clients' writes.
+/// The path of the spare copy of the store-wide tables, which omits the dedup table.
 pub(in crate::storage) fn spare_path(number: u64) -> String {
     format!("{IMAGE_DIR}/{number:016x}.spare")
 }
 
-/// The number of the image to which the file with this name belongs.
+/// Parses the file number from the name of a checkpoint file or spare.
 pub(in crate::storage) fn parse_image_name(name: &str) -> Option<u64> {
     let (digits, kind) = name.split_once('.')?;
     let number = u64::from_str_radix(digits, 16).ok()?;

@@ -1,4 +1,4 @@
-//! What the log remembers of clients' writes, kept for the image of the tables: the coordinator has it too, in a form of its own.
+//! The store's copy of the dedup table, kept for checkpoints. The coordinator has its own representation.
 
 use crate::limits::{RETRY_MEMORY_MAX, RETRY_MEMORY_MS};
 use crate::ring::PartitionId;
@@ -7,8 +7,8 @@ use bytes::{Buf, BufMut, BytesMut};
 use std::collections::VecDeque;
 use std::iter;
 
-/// The latest of them, oldest first: as many as a coordinator remembers, and up to a sheet more. This grows with every write, so it costs no allocation of its
-/// own, and what is forgotten is not looked at once more.
+/// Recent dedup entries, oldest first: as many as the coordinator keeps, plus up to one page (`Sheet`). Every write adds an entry,
+/// so pages are used to avoid per-entry allocation and to evict entries without visiting them.
 #[derive(Debug, Default)]
 pub(in crate::storage) struct RetryLog {
     sheets: VecDeque<Sheet>,
@@ -18,15 +18,15 @@ pub(in crate::storage) struct RetryLog {
 #[derive(Debug)]
 struct Sheet {
     count: usize,
-    /// When the last one came (milliseconds since 1970).
+    /// Time of the newest entry (Unix milliseconds).
     wall_ms: u64,
-    /// Of each its partition, the length of the rest, and kind and body of a record.
+    /// Rows of partition, length, record kind and record body.
     written: BytesMut,
 }
 
-/// A sheet has room for so many bytes.
+/// Initial capacity of a page.
 const SHEET_BYTES: usize = 32 << 10;
-/// With less room than this it is full: most rows need far less, and one that needs more makes its sheet longer.
+/// A page with less free space than this is full. Most rows are far smaller; a larger one grows its page.
 const ROW_BYTES: usize = 256;
 /// Partition and length.
 const HEAD_BYTES: usize = size_of::<u16>() + size_of::<u32>();
@@ -62,7 +62,7 @@ impl Sheet {
 }
 
 impl RetryLog {
-    /// Takes one in, and lets go those that a start would not look at any more.
+    /// Appends an entry and evicts the pages that recovery would ignore.
     pub(in crate::storage) fn push(&mut self, partition: PartitionId, retry: &RetryRecord<'_>) {
         if self.sheets.back().is_none_or(Sheet::is_full) {
             self.sheets.push_back(Sheet::new(retry.wall_ms));
@@ -81,7 +81,7 @@ impl RetryLog {
         }
     }
 
-    /// Forgets those of a partition.
+    /// Removes a partition's entries.
     pub(in crate::storage) fn forget(&mut self, partition: PartitionId) {
         for sheet in &mut self.sheets {
             let mut kept = Sheet::new(sheet.wall_ms);
@@ -93,12 +93,12 @@ impl RetryLog {
         }
     }
 
-    /// What they take (bytes, about).
+    /// Approximate memory use in bytes.
     pub(in crate::storage) fn bytes(&self) -> usize {
         self.sheets.len() * SHEET_BYTES
     }
 
-    /// All of them: kind and body of a record each.
+    /// The encoded entries, each a record kind and body.
     pub(in crate::storage) fn coded(&self) -> impl Iterator<Item = &[u8]> {
         self.sheets.iter().flat_map(Sheet::rows).map(|(_, row)| row)
     }
@@ -114,7 +114,7 @@ mod tests {
         log.push(partition, &retry);
     }
 
-    /// The numbers of those that are kept.
+    /// The request numbers of the retained entries.
     fn numbers(log: &RetryLog) -> Vec<u64> {
         let number = |coded: &[u8]| match Record::decode(coded[0], &coded[1..]) {
             Ok(Record::Entry { retry: Some(retry), .. }) => retry.number,
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_as_a_coordinator_remembers_are_kept_and_few_more() {
+    fn retains_at_most_one_page_beyond_the_dedup_limit() {
         let mut log = RetryLog::default();
         let all = 2 * RETRY_MEMORY_MAX as u64;
         (0..all).for_each(|number| push(&mut log, number, 1));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn old_ones_and_those_of_a_dropped_partition_go() {
+    fn evicts_expired_entries_and_dropped_partitions() {
         let mut log = RetryLog::default();
         (0..3_000).for_each(|number| push(&mut log, number, 1));
         log.forget(PartitionId(1));

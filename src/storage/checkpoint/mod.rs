@@ -1,29 +1,36 @@
-//! Checkpoints: what a start begins with, so that it need not read all that was ever written.
+//! Checkpoints, which bound WAL replay at startup.
 //!
-//! A checkpoint is an *image* of each partition, one of the *tables* (what belongs to no partition: members, promises, what is remembered of
-//! clients' writes), and a *manifest* that names them. What belongs to what is said by [`keeping::parts_of`]; a record may belong to two.
+//! A checkpoint consists of one file (an "image") per *part*, and a *manifest* that lists them. Each partition is a part, and so
+//! are the store-wide tables: membership, fences and the dedup table. [`keeping::parts_of`] maps records to parts; a record can
+//! modify more than one.
 //!
-//! * An image is what the records of its part up to some position come to: made at one moment, of what is in memory. It **reflects** that
-//!   position, and every later one up to the record before the first that it lacks.
-//! * The manifest names an image only when the image is synced under its name, and the log is durable up to what it reflects. The manifest takes the
-//!   place of the one before by a rename; the images that it does not name any more are removed after that is durable.
-//! * A start reads the manifest and the images, and then the log, from the segment on that holds the first record that some image lacks. Of each
-//!   record it takes in what the images of its parts lack, and nothing else.
-//! * What a manifest says is also proof: a log that ends before what it reflects has lost something that was durable (rot, no torn end).
-//! * Images are made in turn, of those parts only of which something has been written since, one at a time, as bytes are written to
-//!   the log: a round of all of them in about as many bytes as `limits::CHECKPOINT_BYTES_MIN`, or, if that is more, four times what the images
-//!   take, unless that would be too many records for a start. So what a start reads is bounded by the images and two such rounds, whatever was
-//!   written before.
+//! * A file is an atomic snapshot of its part's in-memory state at some LSN. It *reflects* that LSN and all later ones before the
+//!   next record that modifies the part.
+//! * The manifest lists a file only once the file and its directory entry are synced and the WAL is durable up to the reflected
+//!   LSN. The manifest is replaced by rename, and obsolete files are removed after the rename is durable.
+//! * Startup loads the manifest and its files, then replays the WAL from the segment with the first record missing from any file.
+//!   Each record is applied only to the parts that lack it.
+//! * The manifest also proves durability: a WAL that ends before a reflected LSN is corrupt, not torn.
+//! * Dirty parts are written one at a time, round-robin, as the WAL grows. A round spans `limits::CHECKPOINT_LOG_PER_IMAGE` times
+//!   the checkpoint's size in WAL bytes, less if that would be too many records to replay, and at least
+//!   `limits::CHECKPOINT_BYTES_MIN`. Startup therefore reads at most the checkpoint plus two rounds of WAL.
 //!
-//! **Damage.** What is not whole is told of, moved to `quarantine/`, not believed, and made anew.
-//! * The manifest lies there twice, and so does the image of the tables, without what is remembered of clients' writes: no single bad place costs either.
-//! * If the image of a partition is bad, all of the log is read, as long as that is there. Once its beginning has been freed, the partition is begun anew with what the log
-//!   behind the image still tells of it, and the other owners make it whole ([`remains`](super::remains)).
-//! * So too all of the log is read if it cannot be read behind the images: a place that has been healed may have to be passed over, and what proves that is in all of the log.
+//! # Corruption
 //!
-//! **For who drops segments** (`compaction`). What the *durable* manifest reflects at least never falls ([`Manifest::from`](manifest::Manifest::from)): of a log of which no
-//! start reads more than what lies behind it, the rest may go when nothing points there any more. An image may still do so; then the log behind it says what has
-//! taken the place of that. A note of a healed place is worth nothing to a start that cannot read all of the log: while images do not reach behind one, nothing goes.
+//! A corrupt file is logged, moved to `quarantine/` and rewritten.
+//!
+//! * The manifest and the store-wide tables (except the dedup table) are stored twice, so both survive a single corruption.
+//! * If a partition's file is corrupt, the whole WAL is replayed. If the start of the WAL has been reclaimed, the partition is
+//!   rebuilt from the records after its checkpoint and completed from the other owners ([`remains`](super::remains)).
+//! * The whole WAL is also replayed if it is unreadable after the checkpoint: the range may have been repaired, and only a full
+//!   replay can prove that it is safe to skip.
+//!
+//! # Contract with compaction
+//!
+//! The durable manifest's minimum reflected LSN ([`Manifest::from`](manifest::Manifest::from)) never decreases, so a segment below
+//! it can be dropped once the index no longer references it. A checkpoint file may still point into that segment; replay then
+//! replaces the stale location. A repair record is useless without a full replay, so no WAL segment is dropped until the checkpoint
+//! has passed every such record.
 
 mod file;
 mod image;
@@ -52,7 +59,7 @@ pub(super) use {
     tables::{TablesView, encode_tables},
 };
 
-/// The folder of the images and the manifest.
+/// The directory of the checkpoint files and the manifest.
 pub(super) const IMAGE_DIR: &str = "checkpoint";
 /// The two copies of the manifest.
 const MANIFEST_PATHS: [&str; 2] = ["checkpoint/MANIFEST.0", "checkpoint/MANIFEST.1"];

@@ -1,4 +1,4 @@
-//! How images and manifests come to the disk.
+//! Disk jobs that write checkpoint files and the manifest.
 
 use super::manifest::{image_path, spare_path};
 use super::{IMAGE_DIR, MANIFEST_PATHS};
@@ -8,25 +8,25 @@ use crate::storage::segment::TMP_DIR;
 use bytes::Bytes;
 use std::fmt;
 
-/// An image to be stored.
+/// A job that writes a checkpoint file.
 #[derive(Clone, PartialEq)]
 pub struct StoreImage {
     /// The number of its file.
     pub number: u64,
-    /// An image that was set aside: this one is written over it. So a busy store does not make and remove files all the time.
+    /// An obsolete file to reuse, so that a busy store does not keep creating and deleting files.
     pub over: Option<u64>,
-    /// The whole file.
+    /// The file's contents.
     pub bytes: Bytes,
-    /// Of an image of the tables, the whole file that is kept beside it.
+    /// The contents of the spare copy; only for the store-wide tables.
     pub spare: Option<Bytes>,
 }
 
-/// A manifest to be stored in the place of the one before.
+/// A job that replaces the manifest.
 #[derive(Clone, PartialEq)]
 pub struct StoreManifest {
-    /// The whole file.
+    /// The file's contents.
     pub bytes: Bytes,
-    /// The images that it does not name any more: they are set aside when it is durable.
+    /// Obsolete checkpoint files, set aside for reuse once the manifest is durable.
     pub needless: Vec<u64>,
 }
 
@@ -44,10 +44,10 @@ impl fmt::Debug for StoreManifest {
     }
 }
 
-/// So many bytes are written and synced at a time: what a sync of the log has to wait for meanwhile stays small.
+/// Bytes per write and sync; small enough not to stall a concurrent WAL sync.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Stores an image. Its bytes are durable when this returns; its name is when a manifest names it.
+/// Writes a checkpoint file. Its contents are durable on return; `store_manifest` syncs its directory entry.
 pub(in crate::storage) fn store_image<D: Disk>(disk: &D, job: &StoreImage) -> Result<(), DiskError> {
     if let Some(spare) = &job.spare {
         let path = spare_path(job.number);
@@ -57,13 +57,13 @@ pub(in crate::storage) fn store_image<D: Disk>(disk: &D, job: &StoreImage) -> Re
     store(disk, (&written, &image_path(job.number)), &job.bytes, !is_broken(Rule::ImageUnsynced))
 }
 
-/// Stores both copies of a manifest, one after the other, and sets aside what it does not name any more: at each moment one copy is whole, and
-/// all that it names is there.
+/// Writes both copies of the manifest in sequence, then sets obsolete files aside. At every point, one copy is intact and all the
+/// files it lists exist.
 pub(in crate::storage) fn store_manifest<D: Disk>(disk: &D, job: &StoreManifest) -> Result<(), DiskError> {
     if is_broken(Rule::ImagesRemovedEarly) {
         set_aside(disk, &job.needless)?;
     }
-    // The names of the images that it names.
+    // Make the new files' directory entries durable before listing them.
     disk.sync_dir(IMAGE_DIR)?;
     for path in MANIFEST_PATHS {
         store(disk, (&temporary(path), path), &job.bytes, true)?;
@@ -72,13 +72,13 @@ pub(in crate::storage) fn store_manifest<D: Disk>(disk: &D, job: &StoreManifest)
     set_aside(disk, &job.needless)
 }
 
-/// Writes a file in one place, and lets it take another one.
+/// Writes to the temporary path `written`, then renames it to `path`.
 fn store<D: Disk>(disk: &D, (written, path): (&str, &str), bytes: &[u8], is_synced: bool) -> Result<(), DiskError> {
     write(disk, written, bytes, is_synced)?;
     disk.rename(written, path)
 }
 
-/// Where a file lies before and after its time. A start removes whatever is there.
+/// The path of a file that is being written or awaits reuse. Startup clears this directory.
 fn temporary(path: &str) -> String {
     path.replacen(IMAGE_DIR, TMP_DIR, 1)
 }
@@ -108,7 +108,7 @@ fn write<D: Disk>(disk: &D, path: &str, bytes: &[u8], is_synced: bool) -> Result
     };
     let written = all();
     if written.is_err() {
-        // On a full disk others need the space most. The error is what counts.
+        // Free the space in case the disk is full, and report the original error.
         let _ = disk.remove(path);
     }
     written

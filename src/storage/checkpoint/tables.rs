@@ -1,8 +1,8 @@
-//! The image of the tables: what belongs to no partition, as the records that say it.
+//! The checkpoint file for store-wide state, encoded as WAL records.
 //!
 //! ```text
-//! records  as in a batch: Membership, Fence, Member, and of what is remembered of clients' writes Entry, with no key and no entry
-//! gaps     per healed place: segment u32 · from u64 · to u64 · first u64 · next u64
+//! records  as in a batch: Membership, Fence, Member, and one Entry with an empty key and entry per dedup entry
+//! gaps     per repaired range: segment u32 · from u64 · to u64 · first u64 · next u64
 //! ```
 
 use super::file::{BadFile, Header, Writer, block, damaged};
@@ -17,7 +17,7 @@ use crate::vclock::Actor;
 use bytes::{BufMut, Bytes};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the image is of.
+/// The store-wide state to checkpoint.
 pub(in crate::storage) struct TablesView<'a> {
     pub membership: &'a [Change],
     pub fences: &'a BTreeMap<Actor, Fence>,
@@ -26,7 +26,7 @@ pub(in crate::storage) struct TablesView<'a> {
     pub retries: &'a RetryLog,
 }
 
-/// Writes the image of the tables as they are now.
+/// Encodes a snapshot of the store-wide state.
 pub(in crate::storage) fn encode_tables(header: &Header, tables: &TablesView<'_>) -> Bytes {
     let mut writer = Writer::new(header);
     writer.rows(block::RECORDS, tables.membership.iter().enumerate(), |out, (index, change)| {
@@ -49,7 +49,7 @@ pub(in crate::storage) fn encode_tables(header: &Header, tables: &TablesView<'_>
     writer.finish()
 }
 
-/// Reads a block: hands over its records, or adds its gaps.
+/// Decodes a block, passing records to `take` and adding repaired ranges to `healed`.
 pub(in crate::storage) fn take_block(
     (kind, body): (u8, &[u8]),
     healed: &mut BTreeSet<Gap>,

@@ -1,4 +1,4 @@
-//! Images and the log behind them come to what all of the log comes to, and nothing in a checkpoint that is not whole is believed.
+//! Tests that recovery from a checkpoint equals a full replay, and that corrupt checkpoint files are rejected.
 
 use super::manifest::{Copies, Manifest, Part};
 use super::{HEADER_BYTES, IMAGE_DIR};
@@ -22,13 +22,13 @@ fn without_checkpoint(disk: &MemoryDisk) -> MemoryDisk {
 }
 
 #[test]
-fn images_and_the_log_behind_them_come_to_what_all_of_the_log_comes_to_and_to_what_was_in_memory() {
+fn checkpoint_recovery_matches_full_replay_and_live_state() {
     let (starts, short, images) = (Cell::new(0), Cell::new(0), Cell::new(0));
     law(60, &vec(steps(120), 1..5), |lives| {
         let mut machine = Machine::new(1);
         for (number, life) in lives.iter().enumerate() {
             life.iter().for_each(|step| machine.step(*step));
-            // Now and then the process ends in the middle of what it does.
+            // Every other run crashes with work in flight.
             if number % 2 == 0 {
                 machine.settle();
                 let live = state(&machine.store);
@@ -50,7 +50,7 @@ fn images_and_the_log_behind_them_come_to_what_all_of_the_log_comes_to_and_to_wh
 }
 
 #[test]
-fn images_are_written_over_those_that_nobody_needs_any_more() {
+fn obsolete_checkpoint_files_are_reused() {
     let mut machine = with_images();
     let files = |machine: &Machine| machine.disk.files(IMAGE_DIR).len() + machine.disk.files(TMP_DIR).len();
     let (mut images, mut new, before) = (0, 0, files(&machine));
@@ -72,7 +72,7 @@ fn images_are_written_over_those_that_nobody_needs_any_more() {
 }
 
 #[test]
-fn what_a_start_reads_does_not_depend_on_how_much_was_ever_written() {
+fn replay_length_is_independent_of_total_writes() {
     let mut machine = Machine::new(3);
     let mut read = Vec::new();
     for round in 0..12u16 {
@@ -94,14 +94,14 @@ pub(in crate::storage) fn manifest_of(disk: &MemoryDisk) -> Manifest {
     copies.manifest.expect("it is there")
 }
 
-/// What a start does if this file of a checkpoint is bad.
+/// How startup handles corruption of a checkpoint file.
 #[derive(PartialEq, Debug)]
 enum Remedy {
-    /// It lies there twice.
+    /// It uses the second copy.
     Twofold,
-    /// It is read only in the place of another one, or by nobody.
+    /// It does not notice: the file is a spare or is never read.
     Unread,
-    /// All of the log is read.
+    /// It replays the whole WAL.
     WholeLog,
 }
 
@@ -115,7 +115,7 @@ fn remedy_for(disk: &MemoryDisk, path: &str) -> Remedy {
 }
 
 #[test]
-fn every_flipped_bit_of_a_manifest_or_an_image_is_noticed_and_a_start_comes_to_the_same_without_that_file() {
+fn checkpoint_bit_flips_are_detected_and_recovered_from() {
     let machine = with_images();
     let expected = state(&machine.store);
     let (short, all) = (open(&copy(&machine.disk), 900).1.records, open(&without_checkpoint(&machine.disk), 900).1.records);
@@ -123,7 +123,7 @@ fn every_flipped_bit_of_a_manifest_or_an_image_is_noticed_and_a_start_comes_to_t
     let mut flips = 0;
     for (path, bytes) in machine.disk.files(IMAGE_DIR) {
         let remedy = remedy_for(&machine.disk, &path);
-        // Of each file all of its beginning and its end, and some bits between.
+        // Sample densely at both ends of the file and sparsely in between.
         let ends = |bit: usize| bit < 8 * (HEADER_BYTES + 24) || bit + 8 * 24 > 8 * bytes.len();
         for bit in (0..bytes.len() * 8).filter(|bit| ends(*bit) && bit % 5 == 0 || bit % 311 == 0) {
             let disk = copy(&machine.disk);
@@ -134,14 +134,14 @@ fn every_flipped_bit_of_a_manifest_or_an_image_is_noticed_and_a_start_comes_to_t
             assert_eq!(found.is_checkpoint_hurt, remedy != Remedy::Unread, "{path}, bit {bit}");
             assert_eq!(found.records, if remedy == Remedy::WholeLog { all } else { short }, "{path}, bit {bit}: it was believed");
             if flips % 50 == 0 {
-                // What is remembered of clients' writes lies there once.
+                // The spare copy omits the dedup table.
                 let is_of_tables = remedy == Remedy::Twofold && !path.contains("MANIFEST");
                 assert!(is_of_tables || state(&store) == expected, "{path}, bit {bit}");
                 assert_eq!(store.digest(), machine.store.digest());
             }
             if remedy != Remedy::Unread {
                 assert_eq!(disk.files("quarantine/").into_iter().map(|(_, kept)| kept).collect::<Vec<_>>(), [hurt], "{path}");
-                // The image of the tables is made anew while the store runs.
+                // The store-wide tables are rewritten only once the store is running.
                 let is_anew = !path.ends_with(".img") || remedy == Remedy::WholeLog;
                 assert_eq!(open(&disk, 901).1.is_checkpoint_hurt, !is_anew, "the next start: {path}, bit {bit}");
             }
@@ -151,7 +151,7 @@ fn every_flipped_bit_of_a_manifest_or_an_image_is_noticed_and_a_start_comes_to_t
     assert!(flips > 900, "{flips}");
 }
 
-/// Starts a store on a copy of the disk whose log has lost the list of members, with `--quarantine`.
+/// Opens a copy of the disk with `--quarantine`, after corrupting the WAL's membership record.
 fn opened_without_the_list(disk: &MemoryDisk, change: impl FnOnce(&MemoryDisk)) -> Result<(Store, Found), StoreOpenError> {
     let copy = copy(disk);
     let log = copy.files("log/");
@@ -170,7 +170,7 @@ fn opened_without_the_list(disk: &MemoryDisk, change: impl FnOnce(&MemoryDisk)) 
 }
 
 #[test]
-fn a_log_that_has_lost_the_list_of_members_is_begun_anew_with_that_of_the_checkpoint() {
+fn wal_rebuild_recovers_membership_from_the_checkpoint() {
     let machine = with_images();
     let refuse = |disk: &MemoryDisk| store_refusal(disk, "it is an old copy").expect("it is stored");
     let (store, _) = opened_without_the_list(&machine.disk, refuse).expect("the checkpoint knows the list");
@@ -184,7 +184,7 @@ fn a_log_that_has_lost_the_list_of_members_is_begun_anew_with_that_of_the_checkp
 }
 
 #[test]
-fn files_that_are_missing_cut_or_swapped_are_not_believed() {
+fn missing_truncated_or_swapped_files_are_rejected() {
     let machine = with_images();
     let (short, all) = (open(&copy(&machine.disk), 900).1.records, open(&without_checkpoint(&machine.disk), 900).1.records);
     let files = machine.disk.files(IMAGE_DIR);
@@ -212,10 +212,10 @@ fn files_that_are_missing_cut_or_swapped_are_not_believed() {
 }
 
 #[test]
-fn a_file_of_a_newer_version_is_refused_by_name_whatever_its_kind() {
+fn newer_format_version_is_rejected_with_the_file_name() {
     let machine = with_images();
     for (path, bytes) in machine.disk.clone_files() {
-        // Where the version stands behind the magic, and where the checksum of the header ends.
+        // Byte ranges of the headers. The version follows the magic, and the checksum comes last.
         let headers: &[(usize, usize)] = match &path {
             path if path.starts_with("NODE") => &[(0, 128)],
             path if path.starts_with("log/") => &[(0, 64), (2_048, 2_112)],
@@ -234,7 +234,7 @@ fn a_file_of_a_newer_version_is_refused_by_name_whatever_its_kind() {
         let refused = Store::open(&disk, &StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }).expect_err("refused");
         let message = refused.to_string();
         assert!(message.contains(&path) && message.contains("format version 2") && message.contains("newer henge"), "{message}");
-        // But the number of the start, and what nobody reads.
+        // Only the generation number and temporary files may change.
         let may_change = |path: &str| path.starts_with("NODE") || path.starts_with("tmp/");
         let is_kept = |(path, bytes): (&String, &Vec<u8>)| may_change(path) || disk.clone_files().get(path) == Some(bytes);
         assert!(before.iter().all(is_kept), "nothing is changed");
@@ -242,10 +242,10 @@ fn a_file_of_a_newer_version_is_refused_by_name_whatever_its_kind() {
 }
 
 #[test]
-fn a_log_that_ends_before_what_a_manifest_reflects_is_rot_and_not_a_torn_end() {
+fn wal_ending_before_the_manifest_lsn_is_corruption() {
     let machine = with_images();
     let mut files = machine.disk.clone_files();
-    // The last two segments that have been written to are empty again: nothing in the log itself tells that they ever were.
+    // Zero the last two used segments, leaving no evidence in the WAL that they were ever written.
     let begun = |bytes: &Vec<u8>| bytes[4_096..].iter().any(|byte| *byte != 0);
     let used: Vec<String> =
         files.iter().filter(|(path, bytes)| path.starts_with("log/") && begun(bytes)).map(|(path, _)| path.clone()).collect();
@@ -263,7 +263,7 @@ fn a_log_that_ends_before_what_a_manifest_reflects_is_rot_and_not_a_torn_end() {
     assert!(refused.contains("the checkpoint was made when the log was durable"), "{refused}");
 }
 
-/// Makes the checksum of each block a right one again.
+/// Recomputes the header and block checksums.
 fn mend_blocks(bytes: &mut [u8]) {
     mend_checksum(&mut bytes[..HEADER_BYTES]);
     let salt = u64::from_le_bytes(bytes[24..32].try_into().expect("eight bytes"));
@@ -276,7 +276,7 @@ fn mend_blocks(bytes: &mut [u8]) {
 }
 
 #[test]
-fn an_image_whose_checksums_are_right_and_that_makes_no_sense_is_refused_or_harmless_and_never_a_panic() {
+fn malformed_checkpoint_with_valid_checksums_never_panics() {
     let machine = with_images();
     let manifest = manifest_of(&machine.disk);
     let images: Vec<_> = manifest.images.iter().filter(|(_, named)| named.number > 0).collect();
