@@ -1,4 +1,4 @@
-//! How much garbage is let be, and which segment is emptied next.
+//! Compaction policy: the garbage threshold and victim selection.
 
 use super::{Found, Pace, Victim, job};
 use crate::broken::{Rule, is_broken};
@@ -6,65 +6,65 @@ use crate::limits::{COMPACTION_GARBAGE_SHARE, COMPACTION_GARBAGE_SHARE_AT_REST, 
 use crate::message::Position;
 use crate::storage::{Store, segment};
 
-/// When all segments were looked at last.
+/// The conditions at the last evaluation of all segments.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Look {
-    /// So many bytes had been appended to the log.
+    /// Bytes appended to the WAL.
     appended: u64,
-    /// What its images reflected.
+    /// The checkpoint LSN.
     reflected: Position,
-    /// Nothing had been written for a while.
+    /// The store was idle.
     is_quiet: bool,
-    /// There was more garbage than a quiet store keeps.
+    /// Garbage exceeded the threshold for an idle store.
     is_too_much: bool,
 }
 
 impl Look {
-    /// There is something to do as soon as nothing is written any more.
+    /// True if there is work to do once the store becomes idle.
     pub fn waits_for_quiet(&self) -> bool {
         self.is_too_much && !self.is_quiet
     }
 }
 
 impl Store {
-    /// Bytes of full and of cold segments that nobody needs.
+    /// Dead bytes in full WAL segments and cold segments.
     pub fn garbage(&self) -> u64 {
         let full: u64 = self.log.full_segments().map(|(segment, _)| segment.size - job::BEGIN).sum();
         let cold: u64 = self.compaction.cold.values().map(|segment| segment.end - job::BEGIN).sum();
         (full + cold).saturating_sub(self.tables.live_bytes())
     }
 
-    /// So much of that is let be.
+    /// The garbage threshold in bytes.
     fn garbage_allowed(&self, is_quiet: bool) -> u64 {
         let share = if is_quiet && self.may_tidy() { COMPACTION_GARBAGE_SHARE_AT_REST } else { COMPACTION_GARBAGE_SHARE };
         let times = if is_quiet { 1 } else { WHILE_WRITTEN_TO };
         (self.tables.live_bytes() / share).max(self.compaction.bytes_min.saturating_mul(times))
     }
 
-    /// Images and copies have cost so little beside what was written that a quiet store may do more of both than it must.
+    /// True if checkpoints and compaction have written little enough, relative to the WAL, to allow optional work when idle.
     pub(in crate::storage) fn may_tidy(&self) -> bool {
         let spent = self.checkpoints.made_bytes() + self.compaction.copied_bytes;
         spent <= self.log.appended_bytes() / 100 * TIDYING_PERCENT
     }
 
-    /// The part of it that lies in segments of which images do not know all.
+    /// Dead bytes in segments that the checkpoint has not passed yet.
     fn waits_for_images(&self) -> u64 {
         let unknown = self.log.full_segments().filter(|(_, last)| !self.is_reflected(*last));
         unknown.map(|(segment, _)| (segment.size - job::BEGIN).saturating_sub(self.tables.bytes_of(segment.id))).sum()
     }
 
-    /// Nothing has been written for a while.
+    /// True if there have been no recent writes.
     fn is_quiet(&self, monotonic_ms: u64) -> bool {
         monotonic_ms >= self.quiet_from()
     }
 
-    /// When that is the case (monotonic milliseconds), if nothing is written until then.
+    /// When the store becomes idle if no more writes arrive (monotonic milliseconds).
     pub(in crate::storage) fn quiet_from(&self) -> u64 {
         self.fed_ms + if self.may_tidy() { QUIET_MS } else { QUIET_MS_MAX }
     }
 
-    /// If there is too much garbage: notes the segments that are empty, and chooses the one whose emptying gives most for what it costs, unless one is being
-    /// emptied. A small store keeps all of them: so it can do without its images.
+    /// If garbage exceeds the threshold, marks empty segments for dropping and picks the victim with the best cost-benefit score,
+    /// unless one is in progress. A small store keeps all its segments, so it can recover without a checkpoint.
     pub(super) fn look_at_segments(&mut self, monotonic_ms: u64) {
         let (appended, reflected, is_quiet) =
             (self.log.appended_bytes(), self.checkpoints.reflected(), self.is_quiet(monotonic_ms));
@@ -82,7 +82,7 @@ impl Store {
         let cold = cold.map(|cold| Victim { info: cold.info, at: Some(job::BEGIN), to: cold.end, last: self.log.last() });
         let (mut empty, mut best) = (Vec::new(), None);
         let (garbage, allowed) = (self.garbage(), self.garbage_allowed(is_quiet));
-        // Of all garbage, what can be won now.
+        // Garbage that can be reclaimed now.
         let mut within_reach = 0;
         for victim in of_log.chain(cold) {
             let (id, size) = (victim.info.id, victim.to - job::BEGIN);
@@ -109,8 +109,9 @@ impl Store {
         if garbage > allowed || self.is_full() {
             empty.into_iter().for_each(|id| self.note_empty(id));
         }
-        // What lies in segments that images do not know yet cannot be won before they do. While a store is written to they come in time; at rest they are made for
-        // this, which costs some writing. One round at a time: whatever is moved meanwhile is news to them, and they would go on for ever.
+        // Garbage cannot be reclaimed until the checkpoint passes its segment. Under write load that happens anyway; an idle store
+        // must force a round, at the cost of extra writes. Force only one at a time: moved records dirty their partitions again, so
+        // the rounds would never end.
         let is_hurried = is_quiet && garbage > allowed && !self.checkpoints.are_due() && {
             let is_worth_it = self.waits_for_images() > self.checkpoint_bytes() / 2;
             is_worth_it && (garbage / 2 > allowed || self.may_tidy())
@@ -130,21 +131,21 @@ impl Store {
         }
     }
 
-    /// True if no start reads the log up to this record any more.
+    /// True if startup no longer needs the WAL up to `last`.
     fn is_reflected(&self, last: Position) -> bool {
         let reflected = self.checkpoints.reflected();
         (last <= reflected && self.mending.is_settled(reflected)) || is_broken(Rule::FreedEarly)
     }
 }
 
-/// While a store is written to, so many times as much garbage is let be, whatever is live: of a few keys that are written again and again nothing is needed any
-/// more in the oldest segments by then, so that nobody has to look through them.
+/// Multiplier for the minimum garbage threshold under write load. If a few keys are overwritten repeatedly, the oldest segments are
+/// fully dead by then and need no scan.
 const WHILE_WRITTEN_TO: u64 = 4;
-/// Segments of which more than this share is needed are left alone: to copy so much for so little pays nobody.
+/// Segments with a higher live fraction are not worth compacting.
 const FULL_SHARE: f64 = 0.9;
-/// Between two looks at all segments this part of the least garbage that is let be has been written.
+/// Segments are re-evaluated each time the WAL grows by the minimum garbage threshold divided by this.
 const LOOKS_PER_GARBAGE: u64 = 64;
-/// A store is quiet when nothing has been written for so long (milliseconds).
+/// Time without writes after which the store is idle.
 const QUIET_MS: u64 = 1_000;
-/// The same if images and copies have cost much already: what is done in every short pause of somebody who writes would cost more than it gives.
+/// Replaces `QUIET_MS` when write amplification is already high, so that short pauses do not trigger unprofitable work.
 pub(super) const QUIET_MS_MAX: u64 = 5_000;

@@ -1,6 +1,7 @@
-//! Cold segments: what compaction has moved out of others.
+//! Cold segments hold the live records that compaction has copied.
 //!
-//! Nothing is ever appended to one that a start has found. No start reads them through: images, and `Moved` records in the log, say what lies where in them.
+//! They are never appended to after a restart. Startup does not scan them: checkpoints and `Moved` WAL records give the locations
+//! of their records.
 
 use super::job::{BEGIN, GatherRecords, gather};
 use crate::limits::COMPACTION_PIECE_BYTES;
@@ -13,27 +14,27 @@ use crate::storage::{OpenFiles, Record};
 /// A cold segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ColdSegment {
-    /// What it takes to read its records.
+    /// The segment's id, salt and size.
     pub info: SegmentInfo,
-    /// Where its last record ends, in bytes.
+    /// Byte offset of the end of the last record.
     pub end: u64,
 }
 
 impl ColdSegment {
-    /// One whose file is lost.
+    /// A placeholder for a segment whose file is missing.
     pub(in crate::storage) fn missing(id: u32) -> ColdSegment {
         ColdSegment { info: SegmentInfo { id, salt: 0, size: BEGIN }, end: BEGIN }
     }
 
-    /// The piece of it that begins with the record at this byte.
+    /// A scan job starting with the record at byte offset `from`.
     pub(in crate::storage) fn piece_from(&self, from: u64) -> GatherRecords {
         GatherRecords { segment: self.info, from, to: self.end, last: Position(u64::MAX), bytes: COMPACTION_PIECE_BYTES }
     }
 }
 
-/// Those in a store's folder, in order.
+/// Lists the cold segments in id order.
 ///
-/// One whose header is damaged is among them, with a salt that fits nothing: so each of its records is found to be damaged by whoever asks for it, and healed.
+/// A segment with a corrupt header gets a dummy salt, so each of its records fails its checksum when read and is repaired.
 pub(in crate::storage) fn find<D: Disk>(disk: &D) -> Result<Vec<ColdSegment>, RecoveryError> {
     let mut found = Vec::new();
     for id in cold_segments(disk)? {
@@ -57,7 +58,7 @@ pub(in crate::storage) fn find<D: Disk>(disk: &D) -> Result<Vec<ColdSegment>, Re
     Ok(found)
 }
 
-/// Hands over all whole records of a cold segment: where each lies, and how many bytes it has. True if there is anything else in it.
+/// Passes each intact record to `take` with its offset, LSN and size. Returns true if the segment also contains corrupt bytes.
 pub(in crate::storage) fn read_through<D: Disk>(
     disk: &D,
     segment: &ColdSegment,

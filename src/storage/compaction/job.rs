@@ -1,4 +1,4 @@
-//! What compaction asks of the disk: a piece of a segment to be looked through, records to be copied, segments to be dropped.
+//! Compaction's disk jobs: scan part of a segment, copy records, drop segments.
 
 use crate::broken::{Rule, is_broken};
 use crate::message::Position;
@@ -11,79 +11,79 @@ use crate::storage::{Location, OpenFiles, Record};
 use crate::vclock::Start;
 use bytes::{Bytes, BytesMut};
 
-/// A piece of a segment, to be looked through for whole records.
+/// A job that scans one piece (byte range) of a segment for intact records.
 #[derive(Clone, PartialEq, Debug)]
 pub struct GatherRecords {
     /// The segment.
     pub segment: SegmentInfo,
-    /// Where the first record of the piece begins, in bytes.
+    /// Byte offset of the first record to scan.
     pub from: u64,
-    /// Where the segment's last record ends, at the latest.
+    /// Upper bound on the end offset of the segment's last record.
     pub to: u64,
-    /// No record in it comes after this one. The last one of a segment of the log is just that.
+    /// Upper bound on the segment's LSNs; exact for a WAL segment.
     pub last: Position,
-    /// So long is the piece, or as long as its first record (bytes). With few records in that it is a few times as long.
+    /// Target piece size in bytes. The piece grows to fit its first record, or to a few times this size if it has few records.
     pub bytes: usize,
 }
 
-/// A piece that has been looked through.
+/// The result of a [`GatherRecords`] job.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Gathered {
     /// The number of the segment.
     pub segment: u32,
-    /// What was found in it.
+    /// The records found, or the I/O error.
     pub result: Result<Piece, DiskError>,
 }
 
-/// The records of a piece.
+/// A scanned byte range of a segment.
 #[derive(Clone, PartialEq, Default, Debug)]
 pub struct Piece {
-    /// Its bytes.
+    /// The bytes read.
     pub bytes: Bytes,
-    /// Where they lie in the segment.
+    /// Offset of `bytes` in the segment.
     pub from: u64,
-    /// Where the whole records lie in them: the first byte of each, and how many there are.
+    /// Offset and length of each intact record in `bytes`.
     pub records: Vec<(u32, u32)>,
-    /// Where the next piece begins; none: this was the last one.
+    /// Offset of the next piece; `None` at the end of the segment.
     pub next: Option<u64>,
-    /// Some of it is no whole record.
+    /// True if corrupt bytes were skipped.
     pub is_damaged: bool,
 }
 
-/// Records to be copied into a cold segment, durably.
+/// A job that copies records into a cold segment and syncs it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CopyRecords {
-    /// The segment.
+    /// The destination segment.
     pub target: SegmentInfo,
-    /// Where in it.
+    /// The destination byte offset.
     pub at: u64,
-    /// It is to be made first.
+    /// True if the segment file must be created first.
     pub is_new: bool,
-    /// Holds the records.
+    /// The buffer containing the records.
     pub source: Bytes,
-    /// Where they lie in it.
+    /// Offset and length of each record in `source`.
     pub records: Vec<(u32, u32)>,
 }
 
-/// Records that have been copied.
+/// The result of a [`CopyRecords`] job.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Copied {
-    /// Where they lie now, in their order.
+    /// The new locations, in input order.
     pub locations: Vec<Location>,
-    /// Where the last of them ends, in bytes.
+    /// Byte offset of the end of the last record.
     pub end: u64,
 }
 
-/// Segments that nobody needs any more.
+/// A job that removes unreferenced segments.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DropSegments {
-    /// Their numbers.
+    /// The segment ids.
     pub segments: Vec<u32>,
-    /// They are damaged: they are moved to `quarantine/`, to the folder of this start, for a person to look at.
+    /// Set for corrupt segments, which move to this generation's directory under `quarantine/` for inspection.
     pub aside: Option<Start>,
 }
 
-/// Looks a piece through. What is bad in it is passed over.
+/// Scans one piece, skipping corrupt bytes.
 pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &GatherRecords) -> Result<Piece, DiskError> {
     let mut piece = Piece { from: job.from, ..Piece::default() };
     let file = match files.get(disk, job.segment.id) {
@@ -92,7 +92,7 @@ pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, jo
     };
     let mut bytes = BytesMut::with_capacity((job.to - job.from).min((READS_MAX * job.bytes) as u64) as usize);
     read_on(disk, file, job, &mut bytes, job.bytes)?;
-    // The next pieces come while this one is looked at: what was written minutes ago is often not in memory any more.
+    // Read ahead: data written minutes ago has often left the page cache.
     disk.begin_read(file, job.from + bytes.len() as u64, PIECES_AHEAD * job.bytes);
     let mut at = 0;
     while job.from + (at as u64) < job.to {
@@ -112,7 +112,7 @@ pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, jo
                     break;
                 }
             }
-            // A record that is longer than a piece is usual.
+            // The first record is larger than the piece, which is not an error.
             Found::Cut(size) if bytes.len() < size && !bytes.is_empty() => {
                 let missing = size - bytes.len();
                 if read_on(disk, file, job, &mut bytes, missing)? < missing {
@@ -134,7 +134,7 @@ pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, jo
     Ok(piece)
 }
 
-/// Reads what comes next of a piece, up to so many bytes of it; says how many there were.
+/// Appends up to `more` bytes to the piece and returns the number read.
 fn read_on<D: Disk>(disk: &D, file: &D::File, job: &GatherRecords, bytes: &mut BytesMut, more: usize) -> Result<usize, DiskError> {
     let (before, left) = (bytes.len(), job.to - job.from - bytes.len() as u64);
     bytes.resize(before + left.min(more as u64) as usize, 0);
@@ -143,18 +143,18 @@ fn read_on<D: Disk>(disk: &D, file: &D::File, job: &GatherRecords, bytes: &mut B
     Ok(found)
 }
 
-/// A piece has so many reads at most: each turn of the disk and of the core takes its time on a busy machine, however little it brings.
+/// Maximum reads per piece. Combining reads amortizes the round trip between core and disk thread on a busy machine.
 const READS_MAX: usize = 4;
-/// With one record for so many bytes that are asked for it is long enough: what the core does for a thousand takes about a millisecond.
+/// A piece stops growing once it has one record per this many requested bytes. The core takes about 1 ms per 1,000 records.
 const BYTES_PER_RECORD: usize = 512;
-/// So many pieces are asked for ahead.
+/// Read-ahead distance.
 const PIECES_AHEAD: usize = 4;
 
-/// What lies at a place of a segment.
+/// The result of parsing at an offset.
 enum Found {
-    /// A record of so many bytes.
+    /// An intact record's size and LSN.
     Whole(usize, Position),
-    /// It takes so many bytes to tell.
+    /// The buffer is too short; this many bytes are needed.
     Cut(usize),
     /// No record.
     Bad,
@@ -174,12 +174,11 @@ fn look(bytes: &[u8], job: &GatherRecords, place: u64) -> Found {
     }
 }
 
-/// Copies records, without what only the log needs of them. They keep their positions: of two records of a key the later one is told by that,
-/// wherever they lie.
+/// Copies records without their replay-only fields. Copies keep their LSNs, which order a key's records across segments.
 pub(in crate::storage) fn copy<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &CopyRecords) -> Result<Copied, DiskError> {
     let copied = copy_into(disk, files, job);
     if copied.is_err() && job.is_new {
-        // Nobody knows of it. On a full disk each try would leave another one. The error is what counts.
+        // Nothing references the new file, and on a full disk each retry would leak another. Report the original error.
         files.forget(job.target.id);
         let _ = disk.remove(&segment_path(job.target.id));
         let _ = disk.remove(&temporary_path(job.target.id));
@@ -221,7 +220,7 @@ fn make_cold<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<(), DiskError> {
     disk.sync_dir(COLD_DIR)
 }
 
-/// Drops segments, and gives their space back, whoever still has them open.
+/// Removes segments, truncating them so that the space is freed even if they are still open elsewhere.
 pub(in crate::storage) fn drop_segments<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &DropSegments) -> Result<(), DiskError> {
     job.segments.iter().for_each(|id| files.forget(*id));
     if let Some(start) = job.aside {
@@ -233,7 +232,7 @@ pub(in crate::storage) fn drop_segments<D: Disk>(disk: &D, files: &mut OpenFiles
             renamed => renamed?,
         }
     }
-    // A name must be gone before the bytes are: a start refuses a segment without a header.
+    // The rename must be durable before truncation: startup rejects a segment without a header.
     disk.sync_dir(LOG_DIR)?;
     disk.sync_dir(COLD_DIR)?;
     job.segments.iter().try_for_each(|id| {
@@ -242,5 +241,5 @@ pub(in crate::storage) fn drop_segments<D: Disk>(disk: &D, files: &mut OpenFiles
     })
 }
 
-/// The first record of a cold segment lies here.
+/// Offset of a segment's first record.
 pub(super) const BEGIN: u64 = HEADER_BYTES;

@@ -1,27 +1,29 @@
-//! Compaction: gives back the space of records that have been replaced, while the store runs.
+//! Online compaction, which reclaims the space of superseded records.
 //!
-//! A segment may go when nothing needs it any more:
-//! * nothing in memory points into it ([`Usage`](super::usage::Usage) counts), and what let the last one go is durable;
-//! * if it is of the log: all images of the durable manifest know what its records come to, so no start reads it; and the log goes on behind it, durably, so that a
-//!   start still sees how far it had come.
+//! A segment can be dropped when:
+//! * the index has no references to it (counted by [`Usage`](super::usage::Usage)) and the record that removed the last one is
+//!   durable; and
+//! * for a WAL segment, every file in the durable manifest reflects it, so it is never replayed, and the WAL durably continues
+//!   after it, so startup still finds the last LSN.
 //!
-//! To get there, what is still needed of a segment is copied to a *cold* one, piece by piece, and a `Moved` record in the log says so. Records that
-//! have outlived others so far are likely to go on doing so: kept apart from new ones, they need not be copied again and again. (Rosenblum and
-//! Ousterhout, "The Design and Implementation of a Log-Structured File System", SOSP 1991, §3.5: hot and cold apart, chosen by cost and benefit.)
+//! To empty a segment, its live records are copied piece by piece to a *cold* segment, and a `Moved` WAL record logs the new
+//! locations. Records that have survived so far tend to stay live, so separating them from new writes avoids copying them
+//! repeatedly. (Rosenblum and Ousterhout, "The Design and Implementation of a Log-Structured File System", SOSP 1991, §3.5:
+//! hot/cold separation and cost-benefit selection.)
 //!
-//! An image may still point into a segment that is gone: then the log behind it says what has taken the place of that, since it was durable first.
+//! A checkpoint may still point into a dropped segment. The WAL record that replaces the location was durable before the drop, so
+//! replay corrects it.
 //!
-//! **Damage** that is met on the way is passed over. Keys whose records lie in it still point into the segment afterwards: the peer fetches them from the other
-//! owners, and then the segment is moved to `quarantine/`.
+//! **Corruption** is skipped, which leaves the affected keys pointing into the segment. The peer repairs them from the other
+//! owners, and the segment then moves to `quarantine/`.
 //!
-//! **Pace.** One piece is looked through at a time while what was found before is copied. While a store is written to, the pieces are small, and the next one
-//! waits until the log has grown by some of it ([`pace`]). No segment of the log goes before images know what is in it. What waits for them alone is let be
-//! while a store is written to, since it would only be emptier later: to copy the rest of other segments in its place would cost much and win little. At rest
-//! images are made for it.
+//! **Rate limiting.** One scan runs concurrently with one copy. Under write load, pieces are small and each waits for proportional
+//! WAL growth ([`pace`]). Garbage that only awaits a checkpoint does not trigger compaction under load: those segments only get
+//! emptier, and compacting others instead would copy much for little gain. An idle store forces a checkpoint.
 //!
-//! **A full disk** lets no garbage be, however little there is: what it takes is what writes wait for. Copies need room themselves, of which some is kept
-//! (`room`). The segment of which least is needed comes first, since it takes the least room and gives some for the next; and what is needed of it is copied in
-//! one go, so that nothing is left of a copy for which there is no room after all.
+//! **A full disk** disables the garbage threshold, since writes are waiting for space. Copies use reserved space (`room`). The
+//! segment with the fewest live bytes goes first, as it needs the least space and frees some for the next. It is copied in a single
+//! job, so a copy that runs out of space leaves nothing behind.
 
 mod choosing;
 pub(super) mod cold;
@@ -57,48 +59,48 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug)]
 pub(super) struct Compaction {
     cold: BTreeMap<u32, ColdSegment>,
-    /// The cold segment that takes what is copied.
+    /// The cold segment currently being filled.
     target: Option<u32>,
     victim: Option<Victim>,
-    /// What has been found in it and is not on its way to be copied yet.
+    /// Live records from the victim that are waiting to be copied.
     found: Found,
-    /// Goes on while more is looked for: each waits for the disk, and together they take half as long.
+    /// The current copy. It overlaps with scanning: both wait on the disk, so this halves the total time.
     copying: Option<Copying>,
     stage: Stage,
-    /// Segments of which something is needed that cannot be read.
+    /// Segments with unreadable live records.
     damaged: BTreeSet<u32>,
-    /// Cold segments in which a read has found damage: they come first.
+    /// Cold segments in which a read found corruption; compacted first.
     suspect: BTreeSet<u32>,
-    /// Nothing points into these any more, and the log says so up to there.
+    /// Unreferenced segments, each with the LSN that must be durable before it is dropped.
     empty: BTreeMap<u32, Position>,
-    /// Garbage is let grow to so many bytes, whatever is needed.
+    /// Minimum garbage threshold, regardless of the amount of live data.
     bytes_min: u64,
-    /// So many bytes of a segment are looked through at a time, at full pace.
+    /// Bytes per scan at full speed.
     piece_bytes: usize,
-    /// How much it does at a time, and how often, as of the last look at all segments.
+    /// The rate chosen at the last evaluation of all segments.
     pace: Pace,
     /// When the next piece is due.
     next: Due,
-    /// The disk had no room for what was to be copied.
+    /// The last copy failed because the disk was full.
     is_full: bool,
     looked: Option<Look>,
     copied_bytes: u64,
     random: ChaCha8Rng,
 }
 
-/// A segment that is being emptied.
+/// The segment being compacted.
 #[derive(Clone, Copy, Debug)]
 struct Victim {
     info: SegmentInfo,
-    /// Where the next piece begins; none: all of it has been looked through.
+    /// Offset of the next piece; `None` once the scan is complete.
     at: Option<u64>,
-    /// Where the last record ends, at the latest.
+    /// Upper bound on the end offset of the last record.
     to: u64,
-    /// No record in it comes after this one.
+    /// Upper bound on the segment's LSNs.
     last: Position,
 }
 
-/// What is under way beside a copy.
+/// The job in flight, apart from any copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     Resting,
@@ -106,24 +108,24 @@ enum Stage {
     Dropping,
 }
 
-/// Records that are to be copied, or are being copied.
+/// A pending or in-flight copy.
 #[derive(Debug)]
 struct Copying {
-    /// Where they lie.
+    /// The records' old locations.
     places: Vec<Location>,
     source: Bytes,
-    /// Where they lie in that.
+    /// Offset and length of each record in `source`.
     records: Vec<(u32, u32)>,
-    /// None: it is on its way.
+    /// `None` once submitted.
     job: Option<CopyRecords>,
 }
 
-/// Records that are still needed: a sync for each piece of a segment would take far longer than to copy what little is left in it.
+/// Live records buffered across pieces, because a sync per piece would cost far more than copying its few live records.
 #[derive(Debug, Default)]
 struct Found {
     places: Vec<Location>,
     source: BytesMut,
-    /// Where they lie in that.
+    /// Offset and length of each record in `source`.
     records: Vec<(u32, u32)>,
 }
 
@@ -135,7 +137,7 @@ impl Found {
     }
 }
 
-/// Keys whose records are needed and cannot be read.
+/// Keys whose live records are unreadable.
 type Damaged = Vec<(PartitionId, Bytes)>;
 
 impl Compaction {
@@ -166,24 +168,24 @@ impl Compaction {
         (self.bytes_min, self.piece_bytes) = (bytes_min, piece_bytes);
     }
 
-    /// So many bytes have been found that it is worth a sync to copy them, whatever the segment still holds.
+    /// True if enough is buffered to justify a copy and its sync before the scan ends.
     fn has_enough(&self) -> bool {
         let has_pieces = |count: usize| self.found.source.len() >= count * self.piece();
         let has_records = self.found.records.len() >= RECORDS_PER_COPY / self.pace.part();
         has_pieces(PIECES_PER_COPY) && (has_records || has_pieces(PIECES_PER_COPY_MAX))
     }
 
-    /// So many bytes are looked through at a time now.
+    /// Bytes per scan at the current rate.
     fn piece(&self) -> usize {
         self.piece_bytes / self.pace.part()
     }
 
-    /// Writes wait for it: whatever is next is due now.
+    /// Makes the next step due immediately, because writes are waiting for space.
     pub fn hurry(&mut self) {
         self.next = Due::default();
     }
 
-    /// True if no segment is being emptied.
+    /// True if no segment is being compacted.
     pub fn is_idle(&self) -> bool {
         self.victim.is_none() && self.copying.is_none()
     }
@@ -193,7 +195,7 @@ impl Compaction {
         self.cold.get(&id).map(|segment| segment.info)
     }
 
-    /// The first cold segment from this number on that takes nothing any more, and in which no damage is known.
+    /// The first closed cold segment at or after `id` with no known corruption.
     pub fn full_from(&self, id: u32) -> Option<ColdSegment> {
         let is_meant = |id: &u32| Some(*id) != self.target && !self.damaged.contains(id) && !self.suspect.contains(id);
         self.cold.range(id..).find(|(id, _)| is_meant(id)).map(|(_, segment)| *segment)
@@ -204,7 +206,7 @@ impl Compaction {
         self.cold.values().map(|segment| segment.end).sum()
     }
 
-    /// A read has found damage in a cold segment: all that can be read of it is moved, and the rest is healed.
+    /// Reports corruption in a cold segment. Its readable records will be moved and the rest repaired.
     pub fn suspect(&mut self, id: u32) {
         if !self.damaged.contains(&id) {
             self.suspect.insert(id);
@@ -212,12 +214,12 @@ impl Compaction {
         }
     }
 
-    /// True if what lies in this segment and is still needed cannot be read.
+    /// True if the segment has unreadable live records.
     pub fn is_damaged(&self, id: u32) -> bool {
         self.damaged.contains(&id)
     }
 
-    /// When it wants to be woken (monotonic milliseconds), if the store is quiet from `quiet_from` on.
+    /// The next wake-up time (monotonic milliseconds), given that the store becomes idle at `quiet_from`.
     pub fn next_wake(&self, quiet_from: u64) -> Option<u64> {
         let waits_for_quiet = self.looked.is_some_and(|look| look.waits_for_quiet());
         match self.stage {
@@ -227,13 +229,14 @@ impl Compaction {
         }
     }
 
-    /// The segment that is being emptied, and where its next piece begins. None if there is none, or what has been found has to be copied first.
+    /// The victim and the offset of its next piece. `None` if there is nothing to scan or the buffer must be copied first.
     fn next_piece(&self) -> Option<(Victim, u64)> {
         let victim = self.victim.filter(|_| self.copying.is_none() || !self.has_enough())?;
         Some((victim, victim.at?))
     }
 
-    /// Room for so many bytes in a cold segment: which one, where in it, and whether it is to be made first. `fresh`: of what number and size a new one is.
+    /// Finds space for `bytes` in a cold segment. Returns the segment, the offset, and whether the file must be created. `fresh`
+    /// supplies the number and size of a new segment.
     fn room(&mut self, bytes: u64, fresh: impl FnOnce() -> (u32, u64)) -> (SegmentInfo, u64, bool) {
         let has_room = |segment: &ColdSegment| segment.end + bytes <= segment.info.size;
         if let Some(open) = self.target.and_then(|id| self.cold.get(&id)).filter(|segment| has_room(segment)) {
@@ -246,7 +249,7 @@ impl Compaction {
         (info, job::BEGIN, true)
     }
 
-    /// The target takes nothing any more. One in which nothing lies has perhaps not been made.
+    /// Stops appending to the target. An empty target is forgotten, since its file may never have been created.
     fn close_target(&mut self) {
         if let Some(id) = self.target.take()
             && self.cold.get(&id).is_some_and(|segment| segment.end == job::BEGIN)
@@ -257,7 +260,7 @@ impl Compaction {
 }
 
 impl Store {
-    /// The next job of compaction, if there is one and none is under way.
+    /// Returns the next compaction job, if one is ready.
     pub(super) fn take_compaction_job(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
         if let Some(job) = self.compaction.copying.as_mut().and_then(|copying| copying.job.take()) {
             return Some(DiskJob::Copy(job));
@@ -287,12 +290,12 @@ impl Store {
         Some(DiskJob::Gather(GatherRecords { segment: info, from: at, to, last, bytes: self.compaction.piece() }))
     }
 
-    /// Bytes that compaction has copied since the start.
+    /// Bytes copied by compaction since startup.
     pub fn compacted_bytes(&self) -> u64 {
         self.compaction.copied_bytes
     }
 
-    /// Nothing points into this segment. Once that is durable it may go.
+    /// Marks an unreferenced segment for dropping once the WAL is durable up to the current LSN.
     fn note_empty(&mut self, id: u32) {
         let last = self.log.last();
         if let Entry::Vacant(place) = self.compaction.empty.entry(id) {
@@ -301,7 +304,7 @@ impl Store {
         }
     }
 
-    /// Lets go the segments that nobody needs. Some of the log are kept, for new ones to be made of.
+    /// Releases durably unreferenced segments. Some WAL segments return to the segment pool instead of being removed.
     fn drop_empty(&mut self) -> Option<DropSegments> {
         if !self.log.is_begun() {
             return None;
@@ -311,7 +314,7 @@ impl Store {
         let mut job = DropSegments { segments: Vec::new(), aside: None };
         for id in ready {
             if id == self.identity.segment {
-                // The next start looks for the segment that the identity names.
+                // Startup requires the segment recorded in the identity file, so update that first.
                 let segment = self.log.newest_ready();
                 self.identity_due.get_or_insert((Position(0), Identity { segment, ..self.identity }));
                 continue;
@@ -336,11 +339,11 @@ impl Store {
         (!job.segments.is_empty()).then_some(job)
     }
 
-    /// A piece has been looked through: what is still needed of it is copied. Returns the keys whose records turn out to be damaged.
+    /// Completes a scan and buffers its live records for copying. Returns the keys whose records are corrupt.
     pub(super) fn on_gathered(&mut self, done: Gathered) -> Damaged {
         self.compaction.stage = Stage::Resting;
         if self.compaction.victim.is_none_or(|victim| victim.info.id != done.segment) {
-            // The disk had no room for a copy meanwhile.
+            // The victim was abandoned during the scan because a copy ran out of space.
             return Vec::new();
         }
         let piece = match done.result {
@@ -368,7 +371,7 @@ impl Store {
             }
         }
         self.compaction.next = self.next_due(piece.bytes.len() as u64);
-        // Most have been replaced, and nothing else is to be found out of them.
+        // Most records are dead, so look up only their locations.
         for (keys, places) in keys.chunks(LOOKED_FOR).zip(places.chunks(LOOKED_FOR)) {
             let live = self.tables.locations(keys).into_iter().zip(places).filter(|(live, (location, _))| *live == Some(*location));
             live.for_each(|(_, (location, bytes))| self.compaction.found.push(*location, bytes));
@@ -382,7 +385,7 @@ impl Store {
         self.go_on()
     }
 
-    /// What is kept for others goes to the end of the log: it will not be kept for long.
+    /// Rewrites a live hint to the WAL rather than a cold segment, since hints are short-lived.
     fn move_hint(&mut self, partition: PartitionId, key: &Bytes, location: Location, piece: &Piece) {
         let place = (partition, Bytes::copy_from_slice(key));
         let Some(hint) = self.tables.hints.get(&place).filter(|hint| hint.location == location).cloned() else { return };
@@ -392,10 +395,10 @@ impl Store {
         }
     }
 
-    /// Records have been copied: whatever pointed at them follows, and the log says so.
+    /// Completes a copy: updates the index and cache, and logs the moves.
     ///
     /// # Errors
-    /// The disk has failed. A full one is no error: it is tried again.
+    /// Any I/O error except a full disk, which is retried.
     pub(super) fn on_copied(&mut self, result: Result<Copied, DiskError>) -> Result<Damaged, DiskError> {
         let Copying { places, source, records, .. } = self.compaction.copying.take().expect("records are being copied");
         let copied = match result {
@@ -418,7 +421,7 @@ impl Store {
         let keys: Vec<(PartitionId, &[u8])> = records.iter().map(|record| key_of(&source, *record)).collect();
         for (number, ((from, (partition, key)), to)) in places.iter().zip(&keys).zip(copied.locations).enumerate() {
             if number % LOOKED_FOR == 0 {
-                // Brings near what will be changed.
+                // Prefetch the cache and index entries about to be updated.
                 let some = number..keys.len().min(number + LOOKED_FOR);
                 places[some.clone()].iter().for_each(|place| self.cache.fetch(*place));
                 self.tables.locations(&keys[some]);
@@ -435,14 +438,14 @@ impl Store {
         Ok(self.go_on())
     }
 
-    /// What comes next of the victim: a piece, a copy of what was found, or its end.
+    /// Advances the victim: keeps scanning, starts a copy, or finishes. Returns the keys left behind as corrupt.
     fn go_on(&mut self) -> Damaged {
         let Some(victim) = self.compaction.victim.filter(|_| self.compaction.copying.is_none()) else { return Vec::new() };
         let bytes = self.compaction.found.source.len() as u64;
         let is_full = self.is_full();
         if (self.compaction.has_enough() && !is_full) || (victim.at.is_none() && bytes > 0) {
             if is_full {
-                // One that is made for this goes with it if there is no room.
+                // Use a new segment, which is removed entirely if the copy runs out of space.
                 self.compaction.close_target();
             }
             let Found { places, source, records } = std::mem::take(&mut self.compaction.found);
@@ -469,7 +472,7 @@ impl Store {
         damaged
     }
 
-    /// Segments have been dropped, or could not be.
+    /// Completes a drop job.
     pub(super) fn on_dropped(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
         self.compaction.stage = Stage::Resting;
         result
@@ -484,11 +487,11 @@ fn key_of(source: &Bytes, (at, size): (u32, u32)) -> (PartitionId, &[u8]) {
     }
 }
 
-/// So much is copied at a time at least, if as much of a segment is needed: each copy costs a sync.
+/// Minimum size of all but a victim's last copy, since each copy costs a sync.
 const PIECES_PER_COPY: usize = 2;
-/// Of large records more, up to this.
+/// Size at which a copy starts even if it has only a few large records.
 const PIECES_PER_COPY_MAX: usize = 8;
-/// Or to so many of them: what the core does for a thousand takes two or three milliseconds.
+/// Record count at which a copy of at least the minimum size starts. The core takes 2–3 ms per 1,000 records.
 const RECORDS_PER_COPY: usize = 2_000;
-/// A full disk is tried again after this long (milliseconds).
+/// Retry delay after the disk was full.
 const FULL_RETRY_MS: u64 = 1_000;

@@ -1,14 +1,14 @@
-//! Which records have moved, as the log says it.
+//! The payload of a `Moved` WAL record.
 
 use crate::ring::PartitionId;
 use crate::storage::Location;
 use crate::storage::varint::{Reader, put_slice, put_varint};
 use bytes::{BufMut, BytesMut};
 
-/// Records that have moved from one segment to another, in their coded form. Decoding has checked each of them.
+/// An encoded list of records moved from one segment to another, validated on construction.
 ///
 /// ```text
-/// per record: partition number · key slice · offset in the old segment / 8 u32 · offset in the new one / 8 u32 · size class u8
+/// per record: partition varint · key slice · offset in the old segment / 8 u32 · offset in the new one / 8 u32 · size class u8
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Moves<'a> {
@@ -22,16 +22,16 @@ pub struct Move<'a> {
     pub partition: PartitionId,
     /// Its key.
     pub key: &'a [u8],
-    /// Where it lay in the old segment, in units of 8 bytes.
+    /// Offset in the old segment, in units of 8 bytes.
     pub from: u32,
-    /// Where it lies in the new one, in the same units.
+    /// Offset in the new segment, in units of 8 bytes.
     pub to: u32,
-    /// Its size class there.
+    /// Size class of the copy.
     pub class: u8,
 }
 
 impl<'a> Moves<'a> {
-    /// Adds a record to the coded form, which begins as no bytes.
+    /// Appends one move to `out`. The list has no header.
     pub(in crate::storage) fn push(out: &mut BytesMut, (partition, key): (PartitionId, &[u8]), from: Location, to: Location) {
         put_varint(out, partition.0.into());
         put_slice(out, key);
@@ -40,7 +40,7 @@ impl<'a> Moves<'a> {
         out.put_u8(to.class);
     }
 
-    /// Those of these bytes, if they make sense.
+    /// Validates an encoded list; `None` if it is malformed.
     pub fn new(bytes: &'a [u8]) -> Option<Moves<'a>> {
         let mut reader = Reader::new(bytes);
         while !reader.is_empty() {
@@ -53,7 +53,7 @@ impl<'a> Moves<'a> {
         self.bytes
     }
 
-    /// All of them, in the order in which they lie in the new segment.
+    /// Iterates over the moves in destination order.
     pub fn iter(&self) -> impl Iterator<Item = Move<'a>> {
         let mut reader = Reader::new(self.bytes);
         std::iter::from_fn(move || take(&mut reader))

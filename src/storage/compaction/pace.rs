@@ -1,27 +1,27 @@
-//! How fast compaction works.
+//! Rate limiting for compaction.
 //!
-//! To look segments through and to copy records takes the disk, the processors and the core, and whoever writes meanwhile waits for all three. So while a store is
-//! written to, compaction does little at a time and keeps step with the log: the more garbage there is beyond what is let be, the more bytes are looked through for
-//! each one that is appended. What a burst of writes has left goes little by little, and under a steady load the garbage settles where both are equal.
+//! Scanning and copying compete with writes for the disk, the CPUs and the core's thread. Under write load, compaction therefore
+//! takes small steps in proportion to WAL growth: the further garbage exceeds its threshold, the more bytes are scanned per byte
+//! appended. Garbage from a burst drains gradually, and under steady load it settles where production and reclamation balance.
 
 use crate::storage::Store;
 
-/// How fast compaction works.
+/// The compaction rate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Pace {
-    /// One piece after the other.
+    /// Unthrottled.
     Full,
-    /// In step with the log. There is so much more garbage than is let be (percent).
+    /// Proportional to WAL growth. `excess` is the percentage by which garbage exceeds the threshold.
     InStep { excess: u64 },
 }
 
 impl Pace {
-    /// That of a store that is written to, with so much more garbage than is let be (percent).
+    /// The rate under write load when garbage is `excess` percent over the threshold.
     pub fn for_excess(excess: u64) -> Pace {
         if excess > EXCESS_MAX { Pace::Full } else { Pace::InStep { excess: excess.max(1) } }
     }
 
-    /// What is done at a time is this part of what it is at full pace.
+    /// The divisor applied to scan and copy sizes.
     pub fn part(self) -> usize {
         match self {
             Pace::Full => 1,
@@ -30,17 +30,17 @@ impl Pace {
     }
 }
 
-/// When the next piece is due: at a time, or when so much has been written, whichever comes first.
+/// The next piece is due at a deadline or a WAL byte count, whichever is reached first.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Due {
     /// Monotonic milliseconds.
     pub ms: u64,
-    /// Bytes that have been appended to the log by then.
+    /// Total bytes appended to the WAL.
     appended: u64,
 }
 
 impl Due {
-    /// At this time (monotonic milliseconds), whatever is written.
+    /// Due at `ms` (monotonic milliseconds), regardless of WAL growth.
     pub fn at(ms: u64) -> Due {
         Due { ms, appended: u64::MAX }
     }
@@ -51,7 +51,7 @@ impl Due {
 }
 
 impl Store {
-    /// When the piece after one of so many bytes is due.
+    /// When the next piece is due after scanning `bytes`.
     pub(super) fn next_due(&self, bytes: u64) -> Due {
         match self.compaction.pace {
             Pace::Full => Due::default(),
@@ -62,9 +62,9 @@ impl Store {
     }
 }
 
-/// For each so many percent of garbage beyond what is let be, compaction looks through as many bytes as the log grows by.
+/// For each this many percent of excess garbage, one byte is scanned per WAL byte appended.
 const EXCESS_PER_LOG: u64 = 10;
-/// With more than so many percent it waits for nothing.
+/// Above this percentage of excess garbage, compaction is unthrottled.
 const EXCESS_MAX: u64 = 60;
-/// The core is busy with a piece or a copy for a fraction of a millisecond then. Smaller ones would cost the disk more syncs than they bring.
+/// Keeps the core's work per throttled scan or copy well under a millisecond. Smaller steps would cost too many syncs.
 const PART_IN_STEP: usize = 8;

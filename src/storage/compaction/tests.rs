@@ -1,4 +1,4 @@
-//! What is moved is found again, by a store that goes on and by one that starts anew; and what nobody needs takes no space.
+//! Tests that moved records stay readable, including after a restart, and that dead records are reclaimed.
 
 use super::Stage;
 use super::choosing::QUIET_MS_MAX;
@@ -12,7 +12,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::cell::Cell;
 
-/// What is needed, counted anew.
+/// Recomputes segment usage from the index.
 fn usage(store: &Store) -> Usage {
     let mut usage = Usage::default();
     for place in &store.tables.partitions {
@@ -31,7 +31,7 @@ fn assert_counted(store: &Store) {
 }
 
 #[test]
-fn whenever_a_store_ends_the_next_one_finds_all_that_has_moved() {
+fn moved_records_survive_a_crash_at_any_point() {
     let (moved, dropped) = (Cell::new(0), Cell::new(0));
     law(60, &vec(steps(200), 1..6), |lives| {
         let mut machine = Machine::new(1);
@@ -67,7 +67,7 @@ fn whenever_a_store_ends_the_next_one_finds_all_that_has_moved() {
 }
 
 #[test]
-fn a_store_that_is_written_to_for_ever_stays_small() {
+fn disk_usage_is_bounded_under_continuous_writes() {
     let mut machine = Machine::new(3);
     machine.compact_from(30_000);
     let mut sizes = Vec::new();
@@ -88,7 +88,7 @@ fn a_store_that_is_written_to_for_ever_stays_small() {
 }
 
 #[test]
-fn while_a_store_is_written_to_compaction_does_little_at_a_time_and_keeps_up() {
+fn throttled_compaction_keeps_up_with_writes() {
     let mut machine = Machine::new(9);
     machine.checkpoint_from(10_000);
     machine.compact_from(20_000);
@@ -120,7 +120,7 @@ fn while_a_store_is_written_to_compaction_does_little_at_a_time_and_keeps_up() {
 }
 
 #[test]
-fn what_waits_for_images_goes_once_a_store_is_quiet() {
+fn idle_store_checkpoints_to_reclaim_garbage() {
     let mut machine = Machine::new(4);
     machine.checkpoint_from(10_000_000);
     machine.compact_from(20_000);
@@ -133,7 +133,7 @@ fn what_waits_for_images_goes_once_a_store_is_quiet() {
     assert!(while_written > 150_000, "no image knows of it yet: {while_written}");
     let wake = machine.store.next_wake().expect("it wants to be woken for it");
     assert!(wake <= machine.store.fed_ms + QUIET_MS_MAX, "in {} ms", wake - machine.store.fed_ms);
-    // Its own marks in the log are written meanwhile, too.
+    // Repeat, because the store also writes its own WAL marks in between.
     for _ in 0..3 {
         machine.sleep(2 * QUIET_MS_MAX);
         machine.settle();
@@ -143,13 +143,13 @@ fn what_waits_for_images_goes_once_a_store_is_quiet() {
 }
 
 #[test]
-fn what_a_store_does_at_rest_to_have_less_garbage_has_an_end() {
+fn idle_compaction_terminates() {
     let mut machine = Machine::new(5);
     machine.checkpoint_from(10_000_000);
     machine.compact_from(5_000);
     let keys: Vec<Bytes> = (0..400).map(|number| Bytes::from(format!("key {number}"))).collect();
     for number in 0..4_000 {
-        // Nine of ten go to one in ten.
+        // 90% of the writes go to 10% of the keys.
         put(&mut machine, &keys[if number % 10 == 0 { number / 10 } else { number * 7 % 40 }]);
         machine.write();
     }
@@ -166,7 +166,7 @@ fn what_a_store_does_at_rest_to_have_less_garbage_has_an_end() {
 }
 
 #[test]
-fn a_quiet_store_whose_images_have_cost_much_keeps_no_more_garbage_than_it_must() {
+fn idle_store_reclaims_garbage_despite_high_checkpoint_cost() {
     let mut machine = Machine::new(7);
     machine.compact_from(20_000);
     for number in 0..2_000 {
@@ -189,7 +189,7 @@ fn a_quiet_store_whose_images_have_cost_much_keeps_no_more_garbage_than_it_must(
 }
 
 #[test]
-fn either_slot_of_the_identity_is_enough_for_a_start_whatever_has_gone_since() {
+fn either_identity_slot_suffices_after_segments_are_dropped() {
     let mut machine = Machine::new(8);
     machine.compact_from(5_000);
     let first_segment = |machine: &Machine| machine.disk.files("log/").first().map(|(path, _)| path.clone());
@@ -230,10 +230,10 @@ fn remove(machine: &mut Machine, key: &Bytes) {
 }
 
 #[test]
-fn what_is_copied_while_more_is_looked_for_is_all_there() {
+fn concurrent_scan_and_copy_lose_no_records() {
     let mut machine = Machine::new(6);
     machine.compact_from(5_000);
-    // So small that a segment has enough for several copies.
+    // Small pieces, so that each segment takes several copies.
     machine.store.compaction.set_bounds(5_000, 200);
     machine.side_by_side = 3;
     let value = |round: usize| Bytes::from(vec![round as u8; 100]);
@@ -243,7 +243,7 @@ fn what_is_copied_while_more_is_looked_for_is_all_there() {
         for number in (0..written.len()).filter(|number| round == 1 || number * 5 % 7 == round % 7) {
             put_value(&mut machine, &Bytes::from(format!("key {number}")), value(round));
             written[number] = round;
-            // Now and then the disk is full for a moment.
+            // Periodically make the disk full.
             machine.disk.set_capacity(if number % 50 < 5 { machine.disk.used() } else { 0 });
             for _ in 0..6 {
                 machine.work(1);
@@ -275,14 +275,14 @@ fn still_full(machine: &mut Machine) -> bool {
 }
 
 #[test]
-fn a_full_disk_takes_removals_and_has_room_again_by_itself() {
+fn full_disk_accepts_deletes_and_recovers_space() {
     let mut machine = Machine::new(5);
     let capacity = 1_000_000;
     machine.disk.set_capacity(capacity);
     let keys: Vec<Bytes> = (0..5_000).map(|number| Bytes::from(format!("key {number}"))).collect();
     for round in 0..3 {
         let mut written = 0;
-        // Until compaction finds nothing more to give back, either.
+        // Write until the disk stays full even after compaction.
         while !machine.store.is_full() || !still_full(&mut machine) {
             put(&mut machine, &keys[written]);
             written += 1;
@@ -290,7 +290,7 @@ fn a_full_disk_takes_removals_and_has_room_again_by_itself() {
         }
         let left = capacity - machine.disk.used();
         assert!(written > 600 && left > 32 << 10, "round {round}: {written} keys, {left} bytes are left");
-        // From all over the log, so that no segment gets empty by itself.
+        // Delete across the whole WAL, so that no segment empties without compaction.
         for (number, key) in keys[..written].iter().enumerate().filter(|(number, _)| number % 3 == round) {
             assert!(machine.store.takes_removals(), "round {round}: key {number} cannot be removed");
             remove(&mut machine, key);
