@@ -1,15 +1,15 @@
-//! Recomputing what a trie says of itself. For tests, the simulator, and a peer that doubts its memory.
+//! Invariant checks for tests, the simulator and suspected memory corruption.
 
 use super::handle::{Handle, KINDS, Kind};
 use super::{Summary, Trie, leaf, node};
 
-/// What is wrong with a trie: a bug of ours, or broken memory.
+/// A violated trie invariant, caused by a bug or faulty memory.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the trie contradicts itself at the key prefix {prefix:02x?}: {what}; load the partition again")]
 pub struct Contradiction {
-    /// The bytes from the root to the node concerned.
+    /// The key prefix of the offending node.
     pub prefix: Vec<u8>,
-    /// What does not agree.
+    /// A description of the violation.
     pub what: &'static str,
 }
 
@@ -19,16 +19,16 @@ struct Visit {
     key_bytes: usize,
     /// The next child's byte is at least this; 256: all have been visited.
     next: u16,
-    /// Of what has been visited.
+    /// Summary of the entries visited so far.
     found: Summary,
 }
 
 impl Trie {
-    /// Visits every node and compares: counts and sums with those of what is below, the shape with that which the contents
-    /// demand, the slots reached with those in use. Takes time linear in the number of keys.
+    /// Verifies every node's count and Merkle hash, that the shape is canonical, and that no slot has leaked. Linear in the number
+    /// of keys.
     ///
     /// # Errors
-    /// The first contradiction that it meets.
+    /// The first violation found.
     pub fn check(&self) -> Result<(), Contradiction> {
         let mut reached = [0; KINDS];
         let mut key = Vec::new();
@@ -70,7 +70,7 @@ impl Trie {
         Ok(())
     }
 
-    /// The rules for one node or leaf; adds to `reached` the slots that it takes.
+    /// Checks one node or leaf and adds its slots to `reached`.
     fn check_one(&self, handle: Handle, key: &[u8], reached: &mut [u64; KINDS]) -> Result<(), Contradiction> {
         let wrong = |what| Err(Contradiction { prefix: key.to_vec(), what });
         let kind = handle.kind();

@@ -1,23 +1,22 @@
-//! What anti-entropy asks of a trie: the sums of the 16 sub-trees below a prefix, the keys of a small one, and how far all keys
-//! below a prefix agree.
+//! Anti-entropy queries: the Merkle hashes of a prefix's 16 subtrees, the keys of a small subtree, and longest common prefixes.
 //!
-//! The steps are half bytes, not nodes: two tries with different keys have different nodes, but the same prefixes. Sixteen-way
-//! steps cost least: 256-way ones take 4.5 times the bytes for a few differences.
+//! The descent goes by nibble rather than by node, because tries with different keys have different nodes. A fan-out of 16 is
+//! cheapest: 256 transfers 4.5 times as many bytes when there are few differences.
 
 use super::handle::Handle;
 use super::{Nibbles, Summary, Trie, node};
 
-/// One step of the walk: all keys that begin with a prefix, divided by their next half byte.
+/// One Merkle tree level: the keys under a prefix, grouped by their next nibble.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Children {
-    /// The hash of the key that is the prefix itself, if that is kept.
+    /// The hash of the key equal to the prefix, if present.
     pub own: Option<u64>,
-    /// Count and sum of the keys that go on with 0, 1, … 15.
+    /// Key count and Merkle hash for each next nibble.
     pub branches: [Summary; 16],
 }
 
 impl Children {
-    /// That of all keys together.
+    /// The summary of all keys under the prefix.
     #[must_use]
     pub fn total(&self) -> Summary {
         let own = self.own.map(|hash| Summary { count: 1, sum: hash }).unwrap_or_default();
@@ -26,7 +25,7 @@ impl Children {
 }
 
 impl Trie {
-    /// Count and sum of the 16 sub-trees one half byte below `prefix`. Looks at one node and its children.
+    /// Summarizes the 16 subtrees one nibble below `prefix`, from one node and its children.
     #[must_use]
     pub fn children(&self, prefix: &Nibbles) -> Children {
         let mut children = Children::default();
@@ -44,8 +43,8 @@ impl Trie {
         children
     }
 
-    /// The keys that begin with `prefix`, in order, with their hashes; none if there are more than `count_max`, for then it is
-    /// better to go on down.
+    /// The keys under `prefix` with their hashes, in order. Returns `None` if there are more than `count_max`; the caller should
+    /// then descend further.
     #[must_use]
     pub fn list(&self, prefix: &Nibbles, count_max: usize) -> Option<Vec<(Vec<u8>, u64)>> {
         let count = self.children(prefix).total().count;
@@ -64,8 +63,8 @@ impl Trie {
         Some(keys)
     }
 
-    /// The longest prefix that all keys share that begin with `prefix`: the walk may go on there at once instead of through every
-    /// half byte of `user:0000`. None if no key begins with it. One way down to the least of the keys, one to the greatest.
+    /// The longest common prefix of the keys under `prefix`, or `None` if there are none. Lets the descent skip a shared run such
+    /// as `user:0000`. Costs one descent each to the smallest and largest key.
     #[must_use]
     pub fn common(&self, prefix: &Nibbles) -> Option<Nibbles> {
         let branches = self.branches(prefix);
@@ -93,7 +92,7 @@ impl Trie {
         key
     }
 
-    /// What follows the whole bytes of `prefix`, in order, as far as it fits its half byte.
+    /// The branches after the whole bytes of `prefix`, in order, filtered by its trailing nibble.
     fn branches(&self, prefix: &Nibbles) -> Vec<Branch> {
         let (bytes, half) = prefix.parts();
         let Some((top, spelled)) = self.locate(bytes) else { return Vec::new() };
@@ -115,11 +114,11 @@ impl Trie {
     }
 }
 
-/// All keys that go on, after some prefix, with one byte; or the one key that ends there.
+/// The keys that share the next byte after a prefix, or (if `byte` is `None`) the key equal to the prefix.
 struct Branch {
     byte: Option<u8>,
-    /// The topmost node or leaf of them.
+    /// The root of their subtree.
     top: Handle,
-    /// How many bytes of its text the prefix and the byte spell.
+    /// Bytes of `top`'s label consumed by the prefix and `byte`.
     spelled: usize,
 }

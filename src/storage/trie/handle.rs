@@ -1,6 +1,6 @@
-//! Handles: how nodes of a trie name one another.
+//! 32-bit references between trie nodes.
 //!
-//! 32 bits instead of a pointer: half the size, and a trie written to a file means the same when it is read back.
+//! A handle is half the size of a pointer and stays valid when the trie is written to a file and read back.
 //!
 //! ```text
 //!  31  28 27                                  8 7              0
@@ -9,18 +9,18 @@
 //! +------+------------------------------------+----------------+
 //! ```
 //!
-//! All kinds share one table of chunks (2^20 chunks of 8 KiB are 8 GiB a partition); a chunk holds slots of one kind, 256 at
-//! most because the smallest slot has 32 bytes. Chunk and slot have fields of their own, so following a handle divides nothing.
+//! All kinds share one chunk table; 2^20 chunks of 8 KiB allow 8 GiB per partition. A chunk holds slots of one kind, at most 256
+//! because the smallest slot is 32 bytes. Separate chunk and slot fields avoid a division on each dereference.
 
-/// Most bytes of a chunk. Sized in bytes, not in slots: 256 small tries with 1,024 slots a chunk would waste 600 bytes a key.
+/// Maximum chunk size. It is fixed in bytes: with 1,024 slots per chunk, 256 small tries would waste 600 bytes per key.
 pub(super) const CHUNK_BYTES: usize = 8_192;
-/// Most chunks of a trie: what the handle's field can say.
+/// Maximum chunks per trie, limited by the width of the handle's chunk field.
 pub(super) const CHUNKS_MAX: usize = 1 << 20;
-/// Kinds that the field can say, the null kind and the unused ones included.
+/// Number of values of the kind field, including null and unused ones.
 pub(super) const KINDS: usize = 16;
 
-/// What a handle leads to. Inner nodes differ in how many children fit, leaves in how many bytes of their key. A number and not
-/// an `enum`: reading it out of a handle, the first thing at every step of a walk, then tests nothing.
+/// A slot's type. Inner nodes differ in child capacity, leaves in inline key length. An integer rather than an `enum`, so that
+/// extracting it from a handle at each lookup step needs no branch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Kind(u8);
 
@@ -36,57 +36,54 @@ impl Kind {
     pub(super) const LEAF23: Kind = Kind(9);
     pub(super) const LEAF39: Kind = Kind(10);
     pub(super) const LEAF71: Kind = Kind(11);
-    /// A part of a text that is too long for its node.
+    /// An overflow piece of a label too long to store inline.
     pub(super) const PIECE: Kind = Kind(12);
 
-    /// The kind with this number in an image; none for any other number.
+    /// Decodes a kind from a checkpoint; `None` if the code is invalid.
     pub(super) fn of_code(code: u8) -> Option<Kind> {
         (Kind::NODE4.0..=Kind::PIECE.0).contains(&code).then_some(Kind(code))
     }
 
-    /// Its number in an image.
+    /// The kind's code in a checkpoint.
     pub(super) fn code(self) -> u8 {
         self.0
     }
 
-    /// Its place in a table of all kinds.
+    /// Index into per-kind tables.
     #[inline]
     pub(super) const fn index(self) -> usize {
         self.0 as usize & 15
     }
 
-    /// Bytes of a slot; node.rs, leaf.rs and text.rs draw what is in them.
+    /// Slot size in bytes. See node.rs, leaf.rs and text.rs for the layouts.
     #[inline]
     pub(super) const fn bytes(self) -> usize {
         const BYTES: [u16; KINDS] = [0, 48, 108, 192, 320, 576, 1052, 32, 40, 48, 64, 96, 64, 0, 0, 0];
         BYTES[self.index()] as usize
     }
 
-    /// Slots of a full chunk.
+    /// Number of slots in a full-size chunk.
     pub(super) const fn slots(self) -> usize {
         let slots = CHUNK_BYTES / self.bytes();
         if slots > 256 { 256 } else { slots }
     }
 
-    /// Has children.
     #[inline]
     pub(super) fn is_inner(self) -> bool {
         Kind::NODE4 <= self && self <= Kind::NODE256
     }
 
-    /// Holds a key's slot.
     #[inline]
     pub(super) fn is_leaf(self) -> bool {
         Kind::LEAF7 <= self && self <= Kind::LEAF71
     }
 }
 
-/// Names one slot of a chunk. See the module for the layout.
+/// A reference to one slot of a chunk. See the module documentation for the layout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Handle(u32);
 
 impl Handle {
-    /// Leads nowhere.
     pub(super) const NULL: Handle = Handle(0);
 
     /// Requires: `chunk` below `CHUNKS_MAX`, `slot` below 256.
@@ -95,7 +92,7 @@ impl Handle {
         Handle(u32::from(kind.0) << 28 | (chunk as u32) << 8 | slot as u32)
     }
 
-    /// As it stands in a node.
+    /// Wraps the raw value stored in a node.
     #[inline]
     pub(super) fn from_bits(bits: u32) -> Handle {
         Handle(bits)

@@ -1,12 +1,12 @@
-//! The image of a trie: its chunks as they lie in memory, and a trie made of them again.
+//! Trie serialization for checkpoints. Chunks are written in their in-memory layout.
 //!
 //! ```text
-//! chunk:  0  u8  kind; 0: the place is vacant, and nothing follows
-//!         1  u16 slots   3  u16 of them in use   5  u16 of them ever used   7  u16 first freed one, + 1; 0: none
-//!         9  the slots that were ever used, as they are
+//! chunk:  0  u8  kind; 0: vacant entry, no further fields
+//!         1  u16 slots   3  u16 live slots   5  u16 high-water mark   7  u16 free list head + 1; 0: empty
+//!         9  raw slots up to the high-water mark
 //! ```
-//! Whoever reads an image has checked its checksums. All the same nothing in it is believed before it has been looked at: a handle that leads
-//! nowhere would be a panic at some later look-up, and two that lead to one place a walk without an end.
+//! The caller verifies checksums, but the structure is still validated in full: a dangling handle would panic in a later lookup,
+//! and two handles to one slot could make a traversal loop forever.
 
 use super::handle::{CHUNKS_MAX, Handle, Kind};
 use super::slab::{Slabs, u32_at};
@@ -16,23 +16,23 @@ use crate::storage::varint::Reader;
 use bytes::{BufMut, BytesMut};
 use std::hint::black_box;
 
-/// What is wrong with the image of a trie.
+/// A structural error in a serialized trie.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub(in crate::storage) struct BadTrie(&'static str);
 
 impl Trie {
-    /// The handle of the root, which an image has to name beside the chunks.
+    /// The root handle, which must be stored along with the chunks.
     pub(in crate::storage) fn root_bits(&self) -> u32 {
         self.root.bits()
     }
 
-    /// How many chunks an image of it has.
+    /// The number of chunks to serialize.
     pub(in crate::storage) fn chunks(&self) -> usize {
         self.slabs.chunks()
     }
 
-    /// Appends a chunk to an image.
+    /// Serializes one chunk.
     pub(in crate::storage) fn put_chunk(&self, chunk: usize, out: &mut BytesMut) {
         let Some((kind, slots, [live, fresh, freed], bytes)) = self.slabs.chunk(chunk) else { return out.put_u8(0) };
         out.put_u8(kind.code());
@@ -43,17 +43,17 @@ impl Trie {
     }
 }
 
-/// A trie that is being made of its image.
+/// Builds a trie from serialized chunks.
 pub(in crate::storage) struct TrieInMaking {
     root: Handle,
     slabs: Slabs,
-    /// Of each chunk, the slots in use.
+    /// Per chunk, the allocated slots.
     used: Vec<Slots>,
-    /// Of each chunk, the slots to which something has been found to lead.
+    /// Per chunk, the slots that a validated handle references.
     reached: Vec<Slots>,
 }
 
-/// Slots of a chunk.
+/// A bitmap of a chunk's slots.
 type Slots = [u64; 4];
 
 fn has(slots: &Slots, slot: usize) -> bool {
@@ -68,12 +68,11 @@ fn mark(slots: &mut Slots, slot: usize) -> bool {
 }
 
 impl TrieInMaking {
-    /// Of no chunk yet.
     pub(in crate::storage) fn new() -> TrieInMaking {
         TrieInMaking { root: Handle::NULL, slabs: Slabs::new(), used: Vec::new(), reached: Vec::new() }
     }
 
-    /// Takes the next chunk from an image.
+    /// Decodes the next chunk.
     pub(in crate::storage) fn take_chunk(&mut self, reader: &mut Reader<'_>) -> Result<(), BadTrie> {
         const SHORT: BadTrie = BadTrie("a chunk ends early");
         if self.used.len() == CHUNKS_MAX {
@@ -105,7 +104,7 @@ impl TrieInMaking {
         Ok(())
     }
 
-    /// Takes the slots that have been freed from those in use.
+    /// Validates the chunk's free list and clears its slots in `used`.
     fn strike_freed(&self, used: &mut Slots, (kind, count, first): (Kind, usize, u16), bytes: &[u8]) -> Result<(), BadTrie> {
         let mut freed = first;
         for _ in 0..count {
@@ -130,8 +129,8 @@ impl TrieInMaking {
         (0..kind.slots()).filter(|slot| has(&used, *slot)).try_for_each(|slot| visit(self, Handle::new(kind, chunk, slot)))
     }
 
-    /// Looks at all of it, once all its chunks are there, and shows what each leaf keeps. Nothing is wrong if they are one trie: every slot in use is led to by
-    /// exactly one other, and what is said of counts and sums is so.
+    /// Verifies that every allocated slot is referenced exactly once and that counts and Merkle hashes are correct. Passes each
+    /// leaf's value to `show`. Call after the last chunk.
     pub(in crate::storage) fn check(&mut self, root_bits: u32, mut show: impl FnMut(Slot)) -> Result<(), BadTrie> {
         self.root = Handle::from_bits(root_bits);
         if !self.root.is_null() {
@@ -151,7 +150,7 @@ impl TrieInMaking {
         if self.used == self.reached { Ok(()) } else { Err(BadTrie("slots are in use that nothing leads to")) }
     }
 
-    /// Replaces what the leaves keep, but for their hashes.
+    /// Maps each leaf's value through `change`, preserving its hash.
     pub(in crate::storage) fn change_slots(&mut self, mut change: impl FnMut(Slot) -> Slot) {
         for chunk in 0..self.used.len() {
             self.each_used(chunk, |making, handle| {
@@ -166,12 +165,12 @@ impl TrieInMaking {
         }
     }
 
-    /// The trie. Requires: nothing was wrong with it.
+    /// Returns the trie. Requires a successful `check`.
     pub(in crate::storage) fn finish(self) -> Trie {
         Trie { root: self.root, slabs: self.slabs, ..Trie::new() }
     }
 
-    /// Something leads there: for the first time, and to a slot in use.
+    /// Marks the handle's target as referenced. Fails if it is unallocated or already referenced.
     fn reach(&mut self, handle: Handle) -> Result<(), BadTrie> {
         let (chunk, slot) = (handle.chunk(), handle.slot());
         let is_used = self.used.get(chunk).is_some_and(|used| has(used, slot));
@@ -196,7 +195,7 @@ impl TrieInMaking {
         }
         let own = node::own(bytes);
         let children: Vec<Handle> = node::each_child(kind, bytes).map(|(_, child)| child).collect();
-        // Only those that lead somewhere can be asked for what they keep; and memory brings them side by side.
+        // Validate the handles before dereferencing them, then touch all children so that their cache misses overlap.
         children.iter().try_for_each(|child| self.reach(*child))?;
         black_box(children.iter().fold(0, |touched, child| touched ^ self.slabs.get(*child)[0]));
         let mut total = Summary::default();
@@ -219,7 +218,7 @@ impl TrieInMaking {
         if is_right { Ok(()) } else { Err(BadTrie("count or sum is not that of the keys below")) }
     }
 
-    /// Looks at the text of a node or leaf; says how many bytes it has.
+    /// Validates the label of a node or leaf and returns its length.
     fn check_text(&mut self, handle: Handle) -> Result<usize, BadTrie> {
         let (at, fits) = text::field(handle.kind());
         let slot = self.slabs.get(handle);

@@ -1,13 +1,13 @@
-//! Inserting: down one path, one change at its end, then the counts and sums of the path.
+//! Insertion: descend, make one change, then update the counts and Merkle hashes along the path.
 
 use super::handle::Handle;
 use super::{Place, Slot, Summary, Trie, node, text};
 use crate::limits::KEY_BYTES_MAX;
 
 impl Trie {
-    /// Keeps `slot` for the key; returns what was kept for it before.
+    /// Inserts or replaces the key's value and returns the previous one.
     ///
-    /// Requires: the key has at most `limits::KEY_BYTES_MAX` bytes; whoever takes keys from outside refuses longer ones.
+    /// Panics if the key is longer than `limits::KEY_BYTES_MAX`; callers must validate external input.
     pub fn insert(&mut self, key: &[u8], slot: Slot) -> Option<Slot> {
         assert!(key.len() <= KEY_BYTES_MAX, "a key of {} bytes reached the trie; at most {KEY_BYTES_MAX} are allowed", key.len());
         let mut path = std::mem::take(&mut self.path);
@@ -25,19 +25,19 @@ impl Trie {
         replaced
     }
 
-    /// Replaces what is kept at a place; returns what it was. Requires: the place holds, as [`Trie::at`] tells.
+    /// Replaces the value at `place` and returns the old one. Panics if the place is stale; check with [`Trie::at`].
     pub fn replace(&mut self, place: &Place, slot: Slot) -> Slot {
         assert!(place.shape == self.shape, "a place is used while it holds");
         let old = self.slabs.leaf_replace(place.leaf, slot);
         let more = slot.hash.wrapping_sub(old.hash);
-        // A record that has only been moved leaves its hash as it is.
+        // Relocating a record does not change its hash.
         if more != 0 {
             place.above[..usize::from(place.depth)].iter().for_each(|node| self.slabs.node_adjust(*node, 0, more));
         }
         old
     }
 
-    /// Inserts, and leaves in `path` the nodes whose count and sum do not know of it yet.
+    /// Inserts the key and leaves in `path` the nodes whose summaries still need updating.
     fn insert_below(&mut self, key: &[u8], slot: Slot, path: &mut Vec<(Handle, u8)>, text: &mut Vec<u8>) -> Option<Slot> {
         let mut handle = self.root;
         let mut rest = key;
@@ -86,7 +86,7 @@ impl Trie {
         }
     }
 
-    /// Puts a new node where the key leaves the text of `handle`: above it, with it and a new leaf as the only two entries.
+    /// Splits `handle`'s label where the key diverges, adding a parent whose two entries are `handle` and a new leaf.
     fn part(&mut self, handle: Handle, rest: &[u8], slot: Slot, path: &[(Handle, u8)], text: &mut Vec<u8>) {
         text.clear();
         self.slabs.text_append(handle, 0, text);
@@ -116,7 +116,7 @@ impl Trie {
         self.lead_to(path, node);
     }
 
-    /// Gives a node or leaf another text; returns where it now is.
+    /// Replaces the label of a node or leaf and returns its possibly changed handle.
     pub(super) fn set_text(&mut self, handle: Handle, text: &[u8]) -> Handle {
         if handle.kind().is_leaf() {
             return self.slabs.leaf_move(handle, text);

@@ -1,18 +1,18 @@
-//! Leaves: one key's slot, and the bytes of the key below the last branch.
+//! A leaf holds a key's value (`Slot`) and its label (`text`), the key suffix after the last branch.
 //!
 //! ```text
 //!  0 hash u64 | 8 segment u32 | 12 offset u32 | 16 count u32 | 20 author u16 | 22 class u8 | 23 flags u8 | 24 text
 //! ```
-//! The kind is the smallest one in which the text fits; a text beyond 71 bytes goes to pieces, and the leaf is a small one.
+//! A leaf uses the smallest kind that fits its label. Labels over 71 bytes go to overflow pieces, with the smallest leaf kind.
 
 use super::handle::{Handle, Kind};
 use super::slab::{Slabs, put_u32, put_u64, u32_at, u64_at};
 use super::{Slot, Summary};
 
-/// Where the text begins.
+/// Offset of the label.
 pub(super) const TEXT: usize = 24;
 
-/// The kind of leaf for a text of so many bytes.
+/// The leaf kind for a label of this length.
 pub(super) fn kind_for(text_bytes: usize) -> Kind {
     match text_bytes {
         0..=7 => Kind::LEAF7,
@@ -24,7 +24,7 @@ pub(super) fn kind_for(text_bytes: usize) -> Kind {
     }
 }
 
-/// What a leaf's slot says.
+/// Decodes a leaf's value.
 #[inline]
 pub(super) fn read(slot: &[u8]) -> Slot {
     let slot = &slot[..TEXT];
@@ -39,7 +39,7 @@ pub(super) fn read(slot: &[u8]) -> Slot {
     }
 }
 
-/// Writes what a leaf's slot says.
+/// Encodes a leaf's value.
 pub(super) fn write(to: &mut [u8], slot: Slot) {
     let to = &mut to[..TEXT];
     put_u64(to, 0, slot.hash);
@@ -52,7 +52,6 @@ pub(super) fn write(to: &mut [u8], slot: Slot) {
 }
 
 impl Slabs {
-    /// A new leaf.
     pub(super) fn leaf_new(&mut self, text: &[u8], slot: Slot) -> Handle {
         let leaf = self.take(kind_for(text.len()));
         write(self.get_mut(leaf), slot);
@@ -60,13 +59,13 @@ impl Slabs {
         leaf
     }
 
-    /// What the leaf keeps.
+    /// The leaf's value.
     #[inline]
     pub(super) fn leaf_slot(&self, leaf: Handle) -> Slot {
         read(self.get(leaf))
     }
 
-    /// Replaces what the leaf keeps; returns what it kept.
+    /// Replaces the leaf's value and returns the old one.
     pub(super) fn leaf_replace(&mut self, leaf: Handle, slot: Slot) -> Slot {
         let bytes = self.get_mut(leaf);
         let old = read(bytes);
@@ -74,7 +73,7 @@ impl Slabs {
         old
     }
 
-    /// Gives the leaf another text. Returns where it now is: another text may need another kind.
+    /// Replaces the leaf's label and returns its handle, which changes if the label needs a different kind.
     pub(super) fn leaf_move(&mut self, leaf: Handle, text: &[u8]) -> Handle {
         if kind_for(text.len()) == leaf.kind() {
             self.text_replace(leaf, text);
@@ -85,13 +84,13 @@ impl Slabs {
         self.leaf_new(text, slot)
     }
 
-    /// Gives the leaf's memory back.
+    /// Frees the leaf and its overflow pieces.
     pub(super) fn leaf_free(&mut self, leaf: Handle) {
         self.text_clear(leaf);
         self.give(leaf);
     }
 
-    /// Count and sum of what is below, whatever the handle leads to.
+    /// Key count and Merkle hash for a node, leaf or null handle.
     pub(super) fn summary(&self, handle: Handle) -> Summary {
         match handle.kind() {
             kind if kind.is_inner() => self.node_summary(handle),

@@ -1,21 +1,21 @@
-//! The trie of one partition: the directory of its keys in order, and at the same time its tree of sums.
+//! A partition's trie, which is both its ordered key index and its Merkle tree.
 //!
-//! A radix trie: an inner node stands only where keys part (path compression), a leaf keeps only the bytes of its key that no
-//! node above spells. A prefix is a sub-tree, and every inner node carries the count of the keys below it and the sum of their
-//! hashes, so that two replicas find what differs by walking down where the sums differ. Its shape depends on its contents
-//! alone: the same keys give the same nodes, in whatever order they came and whatever was deleted in between.
+//! This is a radix trie with path compression: inner nodes exist only where keys diverge, and a leaf stores only its key's
+//! remaining suffix. Each inner node carries the number of keys below it and the sum of their hashes (its Merkle hash), so two
+//! replicas find their differences by descending where these differ. The shape is canonical: it depends only on the current keys,
+//! not on the order of inserts and deletes.
 //!
-//! | file | what is in it |
+//! | Module | Contents |
 //! |---|---|
-//! | `handle`, `slab` | memory: 8 KiB chunks of equal slots, and the 32-bit handles that name a slot; no pointers, so a chunk is its own image |
-//! | `text`, `leaf`, `node` | what lies in a slot, byte by byte |
-//! | `insert`, `remove` | changes, each along one path |
-//! | `scan` | walking in order, from any key on |
-//! | `nibbles`, `compare` | walking down 16-way, for anti-entropy |
-//! | `check` | recomputes everything |
-//! | `image` | the chunks as a checkpoint keeps them, and a trie made of them again |
+//! | `handle`, `slab` | 8 KiB chunks of equal-sized slots and 32-bit handles; with no pointers, chunks serialize as is |
+//! | `text`, `leaf`, `node` | byte layouts of labels, leaves and inner nodes |
+//! | `insert`, `remove` | updates, each along a single path |
+//! | `scan` | ordered iteration from any key |
+//! | `nibbles`, `compare` | 16-way descent for anti-entropy |
+//! | `check` | invariant checks |
+//! | `image` | serialization for checkpoints |
 //!
-//! No walk recurses: a key of 4,096 bytes may pass 4,096 nodes.
+//! All traversals are iterative, since a 4,096-byte key can be 4,096 nodes deep.
 
 mod check;
 mod compare;
@@ -43,42 +43,42 @@ pub(in crate::storage) use image::TrieInMaking;
 pub use nibbles::Nibbles;
 pub use scan::Scan;
 
-/// Longest path kept between two changes, in nodes: longer ones are rare and would stay in memory for nothing.
+/// Largest scratch path retained between updates, in nodes. Longer paths are rare and would waste memory.
 const PATH_KEPT_MAX: usize = 64;
-/// Longest text kept between two changes (bytes).
+/// Largest scratch label buffer retained between updates, in bytes.
 const TEXT_KEPT_MAX: usize = 256;
 
-/// What the trie keeps for a key: its newest dot, its hash, and where its record lies. 24 bytes in memory.
+/// The 24-byte value stored per key: its newest dot, its hash and its record's location.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Slot {
-    /// Keyed, full-avalanche hash of the key, its live dots and the CRC of its value: what is summed. A weaker hash would let two
-    /// differences cancel out.
+    /// Keyed, full-avalanche hash of the key, its live dots and its value's CRC. Merkle hashes are sums of these, so a weaker hash
+    /// would let two differences cancel out.
     pub hash: u64,
     /// Segment of the log that holds the record.
     pub segment: u32,
-    /// Where in the segment, in units of 8 bytes.
+    /// Offset in the segment, in units of 8 bytes.
     pub offset: u32,
-    /// The dot's number.
+    /// The dot's sequence number within its generation.
     pub count: u32,
-    /// The dot's actor and start, as the partition's alias for them.
+    /// Alias for the dot's actor and generation.
     pub author: u16,
     /// Size class of the read that fetches the record.
     pub class: u8,
-    /// Free for the owner of the trie; the trie does not look at them.
+    /// Caller-defined flags, opaque to the trie.
     pub flags: u8,
 }
 
-/// How many keys there are, and the sum of their hashes modulo 2^64: equal for equal contents.
+/// Key count and Merkle hash of a set of keys. Equal contents give equal summaries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
-    /// Number of keys. It is compared too: hashes may sum to anything.
+    /// Number of keys. Compared along with the hash, since sums can collide.
     pub count: u64,
     /// Sum of the keys' hashes modulo 2^64.
     pub sum: u64,
 }
 
 impl Summary {
-    /// That of both together. They must not share a key.
+    /// Combines the summaries of two disjoint key sets.
     #[must_use]
     pub fn and(self, other: Summary) -> Summary {
         Summary { count: self.count + other.count, sum: self.sum.wrapping_add(other.sum) }
@@ -90,15 +90,15 @@ impl Summary {
 pub struct Trie {
     root: Handle,
     slabs: Slabs,
-    /// The way down of a change: nodes, and the byte by which each was left. Kept so that a change allocates nothing.
+    /// Scratch buffer for an update's path: each node and the edge taken. Reused to avoid allocation.
     path: Vec<(Handle, u8)>,
-    /// A text being rewritten; kept for the same reason.
+    /// Scratch buffer for rewriting labels.
     text: Vec<u8>,
-    /// How often nodes have come, gone or moved: a [`Place`] from before the last time means nothing any more.
+    /// Incremented on every structural change, invalidating each existing [`Place`].
     shape: u32,
 }
 
-/// Where a key was found: its leaf, and the nodes above it. It holds until another key comes or goes, whatever is kept for the keys meanwhile.
+/// A cached lookup: a key's leaf and its ancestors. Survives value updates, but not the insertion or removal of any key.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     shape: u32,
@@ -107,7 +107,7 @@ pub struct Place {
     depth: u8,
 }
 
-/// A leaf with more nodes above it has no [`Place`]: such are rare, and keys lead to them as ever.
+/// Maximum depth of a [`Place`]. Deeper leaves are rare and are looked up by key.
 const ABOVE_MAX: usize = 8;
 
 impl Trie {
@@ -117,18 +117,18 @@ impl Trie {
         Trie { root: Handle::NULL, slabs: Slabs::new(), path: Vec::new(), text: Vec::new(), shape: 0 }
     }
 
-    /// Takes the place of another trie: no [`Place`] of that one holds here.
+    /// Prepares this trie to replace `other`, invalidating every [`Place`] obtained from `other`.
     pub fn succeed(&mut self, other: &Trie) {
         self.shape = other.shape.wrapping_add(1);
     }
 
-    /// What is kept for the key.
+    /// Returns the key's value.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Slot> {
         self.look_up(key).map(|(slot, _)| slot)
     }
 
-    /// The same, and where that is.
+    /// Returns the key's value and, unless the leaf is too deep, its [`Place`].
     #[inline]
     pub fn look_up(&self, key: &[u8]) -> Option<(Slot, Option<Place>)> {
         let mut walk = self.walk_to(key);
@@ -136,20 +136,20 @@ impl Trie {
         walk.end()
     }
 
-    /// What is kept at a place, if it still holds.
+    /// Returns the value at `place`, or `None` if the place is stale.
     #[inline]
     pub fn at(&self, place: &Place) -> Option<Slot> {
         (place.shape == self.shape).then(|| self.slabs.leaf_slot(place.leaf))
     }
 
-    /// Asks for what a walk begins with.
+    /// Prefetches the root handle and the chunk table pointer into the CPU cache.
     #[inline]
     pub fn fetch(&self) {
         fetch(&self.root);
         self.slabs.fetch();
     }
 
-    /// The way down to a key, to be gone step by step.
+    /// Starts a lookup that the caller advances one node at a time.
     #[inline]
     pub fn walk_to<'t>(&'t self, key: &'t [u8]) -> Walk<'t> {
         Walk {
@@ -168,34 +168,32 @@ impl Trie {
         self.slabs.summary(self.root).count
     }
 
-    /// Whether there is no key.
+    /// True if the trie has no keys.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.root.is_null()
     }
 
-    /// The sum of all keys' hashes, modulo 2^64.
+    /// The root Merkle hash: the sum of all key hashes modulo 2^64.
     #[must_use]
     pub fn sum(&self) -> u64 {
         self.slabs.summary(self.root).sum
     }
 
-    /// Count and sum of all keys that begin with `prefix`.
+    /// Count and Merkle hash of the keys that begin with `prefix`.
     #[must_use]
     pub fn summary(&self, prefix: &[u8]) -> Summary {
         self.locate(prefix).map(|(handle, _)| self.slabs.summary(handle)).unwrap_or_default()
     }
 
-    /// All memory taken, in bytes: the slabs with their unused slots, the tables, this struct. What the allocator adds to each
-    /// chunk of 8 KiB is not in it.
+    /// Memory use in bytes, including unused slots, tables and this struct, but excluding allocator overhead.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let kept = self.path.capacity() * size_of::<(Handle, u8)>() + self.text.capacity();
         size_of::<Trie>() + self.slabs.bytes() + kept
     }
 
-    /// The sub-tree of all keys that begin with `prefix`: the topmost node or leaf of it, and how many bytes of that one's text
-    /// the prefix spells.
+    /// Returns the root of the subtree under `prefix`, and how many bytes of its label the prefix consumes.
     fn locate(&self, prefix: &[u8]) -> Option<(Handle, usize)> {
         let mut handle = self.root;
         let mut rest = prefix;
@@ -213,7 +211,7 @@ impl Trie {
         None
     }
 
-    /// Lets what leads to the end of `path` lead to `handle`.
+    /// Points the last edge of `path`, or the root if `path` is empty, at `handle`.
     fn lead_to(&mut self, path: &[(Handle, u8)], handle: Handle) {
         match path.last() {
             Some((node, byte)) => self.slabs.node_replace(*node, *byte, handle),
@@ -221,7 +219,7 @@ impl Trie {
         }
     }
 
-    /// Keeps the path and the text for the next change, unless they have grown large.
+    /// Retains the scratch buffers for the next update, unless they have grown large.
     fn keep(&mut self, mut path: Vec<(Handle, u8)>, mut text: Vec<u8>) {
         path.clear();
         text.clear();
@@ -230,22 +228,22 @@ impl Trie {
     }
 }
 
-/// A walk from the root to where a key is, if it is there.
+/// A lookup in progress.
 #[derive(Clone, Copy)]
 pub struct Walk<'t> {
     trie: &'t Trie,
     handle: Handle,
-    /// What is left of the key.
+    /// The unmatched suffix of the key.
     rest: &'t [u8],
-    /// The nodes that have been passed, as far as there is room for them, and how many.
+    /// The first `ABOVE_MAX` nodes visited; `depth` counts beyond that.
     above: [Handle; ABOVE_MAX],
     depth: u8,
-    /// It has not looked at where it stands.
+    /// The current node has not been read yet.
     is_new_here: bool,
 }
 
 impl Walk<'_> {
-    /// Asks for what says where the next node lies.
+    /// Prefetches the next node's chunk table entry.
     #[inline(always)]
     fn fetch_way(&self) {
         if self.is_new_here {
@@ -253,7 +251,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Asks for what the next step will need of the next node.
+    /// Prefetches the parts of the node that the next step reads.
     #[inline(always)]
     fn fetch_node(&self) {
         if !self.is_new_here {
@@ -261,7 +259,7 @@ impl Walk<'_> {
         }
         let node = self.trie.slabs.get(self.handle);
         match self.rest.first() {
-            // It takes many lines of the processor's caches. Most have no text.
+            // This kind spans many cache lines. Assume an empty label, the usual case, and fetch only the header and child.
             Some(byte) if self.handle.kind() == Kind::NODE256 => {
                 [0, node::place_in_256(*byte)].into_iter().for_each(|at| fetch(&node[at]))
             }
@@ -269,7 +267,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Asks for the text of the node, if it lies elsewhere: that of the first node, which all keys of a partition begin with, mostly does.
+    /// Prefetches an out-of-line label. The root, which holds the prefix common to all keys, usually has one.
     #[inline]
     fn fetch_text(&self) {
         if self.handle.kind().is_inner() {
@@ -277,7 +275,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Goes one node further. False at the end.
+    /// Descends one node. Returns false when the lookup has finished.
     #[inline(always)]
     pub fn step(&mut self) -> bool {
         self.is_new_here = false;
@@ -303,7 +301,7 @@ impl Walk<'_> {
         self.is_new_here
     }
 
-    /// What is kept for the key, and where. Requires: the walk has come to its end.
+    /// Returns the key's value and place. Call only after `step` has returned false.
     #[inline(always)]
     pub fn end(&self) -> Option<(Slot, Option<Place>)> {
         if self.handle.is_null() {
@@ -317,11 +315,11 @@ impl Walk<'_> {
     }
 }
 
-/// So many keys are looked for side by side, where there are many.
+/// Number of lookups to interleave in bulk operations.
 pub const LOOKED_FOR: usize = 32;
 
-/// Goes these ways to their ends side by side: each node is only asked for before any of them is read, so that the memory is waited for by all of them
-/// together, and not once for each node of each (Chen et al., "Improving Hash Join Performance through Prefetching", 2004).
+/// Runs the lookups to completion with group prefetching: all nodes of a level are prefetched before any is read, so their cache
+/// misses overlap (Chen et al., "Improving Hash Join Performance through Prefetching", 2004).
 pub fn go_together(walks: &mut [Walk<'_>]) {
     walks.iter().for_each(Walk::fetch_way);
     walks.iter().for_each(Walk::fetch_node);

@@ -1,25 +1,24 @@
-//! Prefixes in half bytes: the steps of a walk down 16-way, whatever the nodes of either trie look like.
+//! Nibble prefixes, which address subtrees in the 16-way Merkle descent independently of either trie's shape.
 
 use std::fmt;
 
-/// A sequence of half bytes, the high half of each byte first: a prefix of keys.
+/// A key prefix as a sequence of nibbles, high nibble first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Nibbles {
     /// Whole bytes.
     bytes: Vec<u8>,
-    /// The high half of one more byte.
+    /// The trailing nibble, if the length is odd.
     half: Option<u8>,
 }
 
 impl Nibbles {
-    /// Whole bytes.
+    /// A prefix of whole bytes.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Nibbles {
         Nibbles { bytes: bytes.to_vec(), half: None }
     }
 
-    /// The half bytes of `bytes`, the last one's low half left out if `odd`. None if that is impossible, or not in its only form
-    /// (the half left out is 0): as it comes from another peer.
+    /// Decodes the wire form; if `odd`, the last low nibble is padding. Returns `None` if that padding is missing or nonzero.
     #[must_use]
     pub fn from_parts(bytes: &[u8], odd: bool) -> Option<Nibbles> {
         if !odd {
@@ -29,7 +28,7 @@ impl Nibbles {
         (last & 15 == 0).then(|| Nibbles { bytes: whole.to_vec(), half: Some(last >> 4) })
     }
 
-    /// The bytes, the last one's low half 0 if it is left out, and whether it is: as it goes to another peer.
+    /// Returns the wire form: the zero-padded bytes, and whether the nibble count is odd.
     #[must_use]
     pub fn to_parts(&self) -> (Vec<u8>, bool) {
         let mut bytes = self.bytes.clone();
@@ -37,7 +36,7 @@ impl Nibbles {
         (bytes, self.half.is_some())
     }
 
-    /// Adds a half byte. Requires: it is below 16.
+    /// Appends a nibble. Panics unless it is below 16.
     pub fn push(&mut self, nibble: u8) {
         assert!(nibble < 16, "a half byte is below 16, not {nibble}");
         match self.half.take() {
@@ -46,7 +45,7 @@ impl Nibbles {
         }
     }
 
-    /// This one and a half byte more. Requires: it is below 16.
+    /// Returns a copy with `nibble` appended. Panics unless it is below 16.
     #[must_use]
     pub fn with(&self, nibble: u8) -> Nibbles {
         let mut longer = self.clone();
@@ -54,19 +53,19 @@ impl Nibbles {
         longer
     }
 
-    /// Number of half bytes.
+    /// Number of nibbles.
     #[must_use]
     pub fn len(&self) -> usize {
         2 * self.bytes.len() + usize::from(self.half.is_some())
     }
 
-    /// Whether there is none.
+    /// True for the empty prefix.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Whether the key begins with it.
+    /// True if `key` starts with this prefix.
     #[must_use]
     pub fn begins(&self, key: &[u8]) -> bool {
         match key.strip_prefix(&self.bytes[..]) {
@@ -75,12 +74,12 @@ impl Nibbles {
         }
     }
 
-    /// The whole bytes, and the high half of one more.
+    /// The whole bytes and the trailing nibble.
     pub(super) fn parts(&self) -> (&[u8], Option<u8>) {
         (&self.bytes, self.half)
     }
 
-    /// What two keys have in common at their beginnings.
+    /// The longest common prefix of two keys.
     pub(super) fn common(a: &[u8], b: &[u8]) -> Nibbles {
         let whole = a.iter().zip(b).take_while(|(a, b)| a == b).count();
         let half = match (a.get(whole), b.get(whole)) {

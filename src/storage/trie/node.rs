@@ -1,4 +1,4 @@
-//! Inner nodes: where keys part.
+//! Inner nodes, where keys diverge.
 //!
 //! ```text
 //!           0 sum u64 | 8 count u32 | 12 own u32 | 16 children u8 | 17 prefix (length, 10 bytes) | 28 …
@@ -7,16 +7,17 @@
 //! Map32…128 28 bitmap 256 bits | 60 ranks [u8; 4] | 64 handles [u32; 32, 64 or 128], by rank
 //! Node256   28 handles [u32; 256], by byte
 //! ```
-//! `count` and `sum` are those of all keys below. `own` is the leaf of the key that ends here, so that a key may be a prefix of
-//! another. Bytes and handles are in order. `ranks` is the number of bits set before each 64-bit word of the map.
+//! `count` and `sum` (the Merkle hash) summarize the subtree. `own` is the leaf of the key that ends at this node, which allows one
+//! key to be a prefix of another. Children are sorted by byte. `ranks` holds the number of bits set before each 64-bit word of the
+//! bitmap.
 //!
-//! The kind is always the smallest in which the children fit, also after a delete: the shape is a function of the contents alone.
+//! A node always has the smallest kind that fits its children, even after a delete, which keeps the shape canonical.
 
 use super::Summary;
 use super::handle::{Handle, Kind};
 use super::slab::{Slabs, put_u32, put_u64, u32_at, u64_at};
 
-/// Where the prefix begins, and its bytes that fit in the node.
+/// Offset of the label, and its inline capacity.
 pub(super) const TEXT: usize = 17;
 pub(super) const TEXT_BYTES: usize = 10;
 
@@ -28,7 +29,7 @@ const BODY: usize = 28;
 const MAP_RANKS: usize = 60;
 const MAP_HANDLES: usize = 64;
 
-/// The kind of node for so many children.
+/// The smallest node kind that fits this many children.
 pub(super) fn kind_for(children: usize) -> Kind {
     match children {
         0..=4 => Kind::NODE4,
@@ -89,13 +90,13 @@ pub(super) fn each_child(kind: Kind, node: &[u8]) -> impl Iterator<Item = (u8, H
     })
 }
 
-/// Where in the node the handle of a byte's child lies, if there is one.
+/// Offset within the node of the child handle for `byte`, if there is one.
 #[inline(always)]
 fn place(kind: Kind, node: &[u8], byte: u8) -> Option<usize> {
     match kind {
         Kind::NODE4 => {
             let node: &[u8; Kind::NODE4.bytes()] = node.first_chunk()?;
-            // The zero byte of this word, if there is one, is where the bytes are equal; the lowest one found is never wrong.
+            // SWAR search: a matching byte XORs to zero. The lowest zero byte reported is never a false positive.
             let differing = u32_at(node, BODY) ^ (u32::from(byte) * 0x0101_0101);
             let zeros = differing.wrapping_sub(0x0101_0101) & !differing & 0x8080_8080;
             let index = zeros.trailing_zeros() as usize / 8;
@@ -103,7 +104,7 @@ fn place(kind: Kind, node: &[u8], byte: u8) -> Option<usize> {
         }
         Kind::NODE16 => {
             let node: &[u8; Kind::NODE16.bytes()] = node.first_chunk()?;
-            // As above, in two words: what the second one says counts if the first has none.
+            // The same search over two words; the second is used only if the first has no match.
             let zeros = |at| {
                 let differing = u64_at(node, at) ^ (u64::from(byte) * 0x0101_0101_0101_0101);
                 differing.wrapping_sub(0x0101_0101_0101_0101) & !differing & 0x8080_8080_8080_8080
@@ -122,19 +123,19 @@ fn place(kind: Kind, node: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// Where in a node of 256 the handle of a byte's child lies, whether there is one or not.
+/// Offset of the possibly null child handle for `byte` in a `NODE256`.
 #[inline(always)]
 pub(super) fn place_in_256(byte: u8) -> usize {
     BODY + 4 * usize::from(byte)
 }
 
-/// How many children there are. Requires: they are not none.
+/// Number of children. The node must have at least one.
 fn children(kind: Kind, node: &[u8]) -> usize {
-    // 256 does not fit the byte and stands there as 0.
+    // A count of 256 wraps to 0.
     if kind == Kind::NODE256 && node[CHILDREN] == 0 { 256 } else { usize::from(node[CHILDREN]) }
 }
 
-/// True if what stands in the node leads nowhere but to its children: as many as it says, in order, as many as its kind is for.
+/// True if the node's kind, child count, ordering and ranks are consistent.
 pub(super) fn is_sound(kind: Kind, node: &[u8]) -> bool {
     let count = children(kind, node);
     let fits = count > 0 && kind_for(count) == kind;
@@ -170,7 +171,7 @@ fn map_rank(node: &[u8], byte: u8) -> usize {
     usize::from(node[MAP_RANKS + word]) + before.count_ones() as usize
 }
 
-/// Adds a child. Requires: it fits, and the byte has none.
+/// Adds a child. The node must have spare capacity and no child for `byte`.
 fn add(kind: Kind, node: &mut [u8], byte: u8, child: Handle) {
     let count = usize::from(node[CHILDREN]);
     match kind {
@@ -191,13 +192,13 @@ fn add(kind: Kind, node: &mut [u8], byte: u8, child: Handle) {
     node[CHILDREN] = node[CHILDREN].wrapping_add(1);
 }
 
-/// Makes room in a list of handles and puts one there.
+/// Inserts a handle at `index`, shifting the later ones.
 fn open(node: &mut [u8], handles: usize, index: usize, count: usize, child: Handle) {
     node.copy_within(handles + 4 * index..handles + 4 * count, handles + 4 * index + 4);
     put_u32(node, handles + 4 * index, child.bits());
 }
 
-/// Takes a child out. Requires: the byte has one.
+/// Removes the child for `byte`, which must exist.
 fn take(kind: Kind, node: &mut [u8], byte: u8) {
     let at = place(kind, node, byte).expect("a child that is taken out was there");
     let count = usize::from(node[CHILDREN]);
@@ -220,7 +221,7 @@ fn take(kind: Kind, node: &mut [u8], byte: u8) {
 }
 
 impl Slabs {
-    /// A new node of two entries, with neither yet.
+    /// Allocates an empty node. The caller must add two entries.
     pub(super) fn node_new(&mut self, prefix: &[u8], summary: Summary) -> Handle {
         let node = self.take(Kind::NODE4);
         self.text_put(node, prefix);
@@ -228,7 +229,7 @@ impl Slabs {
         node
     }
 
-    /// Count and sum of what is below.
+    /// Key count and Merkle hash of the subtree.
     pub(super) fn node_summary(&self, node: Handle) -> Summary {
         let slot = self.get(node);
         Summary { count: u64::from(u32_at(slot, COUNT)), sum: u64_at(slot, SUM) }
@@ -241,7 +242,7 @@ impl Slabs {
         put_u64(slot, SUM, summary.sum);
     }
 
-    /// Changes count and sum, the sum modulo 2^64.
+    /// Adds deltas to the count and the Merkle hash; the hash wraps.
     #[inline]
     pub(super) fn node_adjust(&mut self, node: Handle, count: i32, sum: u64) {
         let slot = self.get_mut(node);
@@ -258,19 +259,19 @@ impl Slabs {
         put_u32(self.get_mut(node), OWN, leaf.bits());
     }
 
-    /// How many children there are. Requires: they are not none.
+    /// Number of children. The node must have at least one.
     pub(super) fn node_children(&self, node: Handle) -> usize {
         children(node.kind(), self.get(node))
     }
 
-    /// Lets the child of a byte be another one. Requires: the byte has one.
+    /// Replaces the child for `byte`, which must exist.
     pub(super) fn node_replace(&mut self, node: Handle, byte: u8, child: Handle) {
         let slot = self.get_mut(node);
         let at = place(node.kind(), slot, byte).expect("a child that is replaced was there");
         put_u32(slot, at, child.bits());
     }
 
-    /// Adds a child; returns where the node now is. Requires: the byte has none.
+    /// Adds a child for `byte`, which must have none. Returns the node's possibly changed handle.
     pub(super) fn node_add(&mut self, node: Handle, byte: u8, child: Handle) -> Handle {
         let count = usize::from(self.get(node)[CHILDREN]) + 1;
         let node = self.node_fit(node, kind_for(count));
@@ -278,14 +279,14 @@ impl Slabs {
         node
     }
 
-    /// Takes a child out; returns where the node now is. Requires: the byte has one, and it is not the last.
+    /// Removes the child for `byte`, which must exist and not be the only one. Returns the node's possibly changed handle.
     pub(super) fn node_take(&mut self, node: Handle, byte: u8) -> Handle {
         take(node.kind(), self.get_mut(node), byte);
         let count = usize::from(self.get(node)[CHILDREN]);
         self.node_fit(node, kind_for(count))
     }
 
-    /// Makes the node one of this kind; returns where it now is.
+    /// Converts the node to `kind` and returns its possibly changed handle.
     fn node_fit(&mut self, node: Handle, kind: Kind) -> Handle {
         if node.kind() == kind {
             return node;
@@ -302,7 +303,7 @@ impl Slabs {
         fitting
     }
 
-    /// Gives the node's memory back, but nothing that is below.
+    /// Frees the node and its label, but not its children.
     pub(super) fn node_free(&mut self, node: Handle) {
         self.text_clear(node);
         self.give(node);

@@ -1,10 +1,10 @@
-//! Removing: the leaf goes, and with it what no longer parts keys, so that the shape is as if the key had never been there.
+//! Removal. A node left with one entry is collapsed, so the shape is as if the key had never been inserted.
 
 use super::handle::Handle;
 use super::{Slot, Trie, node, text};
 
 impl Trie {
-    /// Forgets the key; returns what was kept for it.
+    /// Removes the key and returns its value.
     pub fn remove(&mut self, key: &[u8]) -> Option<Slot> {
         let mut path = std::mem::take(&mut self.path);
         let mut text = std::mem::take(&mut self.text);
@@ -24,7 +24,7 @@ impl Trie {
         removed
     }
 
-    /// The key's leaf, and the nodes above it.
+    /// Finds the key's leaf and records its ancestors in `path`.
     fn way_to(&self, key: &[u8], path: &mut Vec<(Handle, u8)>) -> Option<Handle> {
         let mut handle = self.root;
         let mut rest = key;
@@ -49,7 +49,7 @@ impl Trie {
         }
     }
 
-    /// Takes an entry out of a node, the child of a byte or its own leaf. A single entry that is left takes the node's place.
+    /// Removes the child for `byte`, or the node's own leaf if `None`. If one entry remains, it replaces the node.
     fn take_entry(&mut self, node: Handle, byte: Option<u8>, path: &[(Handle, u8)], text: &mut Vec<u8>) {
         let has_own = !self.slabs.node_own(node).is_null();
         let entries = self.slabs.node_children(node) + usize::from(has_own);
@@ -70,7 +70,7 @@ impl Trie {
         self.lead_to(path, left);
     }
 
-    /// The only child of a node beside that of `byte`; its own byte goes to the end of `text`.
+    /// Returns the only child other than the one for `byte`, and appends its edge byte to `text`.
     fn other_child(&self, node: Handle, byte: Option<u8>, text: &mut Vec<u8>) -> Handle {
         let mut children = node::each_child(node.kind(), self.slabs.get(node));
         let (other, child) = children.find(|(each, _)| Some(*each) != byte).expect("a node has at least two entries");

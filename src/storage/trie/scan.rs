@@ -1,4 +1,4 @@
-//! Scans: walking a trie in the order of its keys.
+//! Iteration in key order.
 
 use super::handle::Handle;
 use super::slab::Slabs;
@@ -6,15 +6,15 @@ use super::{Slot, Trie, node};
 use crate::fetch::fetch_bytes;
 use std::cmp::Ordering;
 
-/// The keys of a prefix in order. As an `Iterator` it hands out copies of the keys; `next_key` and `next_into` allocate nothing.
+/// An ordered scan of the keys under a prefix. The `Iterator` copies each key; `next_key` and `next_into` avoid that allocation.
 #[derive(Clone)]
 pub struct Scan<'trie> {
     trie: &'trie Trie,
-    /// The bytes from the root to where the scan stands.
+    /// The key bytes from the root to the current position.
     key: Vec<u8>,
-    /// The nodes from the scan's top to where it stands.
+    /// The nodes from the subtree's root to the current position.
     stack: Vec<Frame>,
-    /// A leaf that comes next; `key` is its key.
+    /// The next leaf to yield, or null; `key` is its key.
     leaf: Handle,
 }
 
@@ -22,20 +22,20 @@ pub struct Scan<'trie> {
 #[derive(Clone, Copy)]
 struct Frame {
     node: Handle,
-    /// Bytes of the key down to the end of this node's text.
+    /// Key length at the end of this node's label.
     key_bytes: u16,
-    /// What comes next: 0 the node's own leaf, 1 + b the first child for a byte of at least b, 257 nothing.
+    /// Cursor: 0 is the node's own leaf, 1 + b the first child with a byte of at least b, and 257 the end.
     next: u16,
-    /// The children for bytes below this one have been called up.
+    /// Children with a byte below this have been prefetched.
     called: u16,
 }
 
-/// So many children are called up at a time.
+/// Number of children prefetched at a time.
 const CALLED: usize = 16;
 
 impl Trie {
-    /// Walks the keys that begin with `prefix`, in order; with `after`, only those greater than it. Finding the place costs one
-    /// way down. `after` need not be in the trie, nor begin with the prefix.
+    /// Scans the keys that begin with `prefix` and are greater than `after`, in order. Seeking costs one descent. `after` need not
+    /// be in the trie or begin with the prefix.
     #[must_use]
     pub fn scan(&self, prefix: &[u8], after: Option<&[u8]>) -> Scan<'_> {
         let mut scan = Scan { trie: self, key: Vec::new(), stack: Vec::new(), leaf: Handle::NULL };
@@ -51,7 +51,7 @@ impl Trie {
 }
 
 impl Scan<'_> {
-    /// The next key and what is kept for it. The key is lent until the next call.
+    /// Returns the next key, borrowed until the next call, and its value.
     pub fn next_key(&mut self) -> Option<(&[u8], Slot)> {
         while self.leaf.is_null() {
             let frame = self.stack.last_mut()?;
@@ -80,7 +80,7 @@ impl Scan<'_> {
         Some((&self.key, self.trie.slabs.leaf_slot(leaf)))
     }
 
-    /// Like `next_key`, the key put into `key` in place of what was there.
+    /// Like `next_key`, but overwrites `key` with the key.
     pub fn next_into(&mut self, key: &mut Vec<u8>) -> Option<Slot> {
         let (next, slot) = self.next_key()?;
         key.clear();
@@ -88,7 +88,7 @@ impl Scan<'_> {
         Some(slot)
     }
 
-    /// Goes down to a node or leaf, all of whose keys are still to come. `key` ends just before its text.
+    /// Enters a subtree at its first key. `key` must end just before the label of `handle`.
     fn enter(&mut self, handle: Handle) {
         self.trie.slabs.text_append(handle, 0, &mut self.key);
         if handle.kind().is_leaf() {
@@ -98,7 +98,7 @@ impl Scan<'_> {
         }
     }
 
-    /// Goes down from `top` to just behind `after`. `key` ends just before the text of `top`, and `after` begins with `key`.
+    /// Seeks to the first key greater than `after`. `key` must end just before the label of `top` and be a prefix of `after`.
     fn seek(&mut self, top: Handle, after: &[u8]) {
         let slabs = &self.trie.slabs;
         let mut handle = top;
@@ -107,7 +107,7 @@ impl Scan<'_> {
             let common = slabs.text_common(handle, rest);
             if common < slabs.text_length(handle) {
                 let text = slabs.text_byte(handle, common);
-                // All below is greater than `after`, or nothing is.
+                // The label diverges from `after`, so the whole subtree sorts on one side of it.
                 if rest.get(common).is_none_or(|byte| text.cmp(byte) == Ordering::Greater) {
                     self.enter(handle);
                 }
@@ -130,8 +130,7 @@ impl Scan<'_> {
     }
 }
 
-/// Asks for the next children of a node, from that of a byte on. Memory brings them side by side, where the walk would wait for one after the other.
-/// Returns the byte up to which it has come.
+/// Prefetches the next children starting at byte `from`, so that their cache misses overlap. Returns the first byte not prefetched.
 fn call_up(slabs: &Slabs, node: Handle, from: u8) -> u16 {
     let (kind, bytes) = (node.kind(), slabs.get(node));
     let mut next = Some(from);

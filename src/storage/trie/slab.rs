@@ -1,42 +1,42 @@
-//! Slabs: the memory of one trie, as chunks of equal slots that handles address.
+//! A per-trie slab allocator: chunks of equal-sized slots, addressed by handles.
 //!
-//! Nodes are plain bytes, little-endian, at any alignment: the chunks are their own image, for a checkpoint to write as they
-//! stand. No allocation per node; a chunk whose last slot is freed goes back to the allocator at once.
+//! Nodes are unaligned little-endian bytes, so a checkpoint can write chunks as is. There is no per-node allocation, and a chunk is
+//! deallocated as soon as its last slot is freed.
 
 use super::handle::{CHUNKS_MAX, Handle, KINDS, Kind};
 use crate::fetch::fetch;
 
-/// No chunk: ends a list.
+/// Null chunk index; terminates a list.
 const NONE: u32 = u32::MAX;
-/// The first chunk of a kind begins with about this many bytes and doubles: thousands of small tries must stay small.
+/// Approximate initial size of a kind's first chunk, which grows by doubling. Keeps thousands of small tries cheap.
 const FIRST_CHUNK_BYTES: usize = 512;
 
-/// Chunks of all kinds in one table: a walk down looks up one table only.
+/// Chunks of all kinds share one table, so a lookup touches only that table.
 #[derive(Clone)]
 pub(super) struct Slabs {
     chunks: Vec<Box<[u8]>>,
-    /// Beside each chunk.
+    /// Metadata, parallel to `chunks`.
     notes: Vec<Note>,
     pools: [Pool; KINDS],
-    /// First of the table's unused places, linked by `Note::next`.
+    /// Head of the list of vacant table entries, linked by `Note::next`.
     vacant: u32,
-    /// Places in use.
+    /// Number of table entries in use.
     occupied: u32,
     /// Bytes of all chunks.
     chunk_bytes: usize,
 }
 
-/// What is known about one chunk.
+/// Per-chunk metadata.
 #[derive(Clone, Copy)]
 struct Note {
-    /// Neighbours in its pool's list of chunks with room.
+    /// Links in the pool's list of non-full chunks.
     previous: u32,
     next: u32,
     /// Slots in use.
     live: u16,
-    /// Slots from here on were never in use.
+    /// High-water mark: slots from this index on have never been used.
     fresh: u16,
-    /// First freed slot, + 1; the next one is in its first two bytes. 0: none.
+    /// Head of the free list as slot index + 1, or 0 if empty. A free slot's first two bytes link to the next.
     freed: u16,
     kind: Kind,
 }
@@ -44,9 +44,9 @@ struct Note {
 /// The chunks of one kind.
 #[derive(Clone, Copy)]
 struct Pool {
-    /// First chunk with room.
+    /// Head of the list of non-full chunks.
     roomy: u32,
-    /// The chunk that may still be doubled: only ever the pool's first.
+    /// The pool's first chunk, while it can still grow.
     young: u32,
     chunks: u32,
 }
@@ -57,7 +57,7 @@ impl Slabs {
         Slabs { chunks: Vec::new(), notes: Vec::new(), pools: [pool; KINDS], vacant: NONE, occupied: 0, chunk_bytes: 0 }
     }
 
-    /// The bytes of a slot. Requires: the handle is of this trie and in use.
+    /// The bytes of a slot. The handle must be a live handle of this trie.
     #[inline]
     pub(super) fn get(&self, handle: Handle) -> &[u8] {
         let bytes = handle.kind().bytes();
@@ -65,19 +65,19 @@ impl Slabs {
         &self.chunks[handle.chunk()][at..at + bytes]
     }
 
-    /// Asks for what says where the chunks lie.
+    /// Prefetches the chunk table pointer.
     #[inline]
     pub(super) fn fetch(&self) {
         fetch(&self.chunks);
     }
 
-    /// Asks for what says where a chunk lies. Requires: as for `get`.
+    /// Prefetches the handle's chunk table entry. Same precondition as `get`.
     #[inline]
     pub(super) fn fetch_way(&self, handle: Handle) {
         fetch(&self.chunks[handle.chunk()]);
     }
 
-    /// The bytes of a slot, to be changed. Requires: as for `get`.
+    /// Mutable version of `get`.
     #[inline]
     pub(super) fn get_mut(&mut self, handle: Handle) -> &mut [u8] {
         let bytes = handle.kind().bytes();
@@ -85,7 +85,7 @@ impl Slabs {
         &mut self.chunks[handle.chunk()][at..at + bytes]
     }
 
-    /// Takes a slot, all zeros.
+    /// Allocates a zeroed slot.
     pub(super) fn take(&mut self, kind: Kind) -> Handle {
         if self.pools[kind.index()].roomy == NONE {
             self.make_room(kind);
@@ -110,7 +110,7 @@ impl Slabs {
         handle
     }
 
-    /// Gives a slot back. Requires: nothing leads to it any more.
+    /// Frees a slot, which must be unreferenced.
     pub(super) fn give(&mut self, handle: Handle) {
         let (kind, chunk) = (handle.kind(), handle.chunk());
         let was_full = self.notes[chunk].live as usize == self.chunks[chunk].len() / kind.bytes();
@@ -128,7 +128,7 @@ impl Slabs {
         }
     }
 
-    /// All memory taken beyond the struct itself, unused slots included; the allocator's own overhead is not known here.
+    /// Heap use in bytes, including unused slots but excluding allocator overhead.
     pub(super) fn bytes(&self) -> usize {
         self.chunk_bytes + self.chunks.capacity() * size_of::<Box<[u8]>>() + self.notes.capacity() * size_of::<Note>()
     }
@@ -144,24 +144,24 @@ impl Slabs {
         live
     }
 
-    /// Places of the table of chunks, vacant ones among them.
+    /// Length of the chunk table, including vacant entries.
     pub(super) fn chunks(&self) -> usize {
         self.chunks.len()
     }
 
-    /// Of which kind a chunk is; none: there is none.
+    /// A chunk's kind; `None` if the entry is vacant or out of range.
     pub(super) fn kind(&self, chunk: usize) -> Option<Kind> {
         self.chunks.get(chunk).filter(|bytes| !bytes.is_empty()).map(|_| self.notes[chunk].kind)
     }
 
-    /// What an image has of a chunk: its kind, its slots, how many are in use and were ever in use, the first freed one, and its bytes.
+    /// A chunk's serialized fields: kind, slot capacity, `[live, fresh, freed]` and bytes.
     pub(super) fn chunk(&self, chunk: usize) -> Option<(Kind, u16, [u16; 3], &[u8])> {
         let (bytes, note) = (self.chunks.get(chunk)?, self.notes.get(chunk)?);
         let slots = (bytes.len() / note.kind.bytes().max(1)) as u16;
         (!bytes.is_empty()).then_some((note.kind, slots, [note.live, note.fresh, note.freed], bytes))
     }
 
-    /// Appends a chunk from an image; false if its kind has a young one already, and this is one, too. Requires: the counts fit one another.
+    /// Appends a chunk from a checkpoint; the counts must be consistent. Returns false for a second undersized chunk of one kind.
     pub(super) fn put_chunk(&mut self, kind: Kind, slots: u16, [live, fresh, freed]: [u16; 3], used: &[u8]) -> bool {
         let is_young = usize::from(slots) < kind.slots();
         let (pool, chunk) = (&mut self.pools[kind.index()], self.chunks.len());
@@ -186,14 +186,14 @@ impl Slabs {
         true
     }
 
-    /// Appends a place that holds no chunk.
+    /// Appends a vacant table entry.
     pub(super) fn put_vacant(&mut self) {
         self.notes.push(Note { previous: NONE, next: self.vacant, live: 0, fresh: 0, freed: 0, kind: Kind::PIECE });
         self.vacant = self.chunks.len() as u32;
         self.chunks.push(Box::default());
     }
 
-    /// Makes some chunk of the kind have room: doubles its young one, or adds one.
+    /// Adds free slots for `kind` by growing its first chunk or allocating another.
     fn make_room(&mut self, kind: Kind) {
         let pool = self.pools[kind.index()];
         let full = kind.slots() * kind.bytes();
@@ -240,7 +240,7 @@ impl Slabs {
         self.chunks.len() - 1
     }
 
-    /// Gives an empty chunk back to the allocator, and the whole table with the last one.
+    /// Deallocates an empty chunk, and the table too if it was the last.
     fn release(&mut self, kind: Kind, chunk: usize) {
         self.unlink(kind, chunk);
         let pool = &mut self.pools[kind.index()];
@@ -257,7 +257,7 @@ impl Slabs {
         }
     }
 
-    /// Puts a chunk at the head of its pool's list of chunks with room.
+    /// Pushes a chunk onto its pool's non-full list.
     fn link(&mut self, kind: Kind, chunk: usize) {
         let head = std::mem::replace(&mut self.pools[kind.index()].roomy, chunk as u32);
         self.notes[chunk].previous = NONE;
@@ -267,7 +267,7 @@ impl Slabs {
         }
     }
 
-    /// Takes a chunk out of that list.
+    /// Removes a chunk from its pool's non-full list.
     fn unlink(&mut self, kind: Kind, chunk: usize) {
         let Note { previous, next, .. } = self.notes[chunk];
         if next != NONE {
@@ -281,31 +281,27 @@ impl Slabs {
     }
 }
 
-/// The bytes at a place of a slot: one check of bounds for all of them.
+/// Reads `N` bytes at offset `at` without per-byte bounds checks.
 #[inline(always)]
 pub(super) fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     *bytes[at..].first_chunk().expect("a field lies within its slot")
 }
 
-/// Reads a number at a place of a slot.
 #[inline(always)]
 pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes_at(bytes, at))
 }
 
-/// Writes a number at a place of a slot.
 #[inline(always)]
 pub(super) fn put_u32(bytes: &mut [u8], at: usize, number: u32) {
     bytes[at..at + 4].copy_from_slice(&number.to_le_bytes());
 }
 
-/// Reads a number at a place of a slot.
 #[inline(always)]
 pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes_at(bytes, at))
 }
 
-/// Writes a number at a place of a slot.
 #[inline(always)]
 pub(super) fn put_u64(bytes: &mut [u8], at: usize, number: u64) {
     bytes[at..at + 8].copy_from_slice(&number.to_le_bytes());

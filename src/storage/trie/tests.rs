@@ -1,4 +1,4 @@
-//! The trie against a `BTreeMap`, and the laws that it promises.
+//! Property tests of the trie, with a `BTreeMap` as the model.
 
 use super::handle::Handle;
 use super::{Nibbles, Place, Slot, Summary, Trie, node};
@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 type Model = BTreeMap<Vec<u8>, Slot>;
 
-/// A sequence of numbers from a seed (splitmix64).
+/// A seeded RNG (splitmix64).
 struct Draw(u64);
 
 impl Draw {
@@ -39,23 +39,23 @@ impl Draw {
         }
     }
 
-    /// A key of one of several manners: which one, the caller says.
+    /// A random key from the distribution selected by `manner`.
     fn key(&mut self, manner: u64) -> Vec<u8> {
         match manner {
             // Few symbols: much sharing, keys that are prefixes of others, the empty key.
             0 => (0..self.below(10)).map(|_| b"ab"[self.below(2) as usize]).collect(),
-            // Any bytes, two of them: nodes of every size.
+            // One or two arbitrary bytes: nodes of every size.
             1 => (0..1 + self.below(2)).map(|_| self.next() as u8).collect(),
-            // Long shared texts, cut anywhere, with a tail.
+            // Long shared prefixes and suffixes of varying length.
             2 => {
                 let mut key = vec![b"xy"[self.below(2) as usize]; [5, 8, 20, 61, 62, 130, 4_000][self.below(7) as usize]];
                 key.extend((0..self.below(4)).map(|_| b"xy"[self.below(2) as usize]));
                 key.extend(vec![b'z'; [0, 1, 7, 8, 15, 16, 23, 24, 39, 40, 71, 72, 90][self.below(13) as usize]]);
                 key
             }
-            // Like names with numbers.
+            // Realistic keys with numeric ids.
             3 => format!("user:{:05}:{}", self.below(800), ["profile", "name", ""][self.below(3) as usize]).into_bytes(),
-            // The low bytes: fan-out grows and shrinks through every kind.
+            // One varying byte: the fan-out grows and shrinks through every node kind.
             _ => vec![b'k', self.below(256) as u8],
         }
     }
@@ -65,7 +65,7 @@ fn summary<'a>(slots: impl Iterator<Item = &'a Slot>) -> Summary {
     slots.fold(Summary::default(), |total, slot| total.and(Summary { count: 1, sum: slot.hash }))
 }
 
-/// The whole shape: every node with its kind, its text and its bytes, written out in order.
+/// Dumps the structure: every node's edge, kind, label and summary.
 fn shape(trie: &Trie) -> String {
     let mut written = String::new();
     let mut stack = vec![(String::new(), trie.root)];
@@ -92,7 +92,7 @@ fn built(model: &Model) -> Trie {
     trie
 }
 
-/// Laws over generated values: always the same ones.
+/// Runs a property test with a fixed seed.
 fn law<S: Strategy>(cases: u32, strategy: &S, test: impl Fn(S::Value) -> Result<(), TestCaseError>) {
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
@@ -118,7 +118,7 @@ fn slots() -> impl Strategy<Value = Slot> {
 }
 
 #[test]
-fn any_operations_give_what_an_ordered_map_gives() {
+fn random_operations_match_an_ordered_map() {
     for manner in 0..6 {
         let mut draw = Draw(manner);
         let (mut trie, mut model) = (Trie::new(), Model::new());
@@ -150,7 +150,7 @@ fn any_operations_give_what_an_ordered_map_gives() {
 }
 
 #[test]
-fn a_place_holds_until_another_key_comes_or_goes_and_never_leads_astray() {
+fn place_is_valid_until_a_key_is_inserted_or_removed() {
     let (mut held, mut outdated) = (0, 0);
     for manner in 0..6 {
         let mut draw = Draw(100 + manner);
@@ -192,7 +192,7 @@ fn a_place_holds_until_another_key_comes_or_goes_and_never_leads_astray() {
 }
 
 #[test]
-fn whatever_the_order_and_whatever_was_deleted_the_shape_is_the_same() {
+fn shape_is_independent_of_insert_and_delete_order() {
     let entries = prop::collection::btree_map(keys(), slots(), 0..60);
     let cases = (entries, vec((keys(), slots()), 0..60), any::<u64>());
     law(400, &cases, |(model, others, seed)| {
@@ -218,11 +218,11 @@ fn whatever_the_order_and_whatever_was_deleted_the_shape_is_the_same() {
 }
 
 #[test]
-fn a_scan_is_the_range_of_an_ordered_map() {
+fn scan_matches_an_ordered_map_range() {
     let cases =
         (prop::collection::btree_map(keys(), slots(), 0..60), keys(), prop::option::of(keys()), any::<prop::sample::Index>());
     law(2_000, &cases, |(model, mut prefix, mut after, pick)| {
-        // Half of the time, places that exist.
+        // In about half the cases, derive the bounds from an existing key.
         if let Some(key) = model.keys().nth(pick.index(model.len().max(1))) {
             match pick.index(8) {
                 0..=2 => prefix = key[..pick.index(key.len() + 1)].to_vec(),
@@ -249,7 +249,7 @@ fn a_scan_is_the_range_of_an_ordered_map() {
 }
 
 #[test]
-fn the_sum_of_a_prefix_is_that_of_its_keys() {
+fn prefix_summary_matches_its_keys() {
     let cases = (prop::collection::btree_map(keys(), slots(), 0..60), keys());
     law(1_000, &cases, |(model, prefix)| {
         let trie = built(&model);
@@ -263,13 +263,13 @@ fn the_sum_of_a_prefix_is_that_of_its_keys() {
 }
 
 #[test]
-fn sixteen_children_and_the_prefix_itself_make_up_a_half_byte_prefix() {
+fn nibble_prefix_queries_match_the_model() {
     let cases = (prop::collection::btree_map(keys(), slots(), 1..60), any::<prop::sample::Index>(), any::<u64>());
     law(1_000, &cases, |(model, pick, seed)| {
         let trie = built(&model);
         let key = model.keys().nth(pick.index(model.len())).unwrap();
         let mut prefix = Nibbles::default();
-        // Down to a key, and astray from there on.
+        // Descend to an existing key, then continue with random nibbles.
         let astray = (0..4).map(|shift| (seed >> (4 * shift)) as u8 & 15);
         for nibble in key.iter().flat_map(|byte| [byte >> 4, byte & 15]).chain(astray) {
             let children = trie.children(&prefix);
@@ -300,7 +300,7 @@ fn sixteen_children_and_the_prefix_itself_make_up_a_half_byte_prefix() {
 }
 
 #[test]
-fn half_bytes_come_back_as_they_went() {
+fn nibbles_round_trip() {
     law(500, &(vec(0..16_u8, 0..9), vec(any::<u8>(), 0..5), any::<bool>()), |(nibbles, bytes, odd)| {
         let mut prefix = Nibbles::default();
         nibbles.iter().for_each(|nibble| prefix.push(*nibble));
@@ -317,7 +317,7 @@ fn half_bytes_come_back_as_they_went() {
 }
 
 #[test]
-fn a_chain_of_prefixes_of_the_longest_key_is_walked_without_recursion() {
+fn maximum_depth_is_handled_without_recursion() {
     let longest = vec![b'p'; crate::limits::KEY_BYTES_MAX];
     let mut draw = Draw(1);
     let mut trie = Trie::new();
@@ -340,7 +340,7 @@ fn a_chain_of_prefixes_of_the_longest_key_is_walked_without_recursion() {
 }
 
 #[test]
-fn memory_comes_back_when_all_is_deleted() {
+fn deleting_all_keys_frees_memory() {
     for manner in 0..5 {
         let mut draw = Draw(9);
         let mut trie = Trie::new();
@@ -361,7 +361,7 @@ fn memory_comes_back_when_all_is_deleted() {
 }
 
 #[test]
-fn a_partly_emptied_trie_gives_chunks_back_and_fills_the_holes_first() {
+fn partial_delete_frees_chunks_and_reuses_slots() {
     let mut draw = Draw(5);
     let mut trie = Trie::new();
     let keys: Vec<[u8; 8]> = (0..50_000_u64).map(|number| number.to_be_bytes()).collect();
@@ -376,7 +376,7 @@ fn a_partly_emptied_trie_gives_chunks_back_and_fills_the_holes_first() {
 }
 
 #[test]
-fn small_tries_stay_small_and_large_ones_take_at_most_fifty_bytes_a_key_beyond_the_key() {
+fn per_key_memory_overhead_is_bounded() {
     let mut draw = Draw(3);
     let mut trie = Trie::new();
     assert!(trie.bytes() < 400, "an empty trie takes {} bytes", trie.bytes());
@@ -391,7 +391,7 @@ fn small_tries_stay_small_and_large_ones_take_at_most_fifty_bytes_a_key_beyond_t
 }
 
 #[test]
-fn a_wrong_sum_is_noticed_by_the_check() {
+fn check_detects_wrong_summaries_and_leaked_slots() {
     let mut draw = Draw(2);
     let mut trie = Trie::new();
     for number in 0..300_u16 {
@@ -413,7 +413,7 @@ fn a_wrong_sum_is_noticed_by_the_check() {
     assert!(wrong.check().is_ok() && wrong.get(&[0, 7]).is_none(), "another text is another key, not a contradiction");
 }
 
-/// The trie that is made of the image of this one.
+/// Round-trips a trie through its checkpoint encoding.
 fn imaged(trie: &Trie) -> Trie {
     let mut out = bytes::BytesMut::new();
     (0..trie.chunks()).for_each(|chunk| trie.put_chunk(chunk, &mut out));
@@ -427,14 +427,14 @@ fn imaged(trie: &Trie) -> Trie {
 }
 
 #[test]
-fn the_image_of_a_trie_is_that_trie_and_goes_on_like_it() {
+fn serialized_trie_round_trips_and_stays_usable() {
     for manner in 0..5 {
         let mut draw = Draw(manner);
         let (mut trie, mut model) = (Trie::new(), Model::new());
         for round in 0..24 {
             for _ in 0..draw.below(400) {
                 let key = draw.key(manner);
-                // Rounds in which it grows, and rounds in which it shrinks: chunks come and go.
+                // Alternate growth and shrinkage, so that chunks are allocated and freed.
                 if draw.below(10) < [8, 2, 5][round % 3] {
                     let slot = draw.slot();
                     assert_eq!(trie.insert(&key, slot), model.insert(key, slot));

@@ -1,11 +1,11 @@
-//! Texts: the key bytes that a node holds itself, a prefix in an inner node, the rest of the key in a leaf.
+//! Labels (`text`): the key bytes stored in a node, a shared prefix in an inner node or the key's suffix in a leaf.
 //!
 //! ```text
 //! short: | length | bytes … |        long: | 255 | length u16 | handle u32 of the first piece |
 //! piece: | handle u32 of the next piece | 60 bytes |
 //! ```
-//! Short is what fits the node (10 bytes in inner nodes, as its kind says in leaves); long texts are rare enough that one size of
-//! piece will do.
+//! Short labels are inline: up to 10 bytes in an inner node, and as many as the kind allows in a leaf. Long labels use a chain of
+//! overflow pieces, and are rare enough that one piece size suffices.
 
 use super::handle::{Handle, Kind};
 use super::leaf;
@@ -13,32 +13,32 @@ use super::node;
 use super::slab::{Slabs, put_u32, u32_at};
 use crate::fetch::fetch_bytes;
 
-/// In place of the length: the text is long.
+/// Length byte that marks an out-of-line label.
 pub(super) const LONG: u8 = 255;
-/// Bytes of text in a piece.
+/// Label bytes per overflow piece.
 pub(super) const PIECE_TEXT_BYTES: usize = 60;
 
-/// Where in a slot the text begins (its length byte) and how many bytes of it fit there.
+/// Offset of the label's length byte, and the inline capacity.
 #[inline]
 pub(super) fn field(kind: Kind) -> (usize, usize) {
     if kind.is_inner() { (node::TEXT, node::TEXT_BYTES) } else { (leaf::TEXT, kind.bytes() - leaf::TEXT - 1) }
 }
 
-/// Where in a slot of this kind the text begins.
+/// Offset of the label's length byte.
 #[inline(always)]
 pub(super) fn place(kind: Kind) -> usize {
     if kind.is_inner() { node::TEXT } else { leaf::TEXT }
 }
 
 impl Slabs {
-    /// Bytes of the node's text.
+    /// Length of the node's label in bytes.
     pub(super) fn text_length(&self, handle: Handle) -> usize {
         let at = place(handle.kind());
         let slot = self.get(handle);
         if slot[at] == LONG { usize::from(u16::from_le_bytes([slot[at + 1], slot[at + 2]])) } else { usize::from(slot[at]) }
     }
 
-    /// How many bytes the node's text and `key` have in common at their beginnings.
+    /// Length of the common prefix of the node's label and `key`.
     pub(super) fn text_common(&self, handle: Handle, key: &[u8]) -> usize {
         let mut common = 0;
         for part in self.text_parts(handle) {
@@ -51,7 +51,7 @@ impl Slabs {
         common
     }
 
-    /// Appends the node's text, without its first `skip` bytes.
+    /// Appends the node's label, without its first `skip` bytes.
     pub(super) fn text_append(&self, handle: Handle, skip: usize, to: &mut Vec<u8>) {
         let mut skip = skip;
         for part in self.text_parts(handle) {
@@ -60,7 +60,7 @@ impl Slabs {
         }
     }
 
-    /// One byte of the node's text. Requires: `index` below its length.
+    /// One byte of the node's label. Panics if `index` is out of range.
     pub(super) fn text_byte(&self, handle: Handle, index: usize) -> u8 {
         let mut index = index;
         for part in self.text_parts(handle) {
@@ -72,7 +72,7 @@ impl Slabs {
         panic!("a text has no byte {index} beyond its end")
     }
 
-    /// What is left of `key` after the node's text; none if it does not begin with it. The step of every look-up.
+    /// Strips the node's label from the front of `key`; `None` on mismatch. Runs at every step of a lookup.
     #[inline(always)]
     pub(super) fn text_strip<'key>(&self, slot: &[u8], at: usize, key: &'key [u8]) -> Option<&'key [u8]> {
         let length = slot[at];
@@ -87,7 +87,7 @@ impl Slabs {
         self.text_strip_long(slot, at, key)
     }
 
-    /// Asks for the text of an inner node, if it is a long one. Requires: the handle leads to one.
+    /// Prefetches the first overflow piece, if any. `node` must be an inner node.
     #[inline]
     pub(super) fn fetch_text(&self, node: Handle) {
         let slot = self.get(node);
@@ -113,13 +113,13 @@ impl Slabs {
         Some(rest)
     }
 
-    /// Gives the node another text. Requires: in a leaf, its kind is the one that `leaf::kind_for` says.
+    /// Replaces the label. A leaf must already have the kind that `leaf::kind_for` returns for the new length.
     pub(super) fn text_replace(&mut self, handle: Handle, text: &[u8]) {
         self.text_clear(handle);
         self.text_put(handle, text);
     }
 
-    /// Gives a new node its text. Requires: it has none; for the rest as for `text_replace`.
+    /// Like `text_replace`, for a node that has no label yet.
     pub(super) fn text_put(&mut self, handle: Handle, text: &[u8]) {
         let (at, fits) = field(handle.kind());
         if text.len() <= fits {
@@ -143,7 +143,7 @@ impl Slabs {
         put_u32(slot, at + 3, next.bits());
     }
 
-    /// Gives the node an empty text. To be done before its slot is given back.
+    /// Clears the label and frees its overflow pieces. Call before freeing the node.
     pub(super) fn text_clear(&mut self, handle: Handle) {
         let at = place(handle.kind());
         let slot = self.get_mut(handle);
@@ -156,13 +156,13 @@ impl Slabs {
         }
     }
 
-    /// How many pieces the node's text takes.
+    /// Number of overflow pieces in the node's label.
     pub(super) fn text_pieces(&self, handle: Handle) -> u64 {
         let long = self.get(handle)[place(handle.kind())] == LONG;
         if long { self.text_length(handle).div_ceil(PIECE_TEXT_BYTES) as u64 } else { 0 }
     }
 
-    /// The text as it lies in memory.
+    /// Iterates over the label's contiguous fragments.
     fn text_parts(&self, handle: Handle) -> Parts<'_> {
         let at = place(handle.kind());
         let slot = self.get(handle);
@@ -178,7 +178,7 @@ impl Slabs {
     }
 }
 
-/// Whether two texts of one length are equal. Those of up to 16 bytes, most, are compared as two overlapping numbers: no call.
+/// Compares slices of equal length. Most labels are at most 16 bytes and compare as two overlapping words, avoiding a call.
 #[inline(always)]
 fn equal(a: &[u8], b: &[u8]) -> bool {
     match a.len() {
@@ -189,17 +189,17 @@ fn equal(a: &[u8], b: &[u8]) -> bool {
     }
 }
 
-/// The first and the last bytes of a text. Requires: it has so many.
+/// The first and last `N` bytes. Panics if `text` is shorter than `N`.
 #[inline(always)]
 fn ends<const N: usize>(text: &[u8]) -> [[u8; N]; 2] {
     [text.first_chunk(), text.last_chunk()].map(|chunk| *chunk.expect("the length has been looked at"))
 }
 
-/// The parts of a text, in order.
+/// The fragments of a label, in order.
 struct Parts<'trie> {
     slabs: &'trie Slabs,
     short: Option<&'trie [u8]>,
-    /// Bytes still to come from pieces.
+    /// Bytes remaining in overflow pieces.
     left: usize,
     piece: Handle,
 }
