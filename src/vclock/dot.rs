@@ -1,44 +1,43 @@
-//! Dots: the names of single writes.
+//! Dots: unique identifiers of writes.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::fmt;
 
-/// The random 64-bit id under which a member's store writes at present.
+/// The random 64-bit id under which a member's store currently writes.
 ///
-/// It can be replaced (a damaged store takes a new one); the member's own id cannot.
+/// Unlike the member id, it can change: a corrupt store takes a new actor.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Actor(pub u64);
 
-/// One write of one leaf: who wrote it, and which of that actor's writes it is.
+/// Identifies one write of one leaf.
 ///
-/// `counter` is `start << 32 | n`: the number of the actor's start, and a count from 1 within that start, kept for each
-/// partition apart. So a dot is unique within its partition for ever, whatever the disk forgot
-/// (re-using one was Riak's data loss of 2013 to 2017, riak_kv#679).
+/// `counter` is `generation << 32 | n`, where `n` counts from 1 per generation and partition. A dot is therefore never reused
+/// within its partition, even if the disk loses writes. Dot reuse caused data loss in Riak from 2013 to 2017 (riak_kv#679).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
-    /// The author.
+    /// The actor that issued the dot.
     pub actor: Actor,
-    /// Start number in the upper 32 bits, count within that start in the lower.
+    /// The generation in the upper 32 bits, and the sequence number within it in the lower 32.
     pub counter: u64,
 }
 
-/// The number of one start of a store. It only grows; it is durable before anything is written under it.
+/// A store's generation number. It increases at every startup and is durable before any write uses it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Start(pub u32);
 
 impl Start {
-    /// The counter just below the first dot of this start.
+    /// The counter just below this generation's first dot.
     pub fn base(self) -> u64 {
         u64::from(self.0) << 32
     }
 }
 
-/// A few dots: mostly one, which then takes no memory of its own.
+/// A list of dots that does not allocate in the usual case of one.
 pub type Dots = SmallVec<[Dot; 1]>;
 
 impl Dot {
-    /// The start in which this dot was issued.
+    /// The generation in which this dot was issued.
     pub fn start(self) -> Start {
         Start((self.counter >> 32) as u32)
     }

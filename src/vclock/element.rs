@@ -1,14 +1,14 @@
-//! Members of sets: any bytes, as names in a path, which are UTF-8.
+//! Encodes set members (arbitrary bytes) as path segments (UTF-8).
 //!
-//! A member that is UTF-8 is its own name. Any other is U+10FFFF, a code point that means nothing, and its bytes in hex; and so is one that
-//! begins with that code point itself. So each member has exactly one name, and gets its bytes back from it.
+//! A UTF-8 member is used as is. Any other member, or one that starts with the noncharacter U+10FFFF, becomes U+10FFFF followed by
+//! its bytes in hex. The encoding is unique and reversible.
 
 use bytes::Bytes;
 use std::fmt::Write;
 
 const MARK: char = '\u{10FFFF}';
 
-/// The name under which a member of a set stands in a path, one below that of the set.
+/// Encodes a set member as a path segment below the set's path.
 pub fn element_name(member: &[u8]) -> String {
     match std::str::from_utf8(member) {
         Ok(text) if !text.starts_with(MARK) => text.to_owned(),
@@ -21,7 +21,7 @@ pub fn element_name(member: &[u8]) -> String {
     }
 }
 
-/// The member that has this name. (A name that belongs to none stands for its own bytes.)
+/// Decodes a path segment to a set member. A segment with an invalid escape decodes to its own bytes.
 pub fn element_member(name: &str) -> Bytes {
     let hex = name.strip_prefix(MARK).filter(|hex| hex.len().is_multiple_of(2));
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
@@ -37,7 +37,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn every_member_has_a_name_of_its_own_and_comes_back_from_it() {
+    fn member_encoding_is_unique_and_round_trips() {
         let odd = [&b""[..], b"a.b", b"\xff\xfe", "\u{10FFFF}".as_bytes(), "\u{10FFFF}ff".as_bytes(), b"\0\x01", b"\xf4\x8f\xbf"];
         for member in odd {
             assert_eq!(element_member(&element_name(member)), member, "{member:?}");
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn any_name_stands_for_some_bytes() {
+    fn decoding_any_name_never_panics() {
         for name in ["\u{10FFFF}", "\u{10FFFF}f", "\u{10FFFF}zz", "\u{10FFFF}+1", "\u{10FFFF}é"] {
             let _ = element_member(name);
         }

@@ -1,4 +1,4 @@
-//! Entries: what a key holds, and how two of them become one.
+//! Entries: the replicated state of a key, and its merge function.
 
 use super::{Dot, Path, Seen, Timestamp};
 use crate::broken::{Rule, is_broken};
@@ -8,62 +8,63 @@ use smallvec::SmallVec;
 /// One written leaf of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Version {
-    /// The name of the write.
+    /// The write's unique id.
     pub dot: Dot,
-    /// Which leaf of the document; the empty path for a plain value.
+    /// The leaf's path in the document; empty for a plain value.
     pub path: Path,
-    /// How the bytes are to be understood.
+    /// The value's type.
     pub kind: Kind,
-    /// The value: raw bytes, JSON text, or what else `kind` says.
+    /// The value, encoded according to `kind`.
     pub value: Bytes,
-    /// Hybrid-logical time of the write. Only last-writer-wins answers look at it.
+    /// Hybrid logical time of the write; see [`Timestamp`].
     pub time: Timestamp,
-    /// When the version is hidden, in milliseconds since 1970; 0 for never.
+    /// Expiry time in Unix milliseconds; 0 for never.
     pub expiry_ms: u64,
 }
 
-/// What the bytes of a version are.
+/// The type of a version's value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub enum Kind {
     /// Opaque bytes.
     Bytes = 0,
-    /// A JSON string, number, `true`, `false` or `null`, as its JSON text; numbers as they were written.
+    /// A JSON string, number, `true`, `false` or `null`, as JSON text. Numbers are preserved verbatim.
     Scalar = 1,
-    /// A JSON array, whole, as its JSON text.
+    /// An entire JSON array, as JSON text.
     Array = 2,
     /// A JSON object without members; no bytes.
     EmptyMap = 3,
-    /// The amount of one increment, or of several that were folded: a little-endian `i64`. It has no expiry of its own.
+    /// A counter increment, or the compacted sum of several, as a little-endian `i64`. It has no expiry of its own.
     Amount = 4,
-    /// An element of a set; the element stands in the path.
+    /// A set element, encoded in the last path segment.
     Element = 5,
-    /// When the amounts at this path expire that were written before: no bytes, `Version::expiry_ms` says it. (Whoever gave amounts of others
-    /// new dots, with an expiry, would have them counted twice beside a fold, so their expiry stands beside them.)
+    /// A counter TTL, with no bytes: increments at this path written before `Version::expiry_ms` expire at that time. It is a
+    /// separate version because reissuing other actors' increments under new dots would double-count them after a concurrent
+    /// counter compaction.
     Term = 6,
-    /// Bytes of a content type: its length (1 byte, 1 to 127), the type in ASCII, and the bytes (see [`super::Typed`]).
+    /// Bytes with a content type: the type's length (1 byte, 1 to 127), the type in ASCII, then the data. See [`super::Typed`].
     Typed = 7,
 }
 
-/// Versions: mostly one, which then takes no memory of its own.
+/// A list of versions that does not allocate in the usual case of one.
 pub type Versions = SmallVec<[Version; 1]>;
 
-/// The state of a key: its live versions, and a context of dots of this key that have been seen here.
+/// The state of a key: its live versions and its causal context.
 ///
-/// A dot of a live version counts as seen whether or not the context lists it. So each dot is in one of three states,
-/// *unknown < live < gone*, and merging takes the greater one for each dot: commutative, associative and idempotent
-/// (optimised OR-sets, Bieniusa et al. 2012; dotted version vector sets, Almeida et al. 2014).
+/// A live version's dot counts as seen whether or not the context lists it. Each dot is thus in one of three states, *unknown <
+/// live < superseded*. Merging takes the maximum per dot, which is commutative, associative and idempotent (optimised OR-sets,
+/// Bieniusa et al. 2012; dotted version vector sets, Almeida et al. 2014).
 #[derive(Clone, Default, Debug)]
 pub struct Entry {
-    /// Sorted by path, then dot; no dot stands twice.
+    /// Sorted by path, then dot. Dots are unique.
     versions: Versions,
     /// Explicit context. May or may not list the dots of the live versions.
     context: Seen,
 }
 
 impl Entry {
-    /// An entry of these versions (in any order) and this explicit context.
-    /// Of two versions of one dot the greater one is kept (see `normalize`).
+    /// Creates an entry from versions in any order and an explicit context. If two versions share a dot, the greater is kept (see
+    /// `normalize`).
     pub fn new(versions: impl Into<Versions>, context: Seen) -> Entry {
         let mut versions = versions.into();
         normalize(&mut versions);
@@ -80,7 +81,7 @@ impl Entry {
         &self.context
     }
 
-    /// Takes the entry apart.
+    /// Returns the versions and the explicit context.
     pub fn into_parts(self) -> (Versions, Seen) {
         (self.versions, self.context)
     }
@@ -95,7 +96,7 @@ impl Entry {
         self.versions.iter().map(|version| version.dot)
     }
 
-    /// When a live version is hidden, in milliseconds since 1970; 0 for never.
+    /// A version's effective expiry in Unix milliseconds; 0 for never.
     pub fn expiry_of(&self, version: &Version) -> u64 {
         expiry_among(&self.versions, version)
     }
@@ -105,15 +106,16 @@ impl Entry {
         self.versions.iter().any(|version| version.dot == dot)
     }
 
-    /// True if this entry has seen the dot: it is live here, or gone.
+    /// True if the dot is live or superseded in this entry.
     pub fn has_seen(&self, dot: Dot) -> bool {
         self.context.contains(dot) || self.is_live(dot)
     }
 
-    /// Takes in another state of the same key: keeps a version that both hold, or that one holds and the other has not seen.
+    /// Merges another state of the same key. A version survives if both sides hold it, or one holds it and the other has not seen
+    /// it.
     pub fn merge(&mut self, mut other: Entry) {
         drop_gone(&mut self.versions, &other.context, &other.versions);
-        // What was just dropped here is not among theirs, so looking at what is left says the same of each of theirs.
+        // The versions just dropped are not in `other`, so dropping them first does not affect this step.
         if !is_broken(Rule::MergeKeeps) {
             drop_gone(&mut other.versions, &self.context, &self.versions);
         }
@@ -128,7 +130,7 @@ impl Entry {
         }
     }
 
-    /// The same with an entry that stays as it is. If both hold the same versions, as replicas mostly do, none is copied but for its value.
+    /// Like `merge`, but borrows `other`. Avoids cloning it in the common case that both sides have the same dots.
     pub fn merge_with(&mut self, other: &Entry) {
         let is_same = |(mine, theirs): (&Version, &Version)| mine.dot == theirs.dot && mine.path == theirs.path;
         if self.versions.len() != other.versions.len() || !self.versions.iter().zip(&other.versions).all(is_same) {
@@ -144,22 +146,22 @@ impl Entry {
         }
     }
 
-    /// Drops from the context what the partition clock has seen anyway.
+    /// Removes from the context the dots that the partition clock already contains.
     pub fn strip(&mut self, clock: &Seen) {
         self.context.subtract(clock);
     }
 
-    /// Completes the context from the partition clock: what a store that has lost nothing may say of its key.
+    /// Adds the partition clock to the context. Valid only for a store that has lost no data.
     pub fn fill(&mut self, clock: &Seen) {
         self.context.union_with(clock);
     }
 
-    /// What an owner does with an entry that arrives: merges it into the state of the key, with the context filled from the
-    /// partition clock; lets the clock see the arriving *live versions* (never the arriving context: rule `add_context`);
-    /// strips the context again. Returns the dots that the clock saw here for the first time and that are not live
-    /// afterwards: they are seen and gone, and must be written down as such.
+    /// Applies an incoming entry at an owner: merges it as if the local context were filled from the partition clock, adds the
+    /// incoming *live* dots to the clock (never the incoming context: mutant `add_context`), and strips the context again.
     ///
-    /// Requires: the clock has seen the dots of the live versions here, as the clock of a store always has.
+    /// Returns the dots that were new to the clock but already superseded. The caller must log them as seen.
+    ///
+    /// `clock` must contain this entry's live dots, as a store's clock always does.
     pub fn take(&mut self, mut incoming: Entry, clock: &mut Seen) -> Vec<Dot> {
         let mut new: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot)).collect();
         drop_gone(&mut incoming.versions, clock, &self.versions);
@@ -171,7 +173,7 @@ impl Entry {
         new
     }
 
-    /// Drops the versions that a context has seen, and returns their dots.
+    /// Supersedes the versions whose dots are in `context`, and returns those dots.
     pub fn cover(&mut self, context: &Seen) -> Vec<Dot> {
         let mut covered = Vec::new();
         self.versions.retain(|version| {
@@ -186,9 +188,10 @@ impl Entry {
     }
 }
 
-/// When a version is hidden that stands among these, which are sorted by path; 0 for never.
+/// The effective expiry of `version` among `versions`, which must be sorted by path. Unix milliseconds; 0 for never.
 ///
-/// An amount is hidden by the first term beside it that ends after the amount was written. What is counted after the end begins anew.
+/// An increment expires with the earliest counter TTL at its path that ends after it was written. Increments written after a TTL
+/// has ended count from zero again.
 pub fn expiry_among(versions: &[Version], version: &Version) -> u64 {
     match version.kind {
         Kind::Amount => term_of(versions, &version.path, version.time),
@@ -196,7 +199,7 @@ pub fn expiry_among(versions: &[Version], version: &Version) -> u64 {
     }
 }
 
-/// When an amount is hidden that is written at this path and time; 0 for never.
+/// The expiry of an increment written at this path and time, in Unix milliseconds; 0 for never.
 pub fn term_of(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
     let from = versions.partition_point(|other| other.path < *path);
     let beside = versions[from..].iter().take_while(|other| other.path == *path);
@@ -204,7 +207,7 @@ pub fn term_of(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
     terms.map(|term| term.expiry_ms).min().unwrap_or(0)
 }
 
-/// Two entries are equal if they say the same of every dot.
+/// Entries are equal if every dot has the same state in both.
 impl PartialEq for Entry {
     fn eq(&self, other: &Entry) -> bool {
         let whole = |entry: &Entry| {
@@ -219,17 +222,16 @@ impl PartialEq for Entry {
 impl Eq for Entry {}
 
 impl Version {
-    /// Where it stands among the versions of an entry and, for two versions of one dot, which of them is the greater.
+    /// Sort key within an entry, and tie-breaker between versions that share a dot.
     fn rank(&self) -> (&Path, Dot, Kind, &Bytes, Timestamp, u64) {
         (&self.path, self.dot, self.kind, &self.value, self.time, self.expiry_ms)
     }
 }
 
-/// The dots of some versions, to be asked for often: a document has 65,536 of them, so that looking along the row for each
-/// would take billions of steps.
+/// Membership tests on live dots. A document can have 65,536, so repeated linear searches would take billions of steps.
 struct Live<'a> {
     versions: &'a [Version],
-    /// Empty if there are so few versions that looking along the row is the quicker way.
+    /// Empty if there are so few versions that a linear search is faster.
     sorted: Vec<Dot>,
 }
 
@@ -251,7 +253,7 @@ impl Live<'_> {
     }
 }
 
-/// Drops the versions that `seen` has seen and that are not among `live`: there, they are gone.
+/// Drops the versions that the other side has superseded: those in `seen` but not in `live`.
 fn drop_gone(versions: &mut Versions, seen: &Seen, live: &[Version]) {
     if versions.is_empty() || seen.is_empty() {
         return;
@@ -260,13 +262,13 @@ fn drop_gone(versions: &mut Versions, seen: &Seen, live: &[Version]) {
     versions.retain(|version| !seen.contains(version.dot) || live.contains(version.dot));
 }
 
-/// Brings versions into their order, with one version for each dot. One dot, one value: two different ones, be it in their
-/// bytes or in their paths, are a bug or a broken disk, and the greater wins everywhere, so that merging stays a law.
+/// Sorts versions and keeps one per dot. Different values or paths for one dot imply a bug or corruption; the greater always wins
+/// so that replicas still converge.
 fn normalize(versions: &mut Versions) {
     if versions.len() < 2 {
         return;
     }
-    // Stable: two rows in order, one behind the other, are merged in one pass.
+    // The stable sort merges two sorted runs in one pass.
     versions.sort_by(|a, b| a.rank().cmp(&b.rank()));
     let mut dots: Vec<(Dot, usize)> = versions.iter().enumerate().map(|(at, version)| (version.dot, at)).collect();
     dots.sort_unstable();

@@ -1,17 +1,17 @@
-//! The hash of a key's live state, which the tries sum.
+//! The hash of a key's live state. The trie sums these into Merkle hashes.
 //!
-//! SipHash-1-3 and not a faster hash like xxh3 with a secret: clients choose keys, paths and values, and a trie *adds* hashes, so whoever
-//! could find out how an input moves the hash could make two different replicas look equal. SipHash is a pseudo-random function of its
-//! 128-bit key, which change 0 of the membership list carries and no client sees; one and three rounds are what hash
-//! tables with the same need settled on, where outputs stay hidden.
+//! Clients choose keys, paths and values, and the trie *adds* hashes, so anyone able to predict how input affects the hash could
+//! make different replicas look equal. That rules out faster hashes such as keyed xxh3. SipHash is a pseudo-random function under a
+//! 128-bit key, which is stored in membership change 0 and never shown to clients. The 1-3 variant is the usual choice for hash
+//! tables, whose outputs are likewise hidden.
 
 use super::{Dot, Entry, Kind, Version};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 
-/// The hash of the live state of a key: of the key, and for each live version in (path, dot) order its dot, kind, expiry, path and the
-/// CRC-32C of its value. Never of the context, nor of times (one dot, one time). 0 if nothing is live: such an entry adds nothing to
-/// a sum, so a finished deletion makes nothing look different.
+/// Hashes the key and, for each live version in (path, dot) order, its dot, kind, expiry, path and value CRC-32C. Excludes the
+/// context and timestamps (a dot determines its timestamp). Returns 0 if nothing is live, so a deleted key does not affect the
+/// Merkle hash.
 pub fn leaf_hash(key: &[u8], entry: &Entry, hash_key: &[u8; 16]) -> u64 {
     if entry.versions().is_empty() {
         return 0;
@@ -23,7 +23,7 @@ pub fn leaf_hash(key: &[u8], entry: &Entry, hash_key: &[u8; 16]) -> u64 {
     hasher.finish()
 }
 
-/// What `leaf_hash` says of the entry whose only version is this one, at the root path.
+/// Fast path of `leaf_hash` for an entry with a single version at the root path.
 pub fn plain_leaf_hash(key: &[u8], dot: Dot, kind: Kind, expiry_ms: u64, value: &[u8], hash_key: &[u8; 16]) -> u64 {
     let fixed = fixed(dot, kind, expiry_ms, 0, value);
     let mut whole = [0; 128];
@@ -33,14 +33,14 @@ pub fn plain_leaf_hash(key: &[u8], dot: Dot, kind: Kind, expiry_ms: u64, value: 
         hasher.write(&fixed);
         return hasher.finish();
     }
-    // Small keys, which most are, in one write.
+    // Most keys are short enough to hash in one call.
     whole[..8].copy_from_slice(&(key.len() as u64).to_le_bytes());
     whole[8..8 + key.len()].copy_from_slice(key);
     whole[8 + key.len()..bytes].copy_from_slice(&fixed);
     SipHasher13::new_with_key(hash_key).hash(&whole[..bytes])
 }
 
-/// Lengths stand before what they measure, so no two states feed the hash the same bytes.
+/// Variable-length fields are length-prefixed, so the hash input is unambiguous.
 fn begin(key: &[u8], hash_key: &[u8; 16]) -> SipHasher13 {
     let mut hasher = SipHasher13::new_with_key(hash_key);
     hasher.write(&(key.len() as u64).to_le_bytes());
@@ -53,14 +53,14 @@ fn add(hasher: &mut SipHasher13, dot: Dot, kind: Kind, expiry_ms: u64, path: &[u
     hasher.write(path);
 }
 
-/// All of a version that has a fixed size: one write, since many small ones cost more than the hashing.
+/// Packs a version's fixed-size fields for a single write; many small writes would cost more than the hashing.
 fn fixed(dot: Dot, kind: Kind, expiry_ms: u64, path_bytes: usize, value: &[u8]) -> [u8; 32] {
     let mut fixed = [0; 32];
     fixed[..8].copy_from_slice(&dot.actor.0.to_le_bytes());
     fixed[8..16].copy_from_slice(&dot.counter.to_le_bytes());
     fixed[16..24].copy_from_slice(&expiry_ms.to_le_bytes());
     fixed[24..28].copy_from_slice(&crc32c::crc32c(value).to_le_bytes());
-    // A path has at most 4,096 bytes: the kind fits above its length.
+    // A path has at most 4,096 bytes, so its length and the kind fit in one word.
     fixed[28..].copy_from_slice(&((path_bytes as u32) << 8 | kind as u32).to_le_bytes());
     fixed
 }
@@ -75,7 +75,7 @@ mod tests {
     const KEY: [u8; 16] = *b"0123456789abcdef";
 
     #[test]
-    fn the_short_way_for_a_plain_version_gives_the_same_hash() {
+    fn plain_fast_path_gives_the_same_hash() {
         check("plain hashes", 2_000, (version(Just(Path::ROOT)), any::<Vec<u8>>()), |(version, key)| {
             let Version { dot, kind, value, expiry_ms, .. } = version.clone();
             let entry = Entry::new(vec![version], Seen::new());
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_sees_every_part_of_the_live_state_and_nothing_of_the_context() {
+    fn hash_depends_on_live_state_but_not_context() {
         check("hashes", 2_000, (entry(), any::<prop::sample::Index>(), 0usize..8), |(entry, which, part)| {
             let hash = leaf_hash(b"key", &entry, &KEY);
             let (mut versions, _) = entry.clone().into_parts();
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bit_of_the_input_turns_half_of_the_hash() {
+    fn hash_has_full_avalanche() {
         let (mut turned, mut cases) = (0, 0);
         for counter in 0..200u64 {
             let hash = |counter, value: &[u8]| {

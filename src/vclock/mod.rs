@@ -1,4 +1,4 @@
-//! Dots, contexts, partition clocks, versions and siblings, documents: pure values.
+//! Value types for causality and data: dots, causal contexts, partition clocks, versions and documents.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 

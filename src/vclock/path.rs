@@ -1,51 +1,50 @@
 //! Paths of leaves inside a document.
 //!
-//! **Client's syntax.** Names joined with dots: `address.city`. In a name, `\.` is a dot and `\\` a backslash; the empty name,
-//! which JSON allows, is written `\e`, alone. The empty text is the root: the value as a whole. So every path has exactly one
-//! spelling, and what is left out by mistake (`a..b`, `a.`) is an error and not a path.
-//! Below an array, a name is an index: `tags.0`.
+//! Clients write a path as names joined with dots: `address.city`. Within a name, `\.` is a dot and `\\` a backslash. The empty
+//! name, which JSON allows, is a segment of just `\e`. The empty string is the root, meaning the whole value. Every path thus has
+//! one text form, and typos such as `a..b` or `a.` are errors. Below an array, a name is an index: `tags.0`.
 
 use crate::limits::{DOCUMENT_DEPTH_MAX, PATH_BYTES_MAX};
 use bytes::Bytes;
 use std::borrow::Cow;
 use std::fmt;
 
-/// The path of a leaf, encoded so that byte order is path order, parents stand before their children, and "starts with" is
-/// "lies below": each segment is escaped (0 becomes 1 1, 1 becomes 1 2) and ended with a 0.
+/// A leaf's path, in an order-preserving encoding: parents sort before their children, and a byte prefix is an ancestor. Each
+/// segment is escaped (0 becomes 1 1, 1 becomes 1 2) and terminated by 0.
 ///
-/// The empty path is the key's value as a whole. A path has at most `limits::DOCUMENT_DEPTH_MAX` segments, each of them UTF-8,
-/// and at most `limits::PATH_BYTES_MAX` encoded bytes.
+/// The empty path is the key's whole value. A path has at most `limits::DOCUMENT_DEPTH_MAX` UTF-8 segments and
+/// `limits::PATH_BYTES_MAX` encoded bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Path(Bytes);
 
-/// Why something is not a path.
+/// Why a path is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PathError {
-    /// A name between two dots, or before the first or after the last, is missing.
+    /// A leading, trailing or doubled dot.
     #[error("a name is missing at character {position} of the path; write \\e if you mean the empty name")]
     EmptySegment {
-        /// Where the name should begin, in characters, from 1.
+        /// 1-based character position of the missing name.
         position: usize,
     },
-    /// A backslash stands before something that it does not change.
+    /// An unknown or incomplete escape sequence.
     #[error("the backslash at character {position} of the path stands alone; write \\. for a dot, \\\\ for a backslash")]
     BadEscape {
-        /// Where the backslash stands, in characters, from 1.
+        /// 1-based character position of the backslash.
         position: usize,
     },
-    /// `\e` has company.
+    /// `\e` is not the whole segment.
     #[error("the \\e at character {position} of the path is the empty name and must stand alone between dots")]
     BadEmptyName {
-        /// Where the backslash stands, in characters, from 1.
+        /// 1-based character position of the backslash.
         position: usize,
     },
-    /// More segments than a document may be deep.
+    /// The path exceeds the document depth limit.
     #[error("the path has more than {DOCUMENT_DEPTH_MAX} segments")]
     TooDeep,
-    /// More bytes than a path may have.
+    /// The path exceeds the length limit.
     #[error("the path is longer than {PATH_BYTES_MAX} bytes")]
     TooLong,
-    /// Encoded bytes that no path encodes to.
+    /// The binary encoding is malformed.
     #[error("the bytes are not an encoded path")]
     BadEncoding,
 }
@@ -57,7 +56,7 @@ impl Path {
     /// The path of the whole value.
     pub const ROOT: Path = Path(Bytes::new());
 
-    /// Reads a path in the client's syntax.
+    /// Parses a path in the client syntax.
     pub fn parse(text: &str) -> Result<Path, PathError> {
         if text.is_empty() {
             return Ok(Path::ROOT);
@@ -92,14 +91,14 @@ impl Path {
         }
     }
 
-    /// The path of these names, one below the other.
+    /// Builds a path from unescaped names, outermost first.
     pub fn from_segments<S: AsRef<str>>(segments: impl IntoIterator<Item = S>) -> Result<Path, PathError> {
         let mut encoded = Vec::new();
         segments.into_iter().for_each(|segment| push_segment(&mut encoded, segment.as_ref()));
         Path::from_encoded(encoded.into())
     }
 
-    /// Takes the encoded form as it came from a peer or a disk, and checks it.
+    /// Validates an encoded path from a peer or disk.
     pub fn from_encoded(encoded: Bytes) -> Result<Path, PathError> {
         check_encoded(&encoded)?;
         Ok(Path(encoded))
@@ -120,17 +119,17 @@ impl Path {
         self.0.is_empty()
     }
 
-    /// True if `other` is this path or lies below it.
+    /// True if `other` is this path or a descendant.
     pub fn contains(&self, other: &Path) -> bool {
         other.0.starts_with(&self.0)
     }
 
-    /// How many names the path has; 0 for the root.
+    /// The number of segments; 0 for the root.
     pub fn depth(&self) -> usize {
         self.0.iter().filter(|byte| **byte == END).count()
     }
 
-    /// The names, from the top down, as they were before escaping.
+    /// The unescaped names, outermost first.
     pub fn segments(&self) -> impl Iterator<Item = Cow<'_, str>> {
         self.0.split_inclusive(|byte| *byte == END).map(|segment| segment_name(&segment[..segment.len() - 1]))
     }
@@ -140,19 +139,19 @@ impl Path {
         self.segments().skip(ancestor.depth()).collect()
     }
 
-    /// The path one name shorter; none for the root.
+    /// The parent path; `None` for the root.
     pub fn parent(&self) -> Option<Path> {
         let inner = self.0.len().checked_sub(1)?;
         let end = self.0[..inner].iter().rposition(|byte| *byte == END).map_or(0, |at| at + 1);
         Some(Path(self.0.slice(..end)))
     }
 
-    /// The paths above this one, from the root down; none for the root.
+    /// The proper ancestors, starting with the root.
     pub fn ancestors(&self) -> impl Iterator<Item = Path> {
         (0..self.0.len()).filter(|end| *end == 0 || self.0[end - 1] == END).map(|end| Path(self.0.slice(..end)))
     }
 
-    /// The path of a member of what lies here.
+    /// Returns this path extended by one segment. Fails if that exceeds the depth or length limit.
     pub fn push(&self, segment: &str) -> Result<Path, PathError> {
         let mut encoded = self.0.to_vec();
         push_segment(&mut encoded, segment);
@@ -204,7 +203,7 @@ pub(super) fn push_segment(encoded: &mut Vec<u8>, segment: &str) {
     encoded.push(END);
 }
 
-/// The name that an escaped segment, without its end, stands for.
+/// Unescapes a segment given without its terminator.
 pub(super) fn segment_name(escaped: &[u8]) -> Cow<'_, str> {
     if !escaped.contains(&ESCAPE) {
         return String::from_utf8_lossy(escaped);
@@ -219,7 +218,7 @@ pub(super) fn segment_name(escaped: &[u8]) -> Cow<'_, str> {
     Cow::Owned(String::from_utf8_lossy(&name).into_owned())
 }
 
-/// Checks that bytes are an encoded path. (Escapes are ASCII, so the names are UTF-8 exactly if the whole is.)
+/// Validates an encoded path. Escapes are ASCII, so one UTF-8 check covers all names.
 pub(super) fn check_encoded(encoded: &[u8]) -> Result<(), PathError> {
     if encoded.len() > PATH_BYTES_MAX {
         return Err(PathError::TooLong);
@@ -275,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_is_written_wrongly_is_refused_with_the_place() {
+    fn malformed_path_is_rejected_with_its_position() {
         use PathError::*;
         for (text, error) in [
             (".", EmptySegment { position: 1 }),
@@ -297,14 +296,14 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_no_path_encodes_to_are_refused() {
+    fn malformed_encoding_is_rejected() {
         for bad in [&b"a"[..], b"a\x01\0", b"a\x01\x03\0", b"a\x01", b"\xff\0", b"\0a"] {
             assert_eq!(Path::from_encoded(Bytes::copy_from_slice(bad)), Err(PathError::BadEncoding), "{bad:?}");
         }
     }
 
     #[test]
-    fn paths_come_back_from_text_and_bytes_and_sort_as_their_names_do() {
+    fn paths_round_trip_and_sort_by_segments() {
         let names = || proptest::collection::vec(name(), 0..6);
         check("paths", 4_000, (names(), names()), |(a, b)| {
             let (path_a, path_b) = (Path::from_segments(&a).unwrap(), Path::from_segments(&b).unwrap());
@@ -321,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_are_a_path_or_an_error_and_what_is_accepted_reads_back_the_same() {
+    fn accepted_encodings_are_canonical() {
         let bytes = proptest::collection::vec(prop_oneof![4 => 0u8..4, 1 => any::<u8>()], 0..12);
         check("encoded paths", 4_000, bytes, |bytes| {
             if let Ok(path) = Path::from_encoded(bytes.clone().into()) {

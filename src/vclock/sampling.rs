@@ -1,4 +1,4 @@
-//! What the property tests of this folder draw from: always the same cases.
+//! Deterministic generators for this module's property tests.
 
 use super::{Actor, Dot, Entry, Interval, Kind, Path, Seen, Timestamp, Version};
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};
 use std::cell::Cell;
 
-/// Runs a law on so many cases, the same ones each time, and says how many ran.
+/// Checks a property on `cases` inputs from a fixed seed, and prints how many ran.
 pub(super) fn check<S: Strategy>(what: &str, cases: u32, strategy: S, law: impl Fn(S::Value) -> Result<(), TestCaseError>) {
     let config = Config { cases, failure_persistence: None, max_shrink_iters: 4_000, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
@@ -22,7 +22,7 @@ pub(super) fn check<S: Strategy>(what: &str, cases: u32, strategy: S, law: impl 
     println!("{what}: {} cases", ran.get());
 }
 
-/// Names of members: few, so that documents meet, and every odd one that JSON allows.
+/// Member names: mostly from a small set so that documents overlap, plus JSON edge cases.
 pub(super) fn name() -> impl Strategy<Value = String> {
     prop_oneof![
         6 => prop::sample::select(vec!["a", "b", "c", "ab", "abc", "name"]).prop_map(str::to_owned),
@@ -37,7 +37,7 @@ pub(super) fn path() -> impl Strategy<Value = Path> {
     prop::collection::vec(name(), 0..5).prop_map(|names| Path::from_segments(names).unwrap())
 }
 
-/// Dots of few actors and starts, and now and then any.
+/// Dots from a few actors and generations, and occasionally arbitrary ones.
 pub(super) fn dot() -> impl Strategy<Value = Dot> {
     let usual = (1u64..4, 0u64..3, 1u64..200).prop_map(|(actor, start, n)| Dot {
         actor: Actor(actor * 0x1234_5678_9abc_def1),
@@ -47,7 +47,7 @@ pub(super) fn dot() -> impl Strategy<Value = Dot> {
     prop_oneof![9 => usual, 1 => odd]
 }
 
-/// Any set of dots, as contexts have it.
+/// An arbitrary dot set.
 pub(super) fn seen() -> impl Strategy<Value = Seen> {
     let run = (dot(), prop_oneof![3 => 0u64..5, 1 => any::<u64>()]);
     prop::collection::vec(run, 0..12).prop_map(|runs| {
@@ -59,7 +59,7 @@ pub(super) fn seen() -> impl Strategy<Value = Seen> {
     })
 }
 
-/// Any version. Its value need not be what its kind says.
+/// An arbitrary version. Its value need not be valid for its kind.
 pub(super) fn version(path: impl Strategy<Value = Path>) -> impl Strategy<Value = Version> {
     use Kind::*;
     let kind = prop::sample::select(vec![Bytes, Scalar, Array, EmptyMap, Amount, Element, Term, Typed]);
@@ -88,7 +88,7 @@ pub(super) fn entry() -> impl Strategy<Value = Entry> {
     prop_oneof![1 => plain, 3 => leaves]
 }
 
-/// Bytes that are wrong in an interesting way: valid ones with something done to them, or any.
+/// Mutated valid encodings, and occasionally random bytes.
 pub(super) fn mangled(valid: impl Strategy<Value = Bytes>) -> impl Strategy<Value = Vec<u8>> {
     #[derive(Clone, Debug)]
     enum Harm {

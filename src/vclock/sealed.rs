@@ -1,11 +1,11 @@
-//! Contexts as clients hold them: sealed, so that nobody but a peer of the cluster can have made them, and only for this key.
+//! Signed causal contexts for clients. Only a peer of the cluster can create one, and it is valid for a single key.
 //!
 //! ```text
-//! version: 1 = 1 | number of the cluster's key: 1 | context | live dots | MAC: 16
+//! version: 1 = 1 | signing key number: 1 | context | live dots | MAC: 16
 //! ```
-//! Both sets are written as `seen_codec` says. The MAC is SipHash-2-4-128 over version, number, the length of the key (4 bytes,
-//! little-endian), the key, and the two sets. A client that could make up a context could cover, and so delete, what it never saw, and
-//! could make a partition believe in dots that nobody has issued.
+//! Both dot sets use the `seen_codec` encoding. The MAC is SipHash-2-4-128 over the version, the signing key number, the data key's
+//! length (4 bytes, little-endian), the data key and both sets. With a forged context, a client could supersede versions it never
+//! read, or inject dots that were never issued.
 
 use super::seen_codec::spell_seen;
 use super::{PackError, Seen, decode_seen};
@@ -20,57 +20,57 @@ const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 2;
 const MAC_BYTES: usize = 16;
 
-/// The context of an answer.
+/// The causal context of a response.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Sealed {
-    /// The live dots that the answer showed: what a session has seen, and what a patch may replace.
+    /// The live dots in the response: the versions that a session has observed and a patch may supersede.
     pub live: Seen,
-    /// Everything that the answer covers, completed from the partition clock.
+    /// The full causal context, filled from the partition clock.
     pub context: Seen,
 }
 
-/// A key of the cluster for sealing.
+/// A cluster key for signing contexts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SealKey {
-    /// Its number; the next key has the next one.
+    /// The key's number, incremented on rotation.
     pub number: u8,
     /// The secret.
     pub secret: [u8; 16],
 }
 
-/// The keys that a peer accepts: the newest, with which it seals, and the one before, so that a change of keys breaks no client.
+/// The signing keys that a peer accepts. The previous key stays valid so that rotation does not break clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SealKeys {
-    /// The newest.
+    /// The key used for signing.
     pub newest: SealKey,
-    /// The one before, if there is one.
+    /// The previous key, used only for verification.
     pub previous: Option<SealKey>,
 }
 
-/// Why bytes are not a context that may be used. Nothing was done; the client has to read the key again.
+/// Why a context was rejected. The request had no effect; the client must read the key again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SealError {
-    /// They are cut off or damaged, or were never a context.
+    /// The context is truncated or malformed.
     #[error("the context is damaged or cut off; read the key again and use the context of that answer")]
     Damaged,
-    /// They were sealed with a key that the cluster does not accept any more, or another cluster's.
+    /// The signing key has been retired or belongs to another cluster.
     #[error(
         "the context was sealed with key {number}, which this cluster does not accept; read the key again and use the context of that answer"
     )]
     UnknownKey {
-        /// The number of the key.
+        /// The signing key's number.
         number: u8,
     },
-    /// The seal does not fit: it was made for another key of the store, by another cluster, or forged.
+    /// MAC mismatch: the context is for another data key, from another cluster, or forged.
     #[error("the context was not sealed for this key by this cluster; read the key again and use the context of that answer")]
     BadSeal,
-    /// It is larger than any context that is handed out.
+    /// The context exceeds the size limit.
     #[error("the context is larger than {CONTEXT_BYTES_MAX} bytes; read the key again and use the context of that answer")]
     TooLarge,
 }
 
 impl Sealed {
-    /// The context as a client gets it, for a key of the store. Never empty: empty bytes are no context.
+    /// Encodes and signs the context for `key`. The result is never empty, since empty bytes mean "no context".
     pub fn seal(&self, keys: &SealKeys, key: &[u8]) -> Bytes {
         let head = [VERSION, keys.newest.number];
         let mut signed = begin_signed(head, key);
@@ -80,7 +80,7 @@ impl Sealed {
         }
         let mac = mac(&signed, &keys.newest.secret);
         let body = &signed[begin..];
-        // Of exactly this size it becomes `Bytes` without another allocation.
+        // With exact capacity, the conversion to `Bytes` does not allocate.
         let mut out = Vec::with_capacity(HEAD_BYTES + body.len() + MAC_BYTES);
         out.extend_from_slice(&head);
         out.extend_from_slice(body);
@@ -88,7 +88,7 @@ impl Sealed {
         out.into()
     }
 
-    /// Opens a context that a client hands in with a key of the store.
+    /// Verifies and decodes a context that a client supplied for `key`.
     pub fn open(sealed: &[u8], keys: &SealKeys, key: &[u8]) -> Result<Sealed, SealError> {
         if sealed.len() > CONTEXT_BYTES_MAX {
             return Err(SealError::TooLarge);
@@ -103,7 +103,7 @@ impl Sealed {
         let mut signed = begin_signed([version, number], key);
         signed.extend_from_slice(body);
         let fits = is_same(&mac(&signed, &secret), mac_bytes);
-        // A context with a wrong seal is taken apart all the same, to tell what was cut off from what was made for something else.
+        // Decode even after a MAC mismatch, to distinguish a truncated context from one signed for something else.
         let parts = decode_both(&mut body);
         match (parts, fits) {
             (Ok(sealed), true) => Ok(sealed),
@@ -112,7 +112,7 @@ impl Sealed {
         }
     }
 
-    /// A sealed context as text for people and command lines: base64 for URLs (RFC 4648, section 5) without padding.
+    /// Encodes a signed context as unpadded base64url (RFC 4648, section 5).
     pub fn to_text(sealed: &[u8]) -> String {
         let mut text = String::with_capacity(sealed.len().div_ceil(3) * 4);
         for group in sealed.chunks(3) {
@@ -122,7 +122,7 @@ impl Sealed {
         text
     }
 
-    /// The sealed context of a text. It has not been opened: the seal is not looked at.
+    /// Decodes the text form without verifying the MAC.
     pub fn from_text(text: &str) -> Result<Bytes, SealError> {
         let mut sealed = Vec::with_capacity(text.len() / 4 * 3 + 2);
         for group in text.trim().as_bytes().chunks(4) {
@@ -158,7 +158,7 @@ fn decode_both(body: &mut &[u8]) -> Result<Sealed, PackError> {
     if body.is_empty() { Ok(Sealed { live, context }) } else { Err(PackError::Trailing) }
 }
 
-/// What the MAC is made of, in one piece, as each has a price of its own; the two sets follow.
+/// Starts the MAC input; the caller appends both dot sets. One buffer avoids the hasher's per-call overhead.
 fn begin_signed(head: [u8; HEAD_BYTES], key: &[u8]) -> SmallVec<[u8; 256]> {
     let mut signed = SmallVec::new();
     signed.extend_from_slice(&head);
@@ -173,7 +173,7 @@ fn mac(signed: &[u8], secret: &[u8; 16]) -> [u8; MAC_BYTES] {
     hasher.finish128().as_bytes()
 }
 
-/// Compares without stopping at the first difference: how long it takes says nothing of where that is.
+/// Constant-time comparison.
 fn is_same(a: &[u8; MAC_BYTES], b: &[u8; MAC_BYTES]) -> bool {
     std::hint::black_box(a.iter().zip(b).fold(0, |differences, (a, b)| differences | (a ^ b))) == 0
 }
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_opens_for_its_key_and_for_no_other_and_with_the_two_newest_keys_alone() {
+    fn context_verifies_only_for_its_data_key_and_the_last_two_signing_keys() {
         check("contexts", 2_000, (sealed(), any::<Vec<u8>>()), |(sealed, key)| {
             let bytes = sealed.seal(&KEYS, &key);
             prop_assert_eq!(Sealed::open(&bytes, &KEYS, &key), Ok(sealed.clone()));
@@ -213,15 +213,15 @@ mod tests {
     }
 
     #[test]
-    fn a_context_that_was_touched_anywhere_is_refused() {
+    fn tampered_context_is_rejected() {
         let valid = sealed().prop_map(|sealed| sealed.seal(&KEYS, b"key"));
         check("mangled contexts", 10_000, (mangled(valid), sealed()), |(bytes, other)| {
             if let Ok(opened) = Sealed::open(&bytes, &KEYS, b"key") {
-                // Two harms may have undone each other.
+                // Two mutations may have cancelled out.
                 prop_assert_eq!(opened.seal(&KEYS, b"key"), bytes);
             }
             let whole = other.seal(&KEYS, b"key");
-            // The seal of one context on another one.
+            // Attach one context's MAC to another.
             let more = Sealed { live: Seen::new(), context: [Dot { actor: Actor(1), counter: 1 }].into_iter().collect() };
             let foreign = more.seal(&KEYS, b"key");
             let swapped = [&foreign[..foreign.len() - MAC_BYTES], &whole[whole.len() - MAC_BYTES..]].concat();
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_errors_tell_damage_foreign_keys_and_forged_seals_apart() {
+    fn errors_distinguish_truncation_unknown_key_and_bad_mac() {
         let whole = Sealed::default().seal(&KEYS, b"key");
         assert_eq!(whole.len(), 20);
         assert_eq!(Sealed::open(b"", &KEYS, b"key"), Err(SealError::Damaged));
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_of_a_context_is_base64_for_urls() {
+    fn text_form_is_unpadded_base64url() {
         for (bytes, text) in
             [(&b""[..], ""), (b"f", "Zg"), (b"fo", "Zm8"), (b"foo", "Zm9v"), (b"foob", "Zm9vYg"), (b"\xfb\xff", "-_8")]
         {

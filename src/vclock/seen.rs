@@ -1,25 +1,24 @@
-//! Sets of dots as intervals: the shape of partition clocks and of contexts.
+//! Dot sets stored as intervals, used for partition clocks and causal contexts.
 
 use super::dot::{Actor, Dot};
 use crate::broken::{Rule, is_broken};
 use smallvec::SmallVec;
 
-/// A set of dots: sorted and disjoint intervals of counters, those of one actor beside each other; neighbours have grown together.
+/// A dot set: disjoint, non-adjacent counter intervals, sorted by actor and counter.
 ///
-/// A *partition clock* answers "seen?" for any dot of its partition. A *context* answers it for one key. Both have this
-/// shape because an actor that has forgotten earlier dots must not claim them: a plain version vector would
-/// (rule `vv_only`).
+/// A *partition clock* holds the dots seen in a partition, and a *causal context* those seen for one key. Both need intervals: a
+/// plain version vector would also claim an actor's earlier dots, which it may have lost (mutant `vv_only`).
 ///
-/// There is one way to write a set down, so that equal sets are equal values; what is read in another form is refused.
+/// The representation is canonical, so equal sets compare equal. Decoding rejects any other form.
 ///
-/// In a quiet cluster each of the few owners of a partition has one interval: then a set takes no memory of its own, and copying one, as every read
-/// and write does, is copying some bytes.
+/// In steady state each of a partition's few owners has one interval. The set is then stored inline, so the clone that every read
+/// and write makes does not allocate.
 #[derive(PartialEq, Eq, Default, Debug)]
 pub struct Seen {
     intervals: SmallVec<[Interval; 3]>,
 }
 
-/// Counters `first..=last` of an actor, both included.
+/// An actor's counters `first..=last`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Interval {
     /// The actor.
@@ -31,7 +30,7 @@ pub struct Interval {
 }
 
 impl Interval {
-    /// True if the dot is one of them.
+    /// True if the dot is in the interval.
     #[inline]
     pub fn contains(&self, dot: Dot) -> bool {
         self.actor == dot.actor && (self.first..=self.last).contains(&dot.counter)
@@ -57,7 +56,7 @@ impl Seen {
         self.intervals.is_empty()
     }
 
-    /// How many intervals it takes to write the set down.
+    /// The number of intervals.
     pub fn interval_count(&self) -> usize {
         self.intervals.len()
     }
@@ -81,7 +80,7 @@ impl Seen {
         &behind[..behind.partition_point(|interval| interval.actor == actor)]
     }
 
-    /// The dots one by one. For sets of live dots: a partition clock stands for billions.
+    /// Iterates over individual dots. Intended for sets of live dots; a partition clock can contain billions.
     pub fn dots(&self) -> impl Iterator<Item = Dot> {
         let of_interval = |interval: &Interval| {
             let actor = interval.actor;
@@ -96,34 +95,34 @@ impl Seen {
         self.last_from(dot).is_some_and(|interval| dot.counter <= interval.last)
     }
 
-    /// The place of the first interval that begins behind a dot.
+    /// The index of the first interval that starts after `dot`.
     #[inline]
     fn above(&self, dot: Dot) -> usize {
         self.intervals.partition_point(|interval| (interval.actor, interval.first) <= (dot.actor, dot.counter))
     }
 
-    /// Of the dot's actor, the last interval that does not begin behind the dot.
+    /// The last interval of the dot's actor that starts at or before `dot`.
     #[inline]
     fn last_from(&self, dot: Dot) -> Option<&Interval> {
         self.intervals[..self.above(dot)].last().filter(|interval| interval.actor == dot.actor)
     }
 
-    /// Adds one dot: as a dot, growing together only with its neighbours.
+    /// Adds exactly one dot, without implying earlier ones.
     #[inline(always)]
     pub fn insert(&mut self, dot: Dot) {
         let above = self.above(dot);
         let is_last = self.intervals.get(above).is_none_or(|next| next.actor != dot.actor);
         match self.intervals[..above].last_mut() {
-            // Mostly the next one of its actor.
+            // Fast path: the actor's next counter.
             Some(last) if is_last && last.actor == dot.actor && dot.counter.checked_sub(1) == Some(last.last) => last.last += 1,
             _ => self.insert_interval(Interval::from(dot)),
         }
     }
 
-    /// Adds all counters of an interval. Requires: `first <= last`.
+    /// Adds an interval. Panics if `first > last`.
     pub fn insert_interval(&mut self, new: Interval) {
         assert!(new.first <= new.last, "an interval runs upwards");
-        // Everything in `from..to` overlaps or touches the new interval and melts into it.
+        // Coalesce the `count` intervals starting at `from`, which overlap or adjoin the new one.
         let is_before = |old: &Interval| old.actor < new.actor || (old.actor == new.actor && is_apart(old, &new));
         let from = self.intervals.partition_point(is_before);
         let melts = |old: &&Interval| old.actor == new.actor && !is_apart(&new, old);
@@ -139,7 +138,7 @@ impl Seen {
         }
     }
 
-    /// Adds an interval behind all others. Requires: it lies behind them, and touches none.
+    /// Appends an interval, which must sort last and not adjoin its predecessor.
     #[inline]
     pub(super) fn append(&mut self, new: Interval) {
         self.intervals.push(new);
@@ -150,7 +149,7 @@ impl Seen {
         if self.is_empty() {
             self.clone_from(other);
         } else if other.intervals.len() <= FEW {
-            // A few dots into a long clock: in place.
+            // Insert a few intervals in place rather than re-sort a long clock.
             other.intervals.iter().for_each(|interval| self.insert_interval(*interval));
         } else {
             self.intervals.extend_from_slice(&other.intervals);
@@ -182,7 +181,7 @@ impl Seen {
     }
 }
 
-/// So many intervals are added one by one.
+/// `union_with` inserts up to this many intervals individually.
 const FEW: usize = 4;
 
 impl From<Dot> for Interval {
@@ -200,19 +199,19 @@ impl FromIterator<Dot> for Seen {
     }
 }
 
-/// True if an interval ends before another one of its actor begins, and does not touch it.
+/// True if `one` ends before `next` with a gap in between. Both must have the same actor.
 #[inline]
 fn is_apart(one: &Interval, next: &Interval) -> bool {
     let gap = if is_broken(Rule::SeenTouches) { 2 } else { 1 };
     one.last < next.first && next.first - one.last > gap
 }
 
-/// Sorts intervals and lets those that overlap or touch grow together.
+/// Sorts intervals and coalesces overlapping or adjacent ones.
 fn melt(intervals: &mut SmallVec<[Interval; 3]>) {
     if intervals.len() < 2 {
         return;
     }
-    // Stable: two rows in order, one behind the other, are merged in one pass.
+    // The stable sort merges two sorted runs in one pass.
     intervals.sort();
     intervals.dedup_by(|next, one| {
         let melts = next.actor == one.actor && !is_apart(one, next);
@@ -223,7 +222,7 @@ fn melt(intervals: &mut SmallVec<[Interval; 3]>) {
     });
 }
 
-/// Appends what is left of an interval without these holes, which are sorted and disjoint.
+/// Appends `interval` minus `holes` to `left`. `holes` must be sorted and disjoint.
 fn subtract_from(mut interval: Interval, holes: &[Interval], left: &mut SmallVec<[Interval; 3]>) {
     let start = holes.partition_point(|hole| (hole.actor, hole.last) < (interval.actor, interval.first));
     for hole in holes[start..].iter().take_while(|hole| hole.actor == interval.actor && hole.first <= interval.last) {

@@ -1,26 +1,26 @@
-//! Sets of dots as bytes.
+//! The binary encoding of dot sets.
 //!
 //! ```text
-//! actors: number
-//! per actor, in order:  id: 8 bytes, big-endian | intervals: number
-//!   per interval, in order:  first: number (of later ones: first - last of the one before - 2) | last - first: number
+//! actor count: varint
+//! per actor, in order:  id: 8 bytes, big-endian | interval count: varint
+//!   per interval, in order:  first: varint (later intervals: first - previous last - 2) | last - first: varint
 //! ```
-//! The empty set is one byte, 0. Each set has exactly one spelling.
+//! The empty set is a single zero byte. The encoding is canonical.
 
 use super::varint::{spell, take, take_array, take_count};
 use super::{Actor, Interval, PackError, Seen};
 
-/// The fewest bytes that an actor with its intervals takes: id, count, and two numbers.
+/// Minimum encoded size of an actor: id, count and one interval.
 const ACTOR_BYTES_MIN: usize = 11;
-/// The fewest bytes that an interval takes.
+/// Minimum encoded size of an interval.
 const INTERVAL_BYTES_MIN: usize = 2;
 
-/// Appends a set of dots.
+/// Appends an encoded dot set to `out`.
 pub fn encode_seen(seen: &Seen, out: &mut Vec<u8>) {
     spell_seen(seen, |piece| out.extend_from_slice(piece));
 }
 
-/// A set of dots in pieces, of which there is mostly one: whatever takes them has a price for each call.
+/// Encodes a dot set through a stack buffer, so that `put` and its per-call overhead usually run only once.
 pub(super) fn spell_seen(seen: &Seen, mut put: impl FnMut(&[u8])) {
     let mut piece = Piece { bytes: [0; PIECE_BYTES], used: 0 };
     piece.number(seen.runs().count() as u64);
@@ -42,7 +42,7 @@ struct Piece {
     used: usize,
 }
 
-/// Three actors with an interval each, and some room.
+/// Enough for three actors with one interval each.
 const PIECE_BYTES: usize = 128;
 const NUMBER_BYTES_MAX: usize = 10;
 
@@ -55,7 +55,7 @@ impl Piece {
         }
     }
 
-    /// The first `used` of some bytes.
+    /// Appends the first `used` bytes.
     #[inline]
     fn push<const N: usize>(&mut self, bytes: [u8; N], used: usize) {
         self.bytes[self.used..self.used + N].copy_from_slice(&bytes);
@@ -69,7 +69,7 @@ impl Piece {
     }
 }
 
-/// The two numbers of each interval of an actor.
+/// Yields the encoded (gap, length) pair of each of an actor's intervals.
 #[inline]
 fn each_pair(intervals: &[Interval], mut each: impl FnMut(u64, u64)) {
     let mut last = None;
@@ -79,15 +79,14 @@ fn each_pair(intervals: &[Interval], mut each: impl FnMut(u64, u64)) {
     }
 }
 
-/// Takes a set of dots from the front. Accepts only what `encode_seen` writes: actors and intervals in order, the latter apart
-/// by at least one counter.
+/// Decodes a dot set and advances `bytes`. Accepts only the canonical encoding: sorted actors, and sorted, non-adjacent intervals.
 pub fn decode_seen(bytes: &mut &[u8]) -> Result<Seen, PackError> {
     let mut seen = Seen::new();
     each_interval(bytes, |interval| seen.append(interval))?;
     Ok(seen)
 }
 
-/// The same for whoever needs no set of them: hands out the intervals in order.
+/// Like `decode_seen`, but passes the intervals to `each` instead of building a set.
 #[inline]
 pub(super) fn each_interval(bytes: &mut &[u8], mut each: impl FnMut(Interval)) -> Result<(), PackError> {
     let mut before: Option<Actor> = None;
@@ -125,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_of_dots_comes_back_and_leaves_what_follows_it() {
+    fn dot_set_round_trips_and_leaves_trailing_bytes() {
         check("sets of dots", 4_000, seen(), |seen| {
             let mut bytes = encoded(&seen);
             bytes.push(77);
@@ -137,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_accepted_has_no_other_spelling_and_anything_else_is_an_error() {
+    fn only_canonical_encodings_are_accepted() {
         let accepted = Cell::new(0u32);
         check("mangled sets of dots", 20_000, mangled(seen().prop_map(|seen| encoded(&seen).into())), |bytes| {
             let mut rest = bytes.as_slice();
@@ -152,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_that_claims_to_be_huge_is_refused_before_anything_is_allocated() {
+    fn oversized_counts_are_rejected_before_allocation() {
         assert_eq!(decode_seen(&mut &[0xff, 0xff, 0xff, 0x7f, 0, 0][..]), Err(PackError::Truncated));
         let one_actor = [&[1u8][..], &[0; 8], &[0xff, 0xff, 0x7f, 0]].concat();
         assert_eq!(decode_seen(&mut one_actor.as_slice()), Err(PackError::Truncated));

@@ -2,9 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A hybrid-logical timestamp: milliseconds since 1970 in the upper 48 bits, a logical count in the lower 16.
+/// A hybrid logical timestamp: Unix milliseconds in the upper 48 bits, a logical count in the lower 16.
 ///
-/// It orders writes for last-writer-wins answers alone. Causality and deletion never look at it.
+/// It orders concurrent writes, as in last-writer-wins reads, and relates increments to counter TTLs. Causality is tracked by dots
+/// alone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Timestamp(pub u64);
 
@@ -20,26 +21,26 @@ impl Timestamp {
     }
 }
 
-/// A store's hybrid-logical clock: never goes back, never runs further ahead of the wall clock than it was told to.
+/// A store's hybrid logical clock. It is monotonic, and follows remote timestamps only a bounded distance ahead of the wall clock.
 #[derive(Clone, Default, Debug)]
 pub struct HybridClock {
     last: Timestamp,
 }
 
 impl HybridClock {
-    /// A timestamp above every one issued or followed so far (until the 48 bits of milliseconds end, in the year 10889).
+    /// Issues a timestamp greater than all issued or followed so far. The 48 bits of milliseconds last until the year 10889.
     pub fn issue(&mut self, wall_ms: u64) -> Timestamp {
         self.last = self.next(wall_ms);
         self.last
     }
 
-    /// The one that would be issued now.
+    /// The timestamp that `issue` would return, without advancing the clock.
     pub fn next(&self, wall_ms: u64) -> Timestamp {
         Timestamp::from_wall_ms(wall_ms).max(Timestamp(self.last.0.saturating_add(1)))
     }
 
-    /// Takes note of another store's timestamp. Returns false, and does not follow it, if it is more than
-    /// `ahead_ms_max` ahead of our wall clock: one broken clock must not drag all others along.
+    /// Advances to a remote timestamp. Ignores it and returns false if it is more than `ahead_ms_max` ahead of `wall_ms`, so that
+    /// one faulty clock cannot skew the others.
     pub fn follow(&mut self, other: Timestamp, wall_ms: u64, ahead_ms_max: u64) -> bool {
         if other.wall_ms() > wall_ms.saturating_add(ahead_ms_max) {
             return false;

@@ -1,36 +1,36 @@
-//! Bytes of a content type, which belongs to them: whoever reads them is told what the writer has said that they are.
+//! Values that carry the content type supplied by their writer.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Bytes and their content type (RFC 9110, section 8.3), which is kept as the writer spelled it. Packed as they travel and as they are stored: the
-/// length of the content type (1 byte), the content type, and the bytes.
+/// Bytes with a content type (RFC 9110, section 8.3), which is preserved verbatim. Held in the wire and storage format: the type's
+/// length (1 byte), the type, then the data.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Typed(Bytes);
 
-/// Why something is no content type, or why bytes have none. Nothing was done.
+/// Why a content type or typed value was rejected. Nothing was written.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TypedError {
-    /// It is empty, or too long.
+    /// The content type is empty or too long.
     #[error("a content type has 1 to {CONTENT_TYPE_BYTES_MAX} bytes, and this one has {0}")]
     Length(usize),
-    /// It does not have the form of one.
+    /// The content type is malformed.
     #[error("`{0}` is no content type: that is type/subtype, such as image/png, or with parameters text/html; charset=utf-8")]
     Form(String),
-    /// The packed bytes end before their content type does.
+    /// The input ends inside the content type.
     #[error("the bytes end before their content type does")]
     Truncated,
 }
 
-/// Longest content type, in bytes: those that are registered have fewer than 100, and its length fits a byte with room for more.
+/// Maximum content type length in bytes. Registered types are under 100 bytes, and this leaves the length byte room to grow.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 127;
 
 impl Typed {
-    /// These bytes of this content type.
+    /// Creates a typed value. Fails if the content type is invalid.
     pub fn new(content_type: &str, bytes: &[u8]) -> Result<Typed, TypedError> {
         check(content_type.as_bytes())?;
-        // Of exactly this size it becomes `Bytes` without another allocation.
+        // With exact capacity, the conversion to `Bytes` does not allocate.
         let mut packed = Vec::with_capacity(1 + content_type.len() + bytes.len());
         packed.push(content_type.len() as u8);
         packed.extend(content_type.bytes());
@@ -38,7 +38,7 @@ impl Typed {
         Ok(Typed(packed.into()))
     }
 
-    /// Takes the packed form as it came from somebody else.
+    /// Validates untrusted packed bytes.
     pub fn from_packed(packed: Bytes) -> Result<Typed, TypedError> {
         let (length, rest) = packed.split_first().ok_or(TypedError::Truncated)?;
         match usize::from(*length) {
@@ -53,7 +53,7 @@ impl Typed {
         &self.0
     }
 
-    /// The content type: `type/subtype`, with parameters behind it if the writer gave some; visible ASCII and spaces.
+    /// The content type: `type/subtype` and any parameters, in visible ASCII and spaces.
     pub fn content_type(&self) -> &str {
         std::str::from_utf8(&self.0[1..self.begin()]).expect("it was checked when this was made")
     }
@@ -63,7 +63,7 @@ impl Typed {
         self.0.slice(self.begin()..)
     }
 
-    /// Where the bytes begin.
+    /// Offset of the data.
     fn begin(&self) -> usize {
         1 + usize::from(self.0[0])
     }
@@ -83,8 +83,8 @@ impl From<Typed> for Bytes {
     }
 }
 
-/// A content type is `type/subtype`, two tokens. Behind it may stand a semicolon and parameters, in which people write many things: they are
-/// visible ASCII and spaces here, and whoever reads them judges them. At the ends there are no spaces.
+/// Accepts `type/subtype` (two tokens), optionally followed by a semicolon and parameters, without leading or trailing spaces.
+/// Parameters vary widely in practice, so they only have to be visible ASCII and spaces.
 fn check(content_type: &[u8]) -> Result<(), TypedError> {
     if content_type.is_empty() || content_type.len() > CONTENT_TYPE_BYTES_MAX {
         return Err(TypedError::Length(content_type.len()));
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_come_back_with_their_content_type_as_it_was_said() {
+    fn typed_value_round_trips() {
         check("typed bytes", 1_000, (content_type(), any::<Vec<u8>>()), |(content_type, bytes)| {
             let typed = Typed::new(&content_type, &bytes).expect("a content type");
             let again = Typed::from_packed(typed.as_packed().clone()).expect("what was packed here");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn mangled_bytes_are_refused_or_have_a_content_type_that_can_be_sent() {
+    fn mutated_input_is_rejected_or_has_a_printable_content_type() {
         let valid = (content_type(), any::<Vec<u8>>()).prop_map(|(one, bytes)| Typed::new(&one, &bytes).unwrap().0);
         let refused = std::cell::Cell::new(0);
         check("mangled typed bytes", 10_000, mangled(valid), |bytes| {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_not_the_form_of_a_content_type_is_refused_and_the_odd_ones_that_people_send_are_kept() {
+    fn malformed_content_types_are_rejected_and_unusual_ones_accepted() {
         for kept in [
             "image/png",
             "Text/HTML;Charset=\"utf-8\"",

@@ -1,8 +1,8 @@
-//! Variable-length integers: seven bits a byte, the lowest first, the top bit on all bytes but the last.
+//! Unsigned LEB128 varints: seven bits per byte, least significant first, with the top bit set on all bytes but the last.
 
 use super::PackError;
 
-/// Appends a number: 1 to 10 bytes.
+/// Appends a varint of 1 to 10 bytes.
 #[inline]
 pub(super) fn put(out: &mut Vec<u8>, value: u64) {
     if value < 0x80 {
@@ -12,15 +12,15 @@ pub(super) fn put(out: &mut Vec<u8>, value: u64) {
     out.extend_from_slice(&spelled[..bytes]);
 }
 
-/// The spelling of a number, and how many bytes it has. Counters take nine: all of their bits are put into place at once.
+/// Returns the encoding and its length. Dot counters take nine bytes, so the bits are spread in parallel rather than in a loop.
 #[inline]
 pub(super) fn spell(value: u64) -> ([u8; 10], usize) {
     let bytes = bytes_of(value);
-    // 56 bits in two halves, those in two, those in two: seven in each byte.
+    // Halve the low 56 bits three times, leaving seven in each byte.
     let mut low = value & 0x0fff_ffff | (value & 0x00ff_ffff_f000_0000) << 4;
     low = low & 0x0000_3fff_0000_3fff | (low & 0x0fff_c000_0fff_c000) << 2;
     low = low & 0x007f_007f_007f_007f | (low & 0x3f80_3f80_3f80_3f80) << 1;
-    // A top bit on all bytes but the last.
+    // Set the continuation bits.
     low |= TOPS.checked_shr(64 - 8 * (bytes as u32 - 1).min(8)).unwrap_or(0);
     let mut spelled = [0; 10];
     spelled[..8].copy_from_slice(&low.to_le_bytes());
@@ -38,7 +38,7 @@ pub(super) fn bytes_of(value: u64) -> usize {
     (64 - (value | 1).leading_zeros()).div_ceil(7) as usize
 }
 
-/// Takes a number from the front. Only the shortest spelling is accepted.
+/// Decodes a varint and advances `bytes`. Rejects non-minimal encodings.
 #[inline]
 pub(super) fn take(bytes: &mut &[u8]) -> Result<u64, PackError> {
     match **bytes {
@@ -50,12 +50,12 @@ pub(super) fn take(bytes: &mut &[u8]) -> Result<u64, PackError> {
     }
 }
 
-/// Takes a number of more than one byte.
+/// Decodes a multi-byte varint.
 fn take_long(bytes: &mut &[u8]) -> Result<u64, PackError> {
     let mut padded = [0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 1];
     let spelled = match bytes.first_chunk() {
         Some(spelled) => spelled,
-        // Whatever does not end within these bytes ends behind them.
+        // A truncated varint runs into the padding and fails the length check below.
         None => {
             padded[..bytes.len()].copy_from_slice(bytes);
             &padded
@@ -66,7 +66,7 @@ fn take_long(bytes: &mut &[u8]) -> Result<u64, PackError> {
     Ok(value)
 }
 
-/// The number that begins these bytes, and how many of them it takes; none if there is a shorter spelling, or it is too large.
+/// Returns the value and its encoded length; `None` if it is non-minimal or overflows.
 #[inline]
 fn read(spelled: &[u8; 10]) -> Option<(u64, usize)> {
     let low = u64::from_le_bytes(*spelled.first_chunk()?);
@@ -84,7 +84,7 @@ fn read(spelled: &[u8; 10]) -> Option<(u64, usize)> {
     }
 }
 
-/// The lower seven bits of each byte, one behind the other.
+/// Concatenates the low seven bits of each byte.
 #[inline]
 fn gathered(low: u64) -> u64 {
     let pairs = low & 0x007f_007f_007f_007f | (low & 0x7f00_7f00_7f00_7f00) >> 1;
@@ -92,22 +92,22 @@ fn gathered(low: u64) -> u64 {
     fours & 0x0fff_ffff | (fours & 0x0fff_ffff_0000_0000) >> 4
 }
 
-/// Takes a count of things that each take at least `bytes_each` bytes of what follows: so that no allocation is greater
-/// than what was received.
+/// Decodes a count of items of at least `bytes_each` bytes. Rejects counts that the remaining input cannot hold, which bounds
+/// allocations by the input size.
 pub(super) fn take_count(bytes: &mut &[u8], bytes_each: usize) -> Result<usize, PackError> {
     let count = take(bytes)?;
     let most = bytes.len() / bytes_each;
     usize::try_from(count).ok().filter(|count| *count <= most).ok_or(PackError::Truncated)
 }
 
-/// Takes so many bytes from the front.
+/// Consumes `count` bytes.
 pub(super) fn take_bytes<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [u8], PackError> {
     let (taken, rest) = bytes.split_at_checked(count).ok_or(PackError::Truncated)?;
     *bytes = rest;
     Ok(taken)
 }
 
-/// Takes an array from the front.
+/// Consumes `N` bytes as an array.
 pub(super) fn take_array<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], PackError> {
     let (taken, rest) = bytes.split_first_chunk().ok_or(PackError::Truncated)?;
     *bytes = rest;
@@ -121,7 +121,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn numbers_come_back_and_take_a_byte_for_every_seven_bits() {
+    fn varints_round_trip_at_seven_bits_per_byte() {
         let number = (any::<u64>(), 0u32..64).prop_map(|(number, shift)| number >> shift);
         check("numbers", 4_000, number, |number| {
             let mut out = Vec::new();
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_bytes_are_accepted_are_the_shortest_spelling() {
+    fn only_minimal_encodings_are_accepted() {
         let bytes = prop::collection::vec(prop_oneof![Just(0u8), Just(0x80), Just(0xff), any::<u8>()], 0..12);
         check("spellings of numbers", 8_000, bytes, |bytes| {
             let mut rest = bytes.as_slice();

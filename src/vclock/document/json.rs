@@ -1,29 +1,29 @@
-//! Reads JSON into the shape that documents need: objects as their members, everything else as its text.
+//! A JSON parser that splits objects into members and keeps all other values as text.
 //!
-//! Why not `serde_json::Value`: with `arbitrary_precision` it keeps numbers as they were written by way of a private object key, and takes an
-//! object of the user's that has that key for a number. What is inside strings is left to serde_json all the same.
+//! `serde_json::Value` is unsuitable: with `arbitrary_precision` it preserves numbers by way of a private object key, and mistakes
+//! a user's object with that key for a number. String escapes are still handled by serde_json.
 
 use super::DocumentError;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
 use bytes::Bytes;
 use std::ops::Range;
 
-/// A JSON value. The ranges lie in the texts beside it.
+/// A JSON value. Ranges index into `Parsed::texts`.
 #[derive(Debug)]
 pub(super) enum Json {
     /// A string, number, `true`, `false` or `null`.
     Scalar(Range<usize>),
-    /// An array, whole.
+    /// An entire array.
     Array(Range<usize>),
-    /// The members in the order of their names, each name once.
+    /// Members sorted by name, without duplicates.
     Object(Vec<(String, Json)>),
 }
 
-/// A JSON text that has been read.
+/// A parsed JSON text.
 #[derive(Debug)]
 pub(super) struct Parsed {
     pub(super) root: Json,
-    /// What scalars and arrays say, without white space.
+    /// The text of all scalars and arrays, without whitespace.
     pub(super) texts: Bytes,
 }
 
@@ -32,7 +32,7 @@ pub fn strip_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }
 
-/// Reads a JSON text that will stand below a path of this depth.
+/// Parses a JSON text to be stored at a path of the given depth.
 pub(super) fn parse(text: &[u8], depth: usize) -> Result<Parsed, DocumentError> {
     let text = strip_bom(text);
     if text.len() > DOCUMENT_BYTES_MAX {
@@ -53,14 +53,14 @@ pub(super) fn parse(text: &[u8], depth: usize) -> Result<Parsed, DocumentError> 
 struct Reader<'a> {
     text: &'a [u8],
     at: usize,
-    /// What has been read of scalars and arrays.
+    /// Output buffer for the text of scalars and arrays.
     texts: Vec<u8>,
-    /// Objects and arrays that are open.
+    /// Current nesting depth.
     depth: usize,
 }
 
 impl Reader<'_> {
-    /// The value that begins here. Recursion is bounded by the depth that documents may have.
+    /// Parses the next value. The document depth limit bounds the recursion.
     fn value(&mut self) -> Result<Json, DocumentError> {
         let begin = self.texts.len();
         match self.peek() {
@@ -83,7 +83,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Appends the value that begins here to the texts.
+    /// Appends the next value's normalized text to `texts`.
     fn text(&mut self) -> Result<(), DocumentError> {
         match self.peek() {
             Some(b'{') => self.object_text(),
@@ -134,7 +134,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reads an object; `member` is told each name in turn and reads the value.
+    /// Parses an object. `member` is called with each name and must consume the value.
     fn members(&mut self, mut member: impl FnMut(&mut Self, String) -> Result<(), DocumentError>) -> Result<(), DocumentError> {
         self.open()?;
         if self.peek() != Some(b'}') {
@@ -200,7 +200,7 @@ impl Reader<'_> {
         }
     }
 
-    /// `-`, then 0 or digits that do not begin with 0, then perhaps a fraction and an exponent.
+    /// Parses an optional `-`, an integer without leading zeros, and an optional fraction and exponent.
     fn number_text(&mut self) -> Result<(), DocumentError> {
         let begin = self.at;
         self.skip(|byte| byte == b'-', 1);
@@ -229,7 +229,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Passes over a string, and says where it lies with its quotes.
+    /// Consumes a string and returns its range, including the quotes.
     fn string_token(&mut self) -> Result<Range<usize>, DocumentError> {
         let begin = self.at;
         self.at += 1;
@@ -255,13 +255,13 @@ impl Reader<'_> {
             return Ok(String::from_utf8_lossy(inner).into_owned());
         }
         serde_json::from_slice(&self.text[token.clone()]).map_err(|error| {
-            // A string has no line breaks, so serde_json's column is a number of bytes in it.
+            // A string has no line breaks, so serde_json's column is a byte offset into it.
             self.at = (token.start + error.column()).saturating_sub(1).clamp(token.start, token.end);
             self.wrong("a wrong escape in a string")
         })
     }
 
-    /// Passes over at most so many bytes that are as wanted, and says over how many.
+    /// Consumes up to `most` matching bytes and returns their count.
     fn skip(&mut self, wanted: impl Fn(u8) -> bool, most: usize) -> usize {
         let count = self.text[self.at..].iter().take(most).take_while(|byte| wanted(**byte)).count();
         self.at += count;
@@ -272,7 +272,7 @@ impl Reader<'_> {
         self.text.get(self.at).copied()
     }
 
-    /// The next byte that is no white space.
+    /// Skips whitespace and returns the next byte without consuming it.
     fn peek(&mut self) -> Option<u8> {
         self.skip(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r'), usize::MAX);
         self.byte()
@@ -283,7 +283,7 @@ impl Reader<'_> {
         DocumentError::Syntax { what, line, column }
     }
 
-    /// Line and column of the place where we are, from 1; the column in characters.
+    /// The current line and column (in characters), both 1-based.
     fn place(&self) -> (usize, usize) {
         let before = &self.text[..self.at];
         let line = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
@@ -292,10 +292,10 @@ impl Reader<'_> {
     }
 }
 
-/// The members in the order of their names; of one name the last.
+/// Sorts members by name; the last duplicate wins.
 fn last_of_each_name<T>(mut members: Vec<(String, T)>) -> Vec<(String, T)> {
     members.sort_by(|a, b| a.0.cmp(&b.0));
-    // `dedup` keeps the first of its kind, and the sort was stable.
+    // The sort is stable and `dedup_by` keeps the first of each run, so reverse around it.
     members.reverse();
     members.dedup_by(|a, b| a.0 == b.0);
     members.reverse();

@@ -1,14 +1,14 @@
-//! The members of a set in an answer.
+//! Set members in a response.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Members of a set, in the order of their names, each once. Packed as they travel: of each its length (4 bytes, big-endian) and its bytes.
+/// The distinct members of a set, sorted by path segment, in wire format: a 4-byte big-endian length before each member.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Members(Bytes);
 
 impl Members {
-    /// These members.
+    /// Encodes the members in the order given.
     pub fn of<M: AsRef<[u8]>>(members: impl IntoIterator<Item = M>) -> Members {
         let mut packed = Vec::new();
         for member in members {
@@ -19,7 +19,7 @@ impl Members {
         Members(packed.into())
     }
 
-    /// Takes the packed form as it came from somebody else; none if it is broken.
+    /// Validates untrusted packed bytes; `None` if they are malformed.
     pub fn from_packed(packed: Bytes) -> Option<Members> {
         let mut rest = &packed[..];
         while !rest.is_empty() {
@@ -43,18 +43,18 @@ impl Members {
         })
     }
 
-    /// How many there are.
+    /// Counts the members, in linear time.
     pub fn len(&self) -> usize {
         self.iter().count()
     }
 
-    /// True if there are none.
+    /// True if there are no members.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// The first member of a packed form, and what stands behind it.
+/// Splits packed bytes into the first member and the rest.
 fn split(packed: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = packed.split_first_chunk::<4>()?;
     rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)
@@ -67,7 +67,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn members_come_back_from_their_packed_form_and_broken_forms_are_refused() {
+    fn members_round_trip_and_truncated_input_is_rejected() {
         check("members of a set", 1_000, any::<Vec<Vec<u8>>>(), |members| {
             let packed = Members::of(&members).as_packed().clone();
             let again = Members::from_packed(packed.clone()).expect("what was packed here");

@@ -1,5 +1,4 @@
-//! Changes of parts of a document: a value set at a path, a path removed, an RFC 7396 merge patch; and what each of them
-//! writes and replaces, given what the document holds.
+//! Partial document updates (set a path, delete a path, RFC 7396 merge patch), and the leaves that each writes and supersedes.
 
 use super::json::{self, Json};
 use super::{DocumentError, Growing, Leaf, leaves_from_json};
@@ -9,73 +8,73 @@ use crate::vclock::{Dot, Entry, Kind, Path, PathError, Version, element_name};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One step of a change. Steps count in their order.
+/// One step of an update. Steps apply in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// These leaves, at and below `path`, replace what lies at and below `path`, and leaves above it.
+    /// Replaces the subtree at `path`, and any leaves at its ancestors.
     Set {
-        /// Where.
+        /// The root of the subtree.
         path: Path,
-        /// The leaves in the order of their paths, each path once; never none.
+        /// The new leaves at or below `path`: non-empty, sorted by path, without duplicates.
         leaves: Vec<Leaf>,
     },
-    /// Nothing shall lie at and below `path`.
+    /// Deletes the subtree at `path`.
     Remove {
-        /// Where.
+        /// The root of the subtree.
         path: Path,
     },
-    /// This element of a set stands at `path`, in the place of what stood there.
+    /// Adds a set element, replacing anything at `path`.
     Add {
-        /// Where: one below the set.
+        /// The set's path followed by the element's name.
         path: Path,
     },
-    /// No element stands at `path`, nor anything else. Other than what is removed from an object, it leaves no empty object behind.
+    /// Deletes a set element, or anything else at `path`. Unlike `Remove`, it never leaves an empty object as the parent.
     Discard {
-        /// Where.
+        /// The element's path.
         path: Path,
     },
-    /// An object shall lie at `path`: what is none is replaced by an empty one, an object is left as it is.
+    /// Ensures that `path` is an object. An existing object is kept; anything else is replaced by an empty one.
     Object {
-        /// Where.
+        /// The object's path.
         path: Path,
     },
 }
 
-/// What a change comes to, given a view of the document.
+/// An update prepared against a view of the document.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Draft {
-    /// The leaves to write, in the order of their paths, each path once. Each takes a dot.
+    /// The leaves to write, sorted by path, without duplicates. Each needs a dot.
     pub leaves: Vec<Leaf>,
-    /// The dots of the versions in the view that are replaced or removed, in (path, dot) order.
+    /// The dots of the superseded versions in the view, in (path, dot) order.
     pub covers: Vec<Dot>,
-    /// The paths that are set, in order: the change replaces what lies at and below them, and leaves above them.
+    /// Sorted paths that are set. The update supersedes their subtrees and leaves at their ancestors.
     pub paths: Vec<Path>,
-    /// The paths that are removed, and those of elements, in order: the change replaces what lies at and below them, and nothing above.
+    /// Sorted paths of deletes and set elements. The update supersedes their subtrees only.
     pub removed: Vec<Path>,
-    /// The paths that shall be objects, in order: the change replaces leaves other than empty maps at and above them, and nothing below.
+    /// Sorted paths that must be objects. The update supersedes leaves other than empty maps at them and their ancestors only.
     pub objects: Vec<Path>,
 }
 
-/// Puts a JSON value at a path, over whatever lies there.
+/// Replaces the subtree at `path` with a JSON value.
 pub fn set(path: Path, json: &[u8]) -> Result<Vec<Change>, DocumentError> {
     let leaves = leaves_from_json(json, &path)?;
     Ok(vec![Change::Set { path, leaves }])
 }
 
-/// Removes what lies at and below a path; at the root: everything.
+/// Deletes the subtree at `path`. The root path deletes the whole value.
 pub fn remove(path: Path) -> Vec<Change> {
     vec![Change::Remove { path }]
 }
 
-/// Takes members out of the set at a path, and puts others into it.
+/// Removes members from the set at `set`, then adds others.
 pub fn elements(set: &Path, add: &[Bytes], remove: &[Bytes]) -> Result<Vec<Change>, PathError> {
     let gone = remove.iter().map(|member| Ok(Change::Discard { path: set.push(&element_name(member))? }));
     let new = add.iter().map(|member| Ok(Change::Add { path: set.push(&element_name(member))? }));
     gone.chain(new).collect()
 }
 
-/// The steps of an RFC 7396 merge patch for a whole document: `null` removes, an object goes into its members, anything else is set. An object
-/// over what is none replaces it; a patch that is no object replaces the document.
+/// Translates an RFC 7396 merge patch for a whole document into steps: `null` deletes, an object merges recursively (replacing a
+/// non-object), and anything else is set. A patch that is not an object replaces the document.
 pub fn merge_patch(text: &[u8]) -> Result<Vec<Change>, DocumentError> {
     let parsed = json::parse(text, 0)?;
     let Json::Object(_) = &parsed.root else {
@@ -131,13 +130,13 @@ impl Steps {
     }
 }
 
-/// What changes come to, given a view of the document: the key's live versions as the coordinator knows them.
+/// Prepares `changes` against `view`, the key's live versions as known to the coordinator.
 ///
-/// * Setting a path covers all versions at and below it, and the versions at its proper ancestors (a scalar, an array or an empty map
-///   there would stand beside the new object).
-/// * Removing a path covers all versions at and below it, and no value above. If that removed something, and leaves the object that held it without
-///   members, and the change itself puts none there, an empty map is written in its place: `{"a":{"x":1}}` without `a.x` is `{"a":{}}`.
-/// * Expired versions that are still in the view are versions like any other.
+/// * Setting a path supersedes all versions in its subtree and at its proper ancestors, where a scalar, array or empty map would
+///   otherwise remain as a sibling of the new object.
+/// * Deleting a path supersedes its subtree but no ancestor's value. If that leaves the parent object empty at the end of the
+///   update, an empty map is written: deleting `a.x` from `{"a":{"x":1}}` gives `{"a":{}}`.
+/// * Expired versions still in the view get no special treatment.
 pub fn draft(view: &Entry, changes: &[Change]) -> Draft {
     let mut sketch = Sketch::new(view);
     for change in changes {
@@ -174,13 +173,13 @@ pub fn draft(view: &Entry, changes: &[Change]) -> Draft {
     }
 }
 
-/// A document while changes are applied to it: what is left of the view, and what is written.
+/// Working state of `draft`: the view's surviving versions plus pending writes.
 struct Sketch<'a> {
     versions: &'a [Version],
-    /// For each version, whether it has been covered.
+    /// For each version, whether it is superseded.
     covered: Vec<bool>,
     writes: BTreeMap<Path, Leaf>,
-    /// Where an object has to be in the end, if need be an empty one.
+    /// Paths that must end up as objects, even if empty.
     objects: BTreeSet<Path>,
 }
 
@@ -215,7 +214,7 @@ impl<'a> Sketch<'a> {
         self.objects.insert(path.clone());
     }
 
-    /// Covers what lies at and below a path. True if there was something.
+    /// Supersedes the subtree at `path`. Returns true if it was non-empty.
     fn clear(&mut self, path: &Path) -> bool {
         let mut found = false;
         for index in self.from(path)..self.versions.len() {
@@ -237,7 +236,7 @@ impl<'a> Sketch<'a> {
         found | !writes.is_empty() | !objects.is_empty()
     }
 
-    /// Covers the versions of certain kinds at one path, and not those below it.
+    /// Supersedes versions of the `unwanted` kinds at exactly `path`.
     fn clear_leaf(&mut self, path: &Path, unwanted: impl Fn(Kind) -> bool) {
         for index in self.from(path)..self.versions.len() {
             let version = &self.versions[index];
@@ -251,8 +250,8 @@ impl<'a> Sketch<'a> {
         }
     }
 
-    /// Writes an empty map where an object has to be and nothing says so, in the place of empty maps above, which now have a member.
-    /// The deepest first: each is a member of what lies above.
+    /// Writes an empty map for each required object that no leaf implies, superseding empty maps at its ancestors. Goes deepest
+    /// first, because each new map makes its ancestors non-empty.
     fn write_empty_maps(&mut self) {
         for path in std::mem::take(&mut self.objects).into_iter().rev() {
             if !self.is_object(&path) {
@@ -263,7 +262,7 @@ impl<'a> Sketch<'a> {
         }
     }
 
-    /// True if what is left or written makes an object of a path.
+    /// True if a surviving version or pending write implies an object at `path`.
     fn is_object(&self, path: &Path) -> bool {
         let left = self.from(path)..self.versions.len();
         let mut left =
@@ -274,7 +273,7 @@ impl<'a> Sketch<'a> {
             || written.any(|(at, leaf)| says_so(at, leaf.kind))
     }
 
-    /// The index of the first version at or behind a path.
+    /// The index of the first version that sorts at or after `path`.
     fn from(&self, path: &Path) -> usize {
         self.versions.partition_point(|version| version.path < *path)
     }

@@ -1,9 +1,12 @@
-//! Documents: JSON as leaves, each of which is written, and versioned, alone.
+//! JSON documents, stored as independently versioned leaves.
 //!
-//! A scalar is a leaf, as its JSON text; an array is one leaf, whole; an object is its members' leaves, or, without any, a leaf of its
-//! own. **What goes in comes out**, up to spelling: numbers stay as they were written (`1.0`, `-0`, `1e400`, integers of any length);
-//! strings are kept in their shortest escapes, so that equal strings are equal bytes; white space goes; the members of an object
-//! are in the order of their names' bytes, also inside arrays; of members of one name the last counts.
+//! A scalar or an entire array is one leaf holding its JSON text. An object is represented by its members' leaves, or by a marker
+//! leaf if it is empty. Documents round-trip up to normalization:
+//!
+//! * Numbers are preserved verbatim (`1.0`, `-0`, `1e400`, integers of any length).
+//! * Strings use their shortest escapes, so equal strings have equal bytes.
+//! * Whitespace is removed.
+//! * Object members are sorted bytewise by name, including inside arrays, and the last duplicate wins.
 
 pub(crate) mod array;
 mod json;
@@ -28,53 +31,53 @@ use std::ops::Range;
 /// A leaf to be written: a version that has no dot yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leaf {
-    /// Where.
+    /// The leaf's path in the document.
     pub path: Path,
-    /// What the value is.
+    /// The value's type.
     pub kind: Kind,
-    /// The value: raw bytes, JSON text, or what else `kind` says.
+    /// The value, encoded according to `kind`.
     pub value: Bytes,
 }
 
-/// Why a text is not a document. Nothing was done.
+/// Why a text was rejected as a document. Nothing was written.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DocumentError {
-    /// It is not JSON.
+    /// Invalid JSON.
     #[error("not JSON: {what} at line {line}, column {column}")]
     Syntax {
-        /// What was found, or missed.
+        /// A description of the error.
         what: &'static str,
-        /// From 1.
+        /// 1-based line.
         line: usize,
-        /// In characters, from 1.
+        /// 1-based column, in characters.
         column: usize,
     },
-    /// It has too many bytes.
+    /// The text exceeds the size limit.
     #[error(
         "the document has {bytes} bytes, and at most {DOCUMENT_BYTES_MAX} are kept; split it over several keys, or put it as one value of bytes"
     )]
     TooLarge {
-        /// How many it has.
+        /// The actual size.
         bytes: usize,
     },
-    /// It has too many leaves (or a patch too many changes).
+    /// The document has too many leaves, or the patch too many changes.
     #[error("the document has more than {DOCUMENT_LEAVES_MAX} leaves; split it over several keys, or put it as one value of bytes")]
     TooManyLeaves,
-    /// It is nested too deeply, the path at which it is put counted in.
+    /// The nesting is too deep, counting the target path.
     #[error("the document is nested more than {DOCUMENT_DEPTH_MAX} deep at line {line}, column {column}")]
     TooDeep {
-        /// From 1.
+        /// 1-based line.
         line: usize,
-        /// In characters, from 1.
+        /// 1-based column, in characters.
         column: usize,
     },
     /// The path of a leaf is too long.
     #[error("a path of the document is longer than {PATH_BYTES_MAX} bytes: it begins with {beginning:?}")]
     PathTooLong {
-        /// Some of its first characters.
+        /// The start of the path.
         beginning: String,
     },
-    /// The paths of all leaves are too long together.
+    /// The total length of all leaf paths exceeds the limit.
     #[error(
         "the paths of the document have more than {DOCUMENT_PATH_BYTES_MAX} bytes together; use shorter names, or fewer leaves"
     )]
@@ -93,8 +96,8 @@ impl Leaf {
     }
 }
 
-/// The leaves of a JSON text that is put at a path, in the order of their paths, each path once. A scalar or an array makes one leaf,
-/// at `at`; an empty object too.
+/// Splits a JSON text into leaves under `at`, sorted by path, without duplicates. A scalar, array or empty object gives one leaf at
+/// `at`.
 pub fn leaves_from_json(text: &[u8], at: &Path) -> Result<Vec<Leaf>, DocumentError> {
     let parsed = json::parse(text, at.depth())?;
     let mut growing = Growing::new(at);
@@ -102,9 +105,9 @@ pub fn leaves_from_json(text: &[u8], at: &Path) -> Result<Vec<Leaf>, DocumentErr
     Ok(growing.into_leaves(&parsed))
 }
 
-/// Leaves as they are gathered. All their paths go into one allocation.
+/// Collects leaves, storing all their paths in one allocation.
 struct Growing {
-    /// Of the place where we are.
+    /// The current path.
     path: Vec<u8>,
     paths: Vec<u8>,
     leaves: Vec<(Range<usize>, Kind, Range<usize>)>,
@@ -120,7 +123,7 @@ impl Growing {
             Json::Scalar(text) => self.add_leaf(Kind::Scalar, text.clone()),
             Json::Array(text) => self.add_leaf(Kind::Array, text.clone()),
             Json::Object(members) if members.is_empty() => self.add_leaf(Kind::EmptyMap, 0..0),
-            // The parser bounds how deep this goes.
+            // The parser's depth limit bounds this recursion.
             Json::Object(members) => members.iter().try_for_each(|(name, member)| {
                 let above = self.enter(name)?;
                 self.add(member)?;
@@ -130,7 +133,7 @@ impl Growing {
         }
     }
 
-    /// Goes to a member of the place where we are; `leave` with what this says goes back.
+    /// Descends into a member. Pass the result to `leave` to return to the parent.
     fn enter(&mut self, name: &str) -> Result<usize, DocumentError> {
         let above = self.path.len();
         push_segment(&mut self.path, name);
@@ -154,7 +157,7 @@ impl Growing {
         Ok(())
     }
 
-    /// Notes down the path of the place where we are.
+    /// Appends the current path to `paths` and returns its range.
     fn place(&mut self) -> Result<Range<usize>, DocumentError> {
         let begin = self.paths.len();
         if begin + self.path.len() > DOCUMENT_PATH_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! Turns the live versions of an entry back into a value, and says which paths are in conflict.
+//! Assembles an entry's live versions into a value and a list of conflicts.
 
 use super::json::write_string;
 use super::members::Members;
@@ -8,62 +8,61 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::smallvec;
 
-/// A value in an answer.
+/// A value in a response.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Value {
     /// Opaque bytes.
     Bytes(Bytes),
-    /// Bytes of a content type.
+    /// Bytes with a content type.
     Typed(Typed),
     /// JSON text.
     Json(Bytes),
-    /// A counter: its sum in decimal digits, exact, however large. Inside a document it is a number.
+    /// A counter's exact value in decimal digits, which may exceed the `i64` range. Inside a document it is a number.
     Counter(Bytes),
     /// A set. Inside a document it is an array of strings.
     Set(Members),
 }
 
-/// Several versions of one path that nobody has reconciled yet.
+/// Unresolved siblings at one path.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Conflict {
     /// The path in the client's syntax; empty for the whole value.
     pub path: String,
-    /// The siblings, equal ones once, in the order of their dots.
+    /// The distinct sibling values, in dot order.
     pub values: Vec<Value>,
 }
 
-/// What lies at a path.
+/// The result of reading a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rendered {
-    /// The value without the paths in conflict; none if the conflict is at the path itself.
+    /// The value with conflicting paths omitted; `None` if the requested path itself is in conflict.
     pub value: Option<Value>,
     /// The paths in conflict, in order.
     pub conflicts: Vec<Conflict>,
-    /// Versions that last-writer-wins has hidden.
+    /// Number of versions hidden by last-writer-wins.
     pub hidden: u32,
-    /// The dots of the live versions at and below the path, shown or hidden by last-writer-wins, in (path, dot) order. Not those of
-    /// expired ones. Those of the terms of counters stand among them.
+    /// The dots of the unexpired versions in the subtree, in (path, dot) order. Includes counter TTLs and versions hidden by
+    /// last-writer-wins.
     pub dots: Dots,
-    /// When what is shown expires (milliseconds since 1970), or the first part of it that does; 0 for never. Of equal siblings the last counts:
-    /// until then the value is there.
+    /// The earliest expiry of any part of the value (Unix milliseconds); 0 for never. For equal siblings it is the latest, since
+    /// the value remains visible until then.
     pub expiry_ms: u64,
 }
 
-/// What lies at and below a path, by the reader's clock: versions whose expiry is not after `now_ms` (milliseconds since 1970) are hidden.
-/// None if nothing is there. A path may lead into an array; the result then has the dot and the expiry of that array.
+/// Renders the subtree at `at`, or returns `None` if it is empty. Versions that expire at or before `now_ms` (Unix milliseconds, by
+/// the reader's clock) are hidden. If the path leads into an array, the result has that array's dot and expiry.
 ///
-/// * Objects have their members in the order of the names' bytes.
-/// * **Siblings**: several versions of one path that differ in kind or value are a conflict; equal ones are shown once.
-/// * A scalar, array or bytes at a path where another writer has an object: a conflict at that path; the object stands in it as JSON
-///   without what is in conflict inside it, which is a conflict of its own. An empty object beside members is none.
-/// * **Amounts** at one path are one number, their sum, exact, however large; amounts that are not eight bytes count 0. A term beside them hides
-///   those that it ends, and is not shown itself.
-/// * **Elements** of a set stand one below the set's path; they are shown as an array of strings there, each element once, in hex if it is not
-///   UTF-8.
-/// * Bytes are `Value::Bytes` or, with a content type, `Value::Typed` at the root. Clients make no others; elsewhere they are a string, in hex if
-///   they are not UTF-8. What should have a content type and has none that can be read is bytes, whole.
-/// * With `last_writer_wins` each path in conflict shows what has the newest version by (time, dot), an object by its newest leaf; the
-///   versions of the others are counted as hidden, and no conflict is listed.
+/// * Object members are sorted bytewise by name.
+/// * Siblings that differ in kind or value are a conflict; equal siblings appear once.
+/// * A scalar, array or bytes value concurrent with an object is a conflict at that path. Conflicts inside the object are omitted
+///   from its JSON and listed separately. An empty object does not conflict with a non-empty one.
+/// * Counter increments at a path render as their exact sum; any that is not eight bytes long counts as 0. A counter TTL hides the
+///   increments that it expires and is not shown itself.
+/// * Set elements are children of the set's path. In JSON they render as an array of distinct strings, in hex if not UTF-8.
+/// * Bytes at the root render as `Value::Bytes`, or `Value::Typed` with a content type. Clients cannot write bytes elsewhere; there
+///   they would render as a string, in hex if not UTF-8. A typed value with a malformed content type renders entirely as bytes.
+/// * With `last_writer_wins`, each conflict resolves to the newest version by (time, dot), ranking an object by its newest leaf.
+///   The losing versions are counted in `hidden` and no conflicts are listed.
 pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> Option<Rendered> {
     let versions = entry.versions();
     let expiry_of = |version: &Version| expiry_among(versions, version);
@@ -73,7 +72,7 @@ pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> 
         && version.path.is_root()
         && at.is_root()
     {
-        // A plain value, of which there are most.
+        // Fast path for a plain value.
         let value = Some(bytes_value(version));
         let (conflicts, dots, expiry_ms) = (Vec::new(), smallvec![version.dot], version.expiry_ms);
         return is_live(version).then_some(Rendered { value, conflicts, hidden: 0, dots, expiry_ms });
@@ -102,10 +101,10 @@ fn array_elements(arrays: &[&Version], at: &Path, last_writer_wins: bool) -> Vec
     arrays.iter().filter_map(|array| Some(Version { path: at.clone(), value: array.array_element(at)?, ..**array })).collect()
 }
 
-/// One of the things that lie at a path: alone it is the value, beside others a sibling.
+/// A candidate value for a path. Multiple candidates are siblings.
 struct Contender<'a> {
     shape: Shape,
-    /// What it is made of, never nothing, in (path, dot) order.
+    /// Non-empty, in (path, dot) order.
     versions: Vec<&'a Version>,
 }
 
@@ -113,11 +112,11 @@ struct Contender<'a> {
 enum Shape {
     /// Versions of equal kind and value.
     Leaf,
-    /// Amounts.
+    /// Counter increments.
     Sum,
-    /// Elements.
+    /// Set elements.
     Set,
-    /// Leaves further below, and empty maps.
+    /// Descendant leaves and empty maps.
     Map,
 }
 
@@ -131,7 +130,7 @@ impl Contender<'_> {
     }
 }
 
-/// The one version at and below a path, if there is only one and its value is shown as it is: the common case, which needs no gathering.
+/// Fast path: returns the subtree's only version if it is a scalar or array that can be emitted as is.
 fn lone_leaf<'a>(versions: &[&'a Version], depth: usize) -> Option<&'a Version> {
     match versions {
         [version] if version.path.as_bytes().len() == depth && matches!(version.kind, Kind::Scalar | Kind::Array) => Some(version),
@@ -139,7 +138,7 @@ fn lone_leaf<'a>(versions: &[&'a Version], depth: usize) -> Option<&'a Version> 
     }
 }
 
-/// What the versions at and below a path make of it, in the order of their first dots. `depth` is the length of that path's encoded form.
+/// Groups a subtree's versions into candidates, ordered by lowest dot. `depth` is the encoded length of the subtree's path.
 fn contenders<'a>(versions: &[&'a Version], depth: usize) -> Vec<Contender<'a>> {
     let mut contenders: Vec<Contender<'a>> = Vec::new();
     for version in versions {
@@ -178,7 +177,7 @@ struct Painter<'v> {
 }
 
 impl Painter<'_> {
-    /// The value at the path that was asked for; none if that is in conflict.
+    /// The value at the requested path; `None` if that path is in conflict.
     fn value_at(&mut self, versions: &[&Version], depth: usize, last_writer_wins: bool) -> Option<Value> {
         if let Some(leaf) = lone_leaf(versions, depth) {
             self.expiry_ms = leaf.expiry_ms;
@@ -195,13 +194,14 @@ impl Painter<'_> {
         Some(self.value(&contender, depth, last_writer_wins))
     }
 
-    /// When the first of these expires; 0: none of them does.
+    /// The earliest expiry among `versions`; 0 if none expires.
     fn first_expiry(&self, versions: &[&Version]) -> u64 {
         let expiries = versions.iter().map(|version| expiry_among(self.versions, version));
         expiries.filter(|expiry_ms| *expiry_ms != 0).min().unwrap_or(0)
     }
 
-    /// The one contender that is shown. If there are several: the newest, or none, and a conflict is noted.
+    /// Picks the candidate to show. With several, picks the newest under last-writer-wins; otherwise records a conflict and returns
+    /// `None`.
     fn decide<'a>(&mut self, mut contenders: Vec<Contender<'a>>, depth: usize, last_writer_wins: bool) -> Option<Contender<'a>> {
         if contenders.len() <= 1 {
             return contenders.pop();
@@ -216,7 +216,7 @@ impl Painter<'_> {
         let path = Path::from_checked(Bytes::copy_from_slice(&contenders[0].versions[0].path.as_bytes()[..depth]));
         let at = self.conflicts.len();
         self.conflicts.push(Conflict { path: path.to_text(), values: Vec::new() });
-        // What is in conflict inside an object comes behind it, as a conflict of its own: the context of the answer covers it, so it must be seen.
+        // Nested conflicts are listed after this one. The client must see them, because the response's context includes their dots.
         self.conflicts[at].values = contenders.iter().map(|contender| self.value(contender, depth, false)).collect();
         None
     }
@@ -288,30 +288,30 @@ impl Painter<'_> {
     }
 }
 
-/// The segment behind so many encoded bytes of the path, with its end. Requires: there is one.
+/// The path segment at byte offset `depth`, including its terminator. Panics if there is none.
 fn segment(version: &Version, depth: usize) -> &[u8] {
     let below = &version.path.as_bytes()[depth..];
     let end = below.iter().position(|byte| *byte == 0).expect("a segment has an end");
     &below[..=end]
 }
 
-/// The paths of versions that stand in (path, dot) order, each once.
+/// The distinct paths of versions sorted by (path, dot).
 fn paths_once<'a>(versions: &[&'a Version]) -> impl Iterator<Item = &'a Path> {
     versions.chunk_by(|a, b| a.path == b.path).map(|same| &same[0].path)
 }
 
-/// The element that stands at a path.
+/// Decodes a set element from the last segment of its path.
 fn last_member(path: &Path) -> Bytes {
     element_member(&path.segments().last().unwrap_or_default())
 }
 
-/// When the last of equal siblings expires; 0: one of them never does.
+/// The latest expiry among equal siblings; 0 if any never expires.
 fn last_expiry(versions: &[&Version]) -> u64 {
     let expiries = || versions.iter().map(|version| version.expiry_ms);
     if expiries().any(|expiry_ms| expiry_ms == 0) { 0 } else { expiries().max().unwrap_or(0) }
 }
 
-/// Bytes at the root, with their content type if they have one. Only a broken peer or disk makes one that cannot be read: the bytes are shown then.
+/// Renders bytes with their content type, if any. A malformed type, from a faulty peer or disk, falls back to the raw bytes.
 fn bytes_value(version: &Version) -> Value {
     match version.kind {
         Kind::Typed => Typed::from_packed(version.value.clone()).map_or_else(|_| Value::Bytes(version.value.clone()), Value::Typed),

@@ -1,4 +1,4 @@
-//! Writes entries that are not plain.
+//! Encodes entries in the general (multi-leaf) form.
 
 use super::{BLOCK_LEAVES, EXPIRY, LEAVES, LOGICAL, ROW_FOLLOWS, ROW_SHIFT};
 use crate::vclock::varint::put;
@@ -6,7 +6,7 @@ use crate::vclock::{Actor, Dot, Entry, Version, encode_seen};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// A dot's author, (actor, start), and its n in that start.
+/// Splits a dot into its author (actor, generation) and sequence number.
 fn split(dot: Dot) -> ((Actor, u32), u32) {
     ((dot.actor, dot.start().0), dot.counter as u32)
 }
@@ -26,7 +26,7 @@ pub(super) fn pack_general(entry: &Entry, bare: bool) -> Bytes {
     };
     put(&mut out, lowest_ms);
 
-    // The table of blocks is filled in as they are written.
+    // Reserve the block offset table and fill it in as blocks are written.
     let table = out.len();
     out.resize(table + 4 * (versions.len().div_ceil(BLOCK_LEAVES) - 1), 0);
     let area = out.len();
@@ -52,7 +52,7 @@ pub(super) fn pack_general(entry: &Entry, bare: bool) -> Bytes {
     out.into()
 }
 
-/// The authors of the versions in order, each with its least n.
+/// The sorted author table, with each author's lowest sequence number.
 fn rows(versions: &[Version]) -> Vec<((Actor, u32), u32)> {
     let mut rows: BTreeMap<(Actor, u32), u32> = BTreeMap::new();
     for (author, n) in versions.iter().map(|version| split(version.dot)) {

@@ -1,35 +1,35 @@
-//! The packed entry: the one byte form of an entry, on the wire and in the log.
+//! The binary encoding of an entry, used both on the wire and in the WAL.
 //!
-//! Numbers are `varint`s unless a width is given; the context is written as `seen_codec` says. Each entry has exactly one spelling:
-//! what unpacks packs to the same bytes again. The first byte tells three forms apart.
+//! Integers are varints unless a width in bytes is given; see `seen_codec` for contexts. The encoding is canonical: any input that
+//! decodes re-encodes to the same bytes. The first byte selects one of three forms.
 //!
-//! **A plain entry** (one version at the root path, nothing in the explicit context) has a head of fixed places, so that a put looks
-//! at it without taking it apart. With a context in it, tag `2X`, it is the same with the context in its own length before the value.
+//! **A plain entry** (one version at the root path, empty explicit context) has a fixed-layout header, so a put can inspect it
+//! without decoding. Tag `2X` adds a length-prefixed context before the value.
 //!
 //! ```text
 //! tag: 1 | actor: 8, big-endian | counter: 8, big-endian | time: 8, big-endian | [expiry: 8] | [length, context] | value: the rest
 //! tag: 1X plain, 2X plain with context; X = kind + 8 if there is an expiry
 //! ```
 //!
-//! **Any other entry** is a table of authors, the context, and the leaves in (path, dot) order.
+//! **Any other entry** holds the context, an author table and the leaves in (path, dot) order. `n` is a dot's sequence number.
 //!
 //! ```text
 //! tag: 30
-//! leaves: number | context
-//! actors: number;  per actor, in order:  id: 8, big-endian | starts: number
-//!   per start, in order:  start (of later ones: less the one before, less 1) | its least n
+//! leaf count | context
+//! actor count;  per actor, in order:  id: 8, big-endian | generation count
+//!   per generation, in order:  generation (after the first: generation - previous - 1) | lowest n
 //! lowest time in milliseconds (only if there are leaves)
-//! per block but the first: where it begins, counted from the first block: 4, little-endian
+//! per block except the first: offset from the first block: 4, little-endian
 //! per block of 16 leaves, per leaf:
-//!   path: of the first of a block  length, bytes
-//!         of the others            bytes shared with the leaf before, length of the rest, the rest
-//!   flags: 1 = kind (3 bits) + 8 if there is an expiry + 16 if the time has a logical part + 32 × the author's row (7: it follows)
-//!   [row - 7] | n - least n of the row | milliseconds - lowest | [logical part] | [expiry] | length, value
+//!   path: first in its block  length, bytes
+//!         otherwise           length of the prefix shared with the previous path, suffix length, suffix
+//!   flags: 1 = kind (3 bits) + 8 if there is an expiry + 16 if the time has a logical part + 32 × author row (7: it follows)
+//!   [row - 7] | n - the row's lowest n | milliseconds - lowest time | [logical part] | [expiry] | length, value
 //! ```
 //!
-//! Why a table of (actor, start), and least values instead of differences to the leaf before: a counter is start × 2^32 + n, and
-//! starts are seconds since 1970, so the differences of neighbours written in different starts take seven bytes; and a block can be
-//! read without the ones before it.
+//! Values are offsets from a minimum, rather than deltas from the previous leaf, for two reasons. A counter is generation × 2^32 +
+//! n and generations are Unix seconds, so a delta across generations would take seven bytes. And each block can be decoded
+//! independently.
 
 mod general;
 mod read;
@@ -42,37 +42,37 @@ pub use short::{Plain, WithoutContext, pack_plain, plain, plain_with_context, wi
 use super::{Entry, Kind, Path, PathError};
 use bytes::Bytes;
 
-/// Why bytes are not a packed entry or a set of dots. Nothing of them may be used; a peer or a disk that hands them out is broken.
+/// Why an entry or dot set cannot be decoded. The source peer or disk is faulty, and no part of the input may be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PackError {
-    /// They end too early, or claim more than there is.
+    /// The input ends early, or a length exceeds the remaining bytes.
     #[error("the packed bytes end too early")]
     Truncated,
-    /// They go on after their end.
+    /// The input has trailing bytes.
     #[error("the packed bytes go on after their end")]
     Trailing,
-    /// The first byte names a form that is not known here.
+    /// Unknown tag byte.
     #[error("the packed entry has the unknown form {0:#04x}")]
     Form(u8),
-    /// A version has a kind that is not known here.
+    /// Unknown version kind.
     #[error("a packed version has the unknown kind {0}")]
     Kind(u8),
-    /// A number is out of its range or not in its shortest spelling.
+    /// An integer is out of range or not minimally encoded.
     #[error("a packed number is out of range or not in its shortest spelling")]
     Number,
-    /// Leaves, actors, starts or intervals are not in order.
+    /// Leaves, actors, generations or intervals are out of order.
     #[error("the packed parts are not in order")]
     Order,
-    /// A dot stands twice.
+    /// A dot appears twice.
     #[error("a dot stands twice in the packed entry")]
     Duplicate,
-    /// A path is none.
+    /// A path is invalid.
     #[error("a packed version has a wrong path: {0}")]
     Path(#[from] PathError),
-    /// The entry has another, shorter spelling.
+    /// The encoding is not canonical.
     #[error("the packed entry is not in its one proper spelling")]
     Spelling,
-    /// The paths would take more memory than any set of siblings needs.
+    /// The decoded paths would exceed the memory limit.
     #[error("the paths of the packed entry take too much memory")]
     TooLarge,
 }
@@ -85,17 +85,17 @@ const KIND: u8 = 0x07;
 const EXPIRY: u8 = 0x08;
 const LOGICAL: u8 = 0x10;
 const ROW_SHIFT: u32 = 5;
-/// From this row on the number stands behind the flags.
+/// Author rows from this index on are encoded after the flags byte.
 const ROW_FOLLOWS: usize = 7;
-/// Leaves per block: a path is read at most this many leaves behind a whole one.
+/// Restart interval for path prefix compression.
 const BLOCK_LEAVES: usize = 16;
 
-/// The entry as bytes.
+/// Encodes an entry.
 pub fn pack(entry: &Entry) -> Bytes {
     pack_as(entry, false)
 }
 
-/// The entry as bytes, with all values empty: dots, paths, kinds, times, and the context.
+/// Encodes an entry with all values empty, keeping dots, paths, kinds, times and the context.
 pub fn pack_bare(entry: &Entry) -> Bytes {
     pack_as(entry, true)
 }
@@ -107,7 +107,7 @@ fn pack_as(entry: &Entry, bare: bool) -> Bytes {
     }
 }
 
-/// The entry that the bytes say. Its values are slices of `packed` and keep it alive; its paths share one allocation.
+/// Decodes an entry. Its values are slices of `packed` and keep it alive; its paths share one allocation.
 pub fn unpack(packed: &Bytes) -> Result<Entry, PackError> {
     match packed.first().ok_or(PackError::Truncated)? & FORM {
         PLAIN | PLAIN_CONTEXT => short::unpack_short(packed),
@@ -115,8 +115,8 @@ pub fn unpack(packed: &Bytes) -> Result<Entry, PackError> {
     }
 }
 
-/// Of the entry that the bytes say: the context, and the leaves at and below a path and at its proper ancestors. Reads only the
-/// blocks in which they lie, so damage elsewhere goes unnoticed: bytes from outside are to be unpacked whole once.
+/// Decodes only the context, the subtree at `path` and the leaves at its ancestors. Other blocks are not validated, so untrusted
+/// input must be fully unpacked once.
 pub fn select(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
     match packed.first().ok_or(PackError::Truncated)? & FORM {
         PLAIN | PLAIN_CONTEXT => short::unpack_short(packed),

@@ -1,4 +1,4 @@
-//! Reads entries that are not plain: whole, or what belongs to one path.
+//! Decodes entries in the general (multi-leaf) form, fully or for one path.
 
 use super::{BLOCK_LEAVES, EXPIRY, KIND, LEAVES, LOGICAL, PackError, ROW_FOLLOWS, ROW_SHIFT, kind_of};
 use crate::limits::DOCUMENT_PATH_BYTES_MAX;
@@ -9,36 +9,36 @@ use bytes::Bytes;
 use std::cmp::Ordering;
 use std::ops::Range;
 
-/// The fewest bytes that a leaf takes: path, flags, n, time, length of the value.
+/// Minimum encoded size of a leaf: path, flags, sequence number, time and value length.
 const LEAF_BYTES_MIN: usize = 5;
-/// The fewest bytes that an actor takes in the table: id, count, one start and its least n.
+/// Minimum encoded size of an actor: id, count, one generation and its lowest sequence number.
 const ACTOR_BYTES_MIN: usize = 11;
-/// The fewest bytes that a start takes in the table.
+/// Minimum encoded size of a generation.
 const START_BYTES_MIN: usize = 2;
-/// Most bytes that the paths of an entry may take in memory: as many as those of four of the largest documents, none of which has
-/// seen another. What is made up to burst the memory is refused.
+/// Memory limit for an entry's decoded paths, against input crafted to exhaust memory. Allows four concurrent documents of maximum
+/// size.
 const PATHS_BYTES_MAX: usize = 4 * DOCUMENT_PATH_BYTES_MAX;
 
-/// A (actor, start) that has written leaves of the entry.
+/// A row of the author table.
 struct Row {
     actor: Actor,
     start: Start,
     least: u32,
 }
 
-/// What stands before the leaves.
+/// The decoded header.
 struct Head<'a> {
     count: usize,
     context: Seen,
     rows: Vec<Row>,
     lowest_ms: u64,
-    /// Where the blocks but the first begin.
+    /// Offsets of all blocks except the first.
     table: &'a [[u8; 4]],
-    /// The blocks: all that follows.
+    /// The leaf blocks, up to the end of the input.
     area: &'a [u8],
 }
 
-/// A leaf as it was read; its path is the walk's.
+/// A decoded leaf. Its path is in `Walk::path`.
 struct Leaf {
     dot: Dot,
     row: usize,
@@ -46,7 +46,7 @@ struct Leaf {
     kind: Kind,
     time: Timestamp,
     expiry_ms: u64,
-    /// In the blocks.
+    /// Range within `Head::area`.
     value: Range<usize>,
 }
 
@@ -92,27 +92,27 @@ impl<'a> Head<'a> {
         self.count.div_ceil(BLOCK_LEAVES)
     }
 
-    /// Where a block begins, in `area`.
+    /// A block's offset in `area`.
     fn begin(&self, block: usize) -> Result<usize, PackError> {
         let begin = block.checked_sub(1).map_or(0, |row| u32::from_le_bytes(self.table[row]) as usize);
         if begin <= self.area.len() { Ok(begin) } else { Err(PackError::Truncated) }
     }
 
-    /// The whole path with which a block begins.
+    /// A block's first path, which is stored uncompressed.
     fn first_path(&self, block: usize) -> Result<&'a [u8], PackError> {
         let mut rest = &self.area[self.begin(block)?..];
         let length = take_count(&mut rest, 1)?;
         take_bytes(&mut rest, length)
     }
 
-    /// A walk that begins with a block.
+    /// A cursor at the start of a block.
     fn walk(&self, block: usize) -> Result<Walk<'_, 'a>, PackError> {
         Ok(Walk { head: self, rest: &self.area[self.begin(block)?..], index: block * BLOCK_LEAVES, path: Vec::new() })
     }
 
-    /// A walk that misses no leaf at or behind a path, and begins as close before it as the blocks allow.
+    /// A cursor at the last block boundary that precedes all leaves at or after `path`.
     fn walk_to(&self, path: &[u8]) -> Result<Walk<'_, 'a>, PackError> {
-        // The first block that begins with the path or behind it; siblings of the path may still stand in the one before.
+        // Find the first block that starts at or after `path`. The previous block may also contain that path.
         let (mut low, mut high) = (0, self.blocks());
         while low < high {
             let middle = low + (high - low) / 2;
@@ -122,13 +122,13 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Goes from leaf to leaf.
+/// A cursor over the leaves.
 struct Walk<'h, 'a> {
     head: &'h Head<'a>,
     rest: &'a [u8],
-    /// Of the next leaf.
+    /// Index of the next leaf.
     index: usize,
-    /// Of the leaf read last.
+    /// Path of the last leaf decoded.
     path: Vec<u8>,
 }
 
@@ -137,7 +137,7 @@ impl Walk<'_, '_> {
         self.head.area.len() - self.rest.len()
     }
 
-    /// The next leaf, and how its path compares with that of the leaf before (of the first one: with the root). None at the end.
+    /// Decodes the next leaf and compares its path with the previous one (initially the root). `None` at the end.
     fn next(&mut self) -> Result<Option<(Leaf, Ordering)>, PackError> {
         if self.index >= self.head.count {
             return Ok(None);
@@ -166,7 +166,7 @@ impl Walk<'_, '_> {
         let order = match (suffix.first(), self.path.get(shared)) {
             _ if shared > self.path.len() => return Err(PackError::Number),
             (None, None) => return Ok(Ordering::Equal),
-            // Shares more than it says.
+            // The shared prefix is not maximal.
             (Some(byte), Some(old)) if byte == old => return Err(PackError::Spelling),
             (first, old) => first.cmp(&old),
         };
@@ -202,19 +202,19 @@ impl Walk<'_, '_> {
     }
 }
 
-/// A number that a flag has announced, so it is not 0.
+/// Decodes an optional field whose flag is set. Zero is not canonical.
 fn stated(rest: &mut &[u8]) -> Result<u64, PackError> {
     let number = take(rest)?;
     if number == 0 { Err(PackError::Spelling) } else { Ok(number) }
 }
 
-/// Gathers leaves into versions. All their paths go into one allocation, and so become paths only in the end.
+/// Collects leaves into versions. Paths share one allocation, so they are attached at the end.
 struct Gathered<'a> {
     packed: &'a Bytes,
-    /// Where in `packed` the blocks begin.
+    /// Offset of the blocks in `packed`.
     area: usize,
     paths: Vec<u8>,
-    /// Where each version's path lies in `paths`.
+    /// Each version's range in `paths`.
     places: Vec<Range<usize>>,
     versions: Vec<Version>,
 }
@@ -251,7 +251,7 @@ impl<'a> Gathered<'a> {
     }
 }
 
-/// Takes everything apart, and accepts only what `pack` writes.
+/// Decodes the whole entry, accepting only the canonical encoding.
 pub(super) fn unpack_general(packed: &Bytes) -> Result<Entry, PackError> {
     let head = head(packed)?;
     let mut gathered = Gathered::new(packed, &head);
@@ -264,7 +264,7 @@ pub(super) fn unpack_general(packed: &Bytes) -> Result<Entry, PackError> {
             return Err(PackError::Spelling);
         }
         let Some((leaf, order)) = walk.next()? else { break };
-        // The first leaf compares with the root, which it may be.
+        // The first leaf is compared with the root path and may equal it.
         let in_order = match (order, gathered.versions.last()) {
             (Ordering::Greater, _) | (Ordering::Equal, None) => true,
             (Ordering::Equal, Some(before)) => before.dot < leaf.dot,
@@ -293,7 +293,7 @@ pub(super) fn unpack_general(packed: &Bytes) -> Result<Entry, PackError> {
     Ok(Entry::new(gathered.into_versions(), head.context))
 }
 
-/// Reads the blocks that hold the ancestors of a path, and those that hold what lies at and below it.
+/// Decodes only the blocks that hold the ancestors and subtree of `path`.
 pub(super) fn select_general(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
     let head = head(packed)?;
     let mut gathered = Gathered::new(packed, &head);
@@ -306,7 +306,7 @@ pub(super) fn select_general(packed: &Bytes, path: &Path) -> Result<Entry, PackE
     Ok(Entry::new(gathered.into_versions(), head.context))
 }
 
-/// Gathers the leaves that are wanted: they stand one behind the other, the first not before `from`.
+/// Collects the contiguous run of `wanted` leaves that starts at or after `from`.
 fn gather(head: &Head<'_>, from: &[u8], wanted: impl Fn(&[u8]) -> bool, gathered: &mut Gathered<'_>) -> Result<(), PackError> {
     let mut walk = head.walk_to(from)?;
     let mut first = true;

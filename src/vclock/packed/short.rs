@@ -1,4 +1,4 @@
-//! Plain entries as bytes.
+//! The encoding of plain entries: a single version at the root path.
 
 use super::{EXPIRY, FORM, KIND, PLAIN, PLAIN_CONTEXT, PackError, kind_of};
 use crate::broken::{Rule, is_broken};
@@ -9,28 +9,28 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use std::ops::Range;
 
-/// The head of a plain entry without an expiry, in bytes.
+/// Header size without an expiry.
 const HEAD_BYTES: usize = 25;
-/// The same with an expiry.
+/// Header size with an expiry.
 const HEAD_EXPIRY_BYTES: usize = 33;
 
-/// What the head of a plain entry says.
+/// The decoded header of a plain entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plain {
-    /// The name of the write.
+    /// The write's unique id.
     pub dot: Dot,
-    /// What the value is.
+    /// The value's type.
     pub kind: Kind,
-    /// When it was written.
+    /// Hybrid logical time of the write.
     pub time: Timestamp,
-    /// When it is hidden, in milliseconds since 1970; 0 for never.
+    /// Expiry time in Unix milliseconds; 0 for never.
     pub expiry_ms: u64,
-    /// Where the value lies in the packed bytes.
+    /// The value's range in the packed bytes.
     pub value: Range<usize>,
 }
 
-/// What the bytes say, if they are a plain entry: one version at the root path, nothing in the explicit context. None for any other
-/// entry, and for what is none. Takes a few nanoseconds and allocates nothing.
+/// Decodes the header of a plain entry: one version at the root path and an empty explicit context. Returns `None` for other or
+/// malformed entries. Takes a few nanoseconds and does not allocate.
 pub fn plain(packed: &[u8]) -> Option<Plain> {
     let tag = *packed.first()?;
     if tag & FORM != PLAIN {
@@ -45,8 +45,8 @@ pub fn plain(packed: &[u8]) -> Option<Plain> {
     Some(Plain { dot, kind, time: Timestamp(word(packed, 17)?), expiry_ms, value: head..packed.len() })
 }
 
-/// The same for an entry of one version at the root path with an explicit context: what a write of a plain value sends. The context is handed out
-/// interval by interval. None for one that cannot be decoded, too.
+/// Like [`plain`], but also accepts an explicit context, as sent by a put, and passes its intervals to `each`. Returns `None` if
+/// the context is malformed.
 #[inline]
 pub fn plain_with_context(packed: &[u8], mut each: impl FnMut(Interval)) -> Option<Plain> {
     let tag = *packed.first()?;
@@ -69,11 +69,11 @@ pub fn plain_with_context(packed: &[u8], mut each: impl FnMut(Interval)) -> Opti
         each(interval);
     })
     .ok()?;
-    // It must end where it says.
+    // The context must be non-empty and match its declared length.
     (rest.len() == value.len() && !is_empty).then_some(Plain { dot, kind, time, expiry_ms, value })
 }
 
-/// What is left of a plain entry when its context is dropped: two pieces, one behind the other.
+/// A plain entry re-encoded without its context, borrowing the value.
 #[derive(Clone, Copy, Debug)]
 pub struct WithoutContext<'a> {
     head: [u8; HEAD_EXPIRY_BYTES],
@@ -82,14 +82,14 @@ pub struct WithoutContext<'a> {
 }
 
 impl WithoutContext<'_> {
-    /// The pieces.
+    /// The header and the value, to be concatenated.
     #[inline]
     pub fn pieces(&self) -> [&[u8]; 2] {
         [&self.head[..self.head_bytes], self.value]
     }
 }
 
-/// Drops the context. Requires: `plain` is what [`plain_with_context`] says of the entry.
+/// Drops the context. `plain` must be the result of [`plain_with_context`] for `packed`.
 #[inline]
 pub fn without_context<'a>(packed: &'a [u8], plain: &Plain) -> WithoutContext<'a> {
     let head_bytes = if plain.expiry_ms == 0 { HEAD_BYTES } else { HEAD_EXPIRY_BYTES };
@@ -100,14 +100,14 @@ pub fn without_context<'a>(packed: &'a [u8], plain: &Plain) -> WithoutContext<'a
     WithoutContext { head, head_bytes, value: &packed[plain.value.clone()] }
 }
 
-/// The entry of one version at the root path, of a value that does not expire, in the place of what was in `out`. Returns what its head says.
+/// Overwrites `out` with an entry of one non-expiring version at the root path, and returns its header.
 pub fn pack_plain((dot, time): (Dot, Timestamp), kind: Kind, value: &[u8], context: &Seen, out: &mut Vec<u8>) -> Plain {
     out.clear();
     spell((dot, time), (kind, 0), value, context, out);
     Plain { dot, kind, time, expiry_ms: 0, value: out.len() - value.len()..out.len() }
 }
 
-/// One version at the root, with its context.
+/// Encodes a single root version with its context.
 pub(super) fn pack_short(version: &Version, context: &Seen, bare: bool) -> Bytes {
     let value: &[u8] = if bare { &[] } else { &version.value };
     let mut out = Vec::new();
@@ -116,7 +116,7 @@ pub(super) fn pack_short(version: &Version, context: &Seen, bare: bool) -> Bytes
 }
 
 fn spell((dot, time): (Dot, Timestamp), (kind, expiry_ms): (Kind, u64), value: &[u8], context: &Seen, out: &mut Vec<u8>) {
-    // Mostly an interval for each of a few owners.
+    // Sized for the usual case of one interval for each of a few owners.
     let mut coded: SmallVec<[u8; 128]> = SmallVec::new();
     if !context.is_empty() {
         spell_seen(context, |piece| coded.extend_from_slice(piece));
@@ -129,7 +129,7 @@ fn spell((dot, time): (Dot, Timestamp), (kind, expiry_ms): (Kind, u64), value: &
     for (at, word) in [(1, dot.actor.0), (9, dot.counter), (17, time.0), (HEAD_BYTES, expiry_ms)] {
         head[at..at + 8].copy_from_slice(&word.to_be_bytes());
     }
-    // Of exactly this size it becomes `Bytes` without another allocation.
+    // With exact capacity, the conversion to `Bytes` does not allocate.
     let behind_head = if coded.is_empty() { 0 } else { bytes_of(coded.len() as u64) + coded.len() };
     out.reserve_exact(head_bytes + behind_head + value.len());
     out.extend_from_slice(&head[..head_bytes]);
@@ -140,7 +140,7 @@ fn spell((dot, time): (Dot, Timestamp), (kind, expiry_ms): (Kind, u64), value: &
     out.extend_from_slice(value);
 }
 
-/// Requires: the first byte says one of the two plain forms.
+/// The tag byte must indicate one of the two plain forms.
 pub(super) fn unpack_short(packed: &Bytes) -> Result<Entry, PackError> {
     let tag = packed[0];
     let kind = kind_of(tag & KIND)?;

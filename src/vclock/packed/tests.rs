@@ -1,4 +1,4 @@
-//! The laws of the packed form.
+//! Property and golden tests of the entry encoding.
 
 use super::*;
 use crate::limits::DOCUMENT_LEAVES_MAX;
@@ -9,7 +9,7 @@ use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use std::cell::Cell;
 
-/// Equal as `Entry` has it, and in the explicit context too.
+/// Stricter than `==`: the explicit contexts must match too.
 fn same(a: &Entry, b: &Entry) -> bool {
     a == b && a.context() == b.context()
 }
@@ -21,7 +21,7 @@ fn bare(entry: &Entry) -> Entry {
 }
 
 #[test]
-fn an_entry_comes_back_from_its_packed_form() {
+fn entry_round_trips() {
     let (plain_ones, contexts) = (Cell::new(0), Cell::new(0));
     check("packed entries", 4_000, entry(), |entry| {
         let packed = pack(&entry);
@@ -37,10 +37,10 @@ fn an_entry_comes_back_from_its_packed_form() {
 }
 
 #[test]
-fn what_unpacks_packs_to_the_same_bytes_and_anything_else_is_an_error() {
+fn only_canonical_encodings_are_accepted() {
     let accepted = Cell::new(0u32);
     let law = |bytes: Bytes, path: Path| {
-        // Whatever the bytes are, none of these may panic.
+        // These must not panic on any input.
         let (peeked, selected) = (plain(&bytes), select(&bytes, &path));
         if let Ok(entry) = unpack(&bytes) {
             accepted.set(accepted.get() + 1);
@@ -68,7 +68,7 @@ fn what_unpacks_packs_to_the_same_bytes_and_anything_else_is_an_error() {
 }
 
 #[test]
-fn every_cut_and_every_flipped_bit_of_a_document_is_refused_or_is_another_entry() {
+fn truncation_or_bit_flip_never_decodes_to_the_same_entry() {
     let entry = document(40, 3);
     let packed = pack(&entry);
     for end in 0..packed.len() {
@@ -87,7 +87,7 @@ fn every_cut_and_every_flipped_bit_of_a_document_is_refused_or_is_another_entry(
 }
 
 #[test]
-fn the_head_of_a_plain_entry_says_what_the_entry_says() {
+fn plain_header_matches_the_entry() {
     check("plain entries", 4_000, (version(Just(Path::ROOT)), entry()), |(version, other)| {
         let packed = pack(&Entry::new(vec![version.clone()], Seen::new()));
         let with_context = pack(&Entry::new(vec![version.clone()], other.context().clone()));
@@ -110,10 +110,10 @@ fn the_head_of_a_plain_entry_says_what_the_entry_says() {
 }
 
 #[test]
-fn selecting_a_path_gives_what_filtering_the_whole_entry_gives() {
+fn select_matches_filtering_the_full_entry() {
     let found = Cell::new(0u32);
     check("selections", 4_000, (entry(), path(), any::<prop::sample::Index>(), 0usize..4), |(entry, other, which, up)| {
-        // Mostly a path that is there, or one above it.
+        // Usually pick an existing path or one of its ancestors.
         let mut path = other;
         if !entry.versions().is_empty() && up < 3 {
             path = entry.versions()[which.index(entry.versions().len())].path.clone();
@@ -150,7 +150,7 @@ fn selecting_finds_siblings_that_fill_more_than_a_block() {
 }
 
 #[test]
-fn a_dot_that_stands_twice_is_refused() {
+fn duplicate_dot_is_rejected() {
     let version = |path: &str, n: u64| Version {
         dot: Dot { actor: Actor(1), counter: 1 << 32 | n },
         path: Path::parse(path).unwrap(),
@@ -159,7 +159,7 @@ fn a_dot_that_stands_twice_is_refused() {
         time: Timestamp(1 << 16),
         expiry_ms: 0,
     };
-    // No entry holds such a thing, so it is made from the bytes of a sound one: somewhere in them a 6 becomes a 5.
+    // `Entry::new` removes duplicates, so forge one: decrementing the right byte turns dot 6 into dot 5.
     let packed = pack(&Entry::new(vec![version("a", 5), version("b", 9), version("c", 6)], Seen::new()));
     let forged = (0..packed.len()).map(|at| {
         let mut bytes = packed.to_vec();
@@ -170,12 +170,12 @@ fn a_dot_that_stands_twice_is_refused() {
 }
 
 #[test]
-fn bytes_that_claim_to_be_huge_are_refused_before_anything_is_allocated() {
+fn oversized_counts_and_paths_are_rejected() {
     assert_eq!(unpack(&Bytes::new()).unwrap_err(), PackError::Truncated);
     assert_eq!(unpack(&Bytes::from_static(&[LEAVES, 0xff, 0xff, 0xff, 0x7f, 0, 0])).unwrap_err(), PackError::Truncated);
     assert_eq!(unpack(&Bytes::from_static(&[0; 40])).unwrap_err(), PackError::Form(0));
 
-    // Each leaf shares 4,000 bytes with the one before, and so would take them anew in memory.
+    // Each path shares about 4,000 bytes with the previous one, which is cheap to encode but large when decoded.
     let long = "x".repeat(3_990);
     let leaves = 20_000u32;
     let version = |n: u32| Version {
@@ -190,9 +190,9 @@ fn bytes_that_claim_to_be_huge_are_refused_before_anything_is_allocated() {
     assert_eq!(unpack(&packed).unwrap_err(), PackError::TooLarge);
 }
 
-/// The bytes of the format itself: a change of any of these breaks every log there is.
+/// Golden bytes. Changing any of them makes existing WALs unreadable.
 #[test]
-fn the_three_forms_have_these_bytes() {
+fn all_three_forms_match_golden_bytes() {
     let hex = |bytes: Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let version = |path: &str, actor, start: u64, n, ms: u64, logical, value: &'static str| Version {
         dot: Dot { actor: Actor(actor), counter: start << 32 | n },
@@ -230,7 +230,7 @@ fn the_three_forms_have_these_bytes() {
     assert_eq!(hex(pack(&Entry::default())), "30000000");
 }
 
-/// A nested document of so many leaves, written whole by one actor.
+/// A nested document with `leaves` leaves, all written by one actor.
 fn document(leaves: usize, seed: u64) -> Entry {
     let text: Vec<String> = (0..leaves).map(|leaf| format!(r#""field{:03}":{{"value":{}}}"#, leaf, seed + leaf as u64)).collect();
     written(&format!("{{{}}}", text.join(",")), seed)
@@ -249,21 +249,21 @@ fn written(text: &str, seed: u64) -> Entry {
     Entry::new((0..).zip(written).map(version).collect::<Vec<_>>(), Seen::new())
 }
 
-/// "At most 12 bytes of version data per leaf, however many updates."
+/// Version metadata must stay within 12 bytes per leaf, regardless of the number of updates.
 #[test]
 fn version_data_stays_below_twelve_bytes_a_leaf_after_a_thousand_updates() {
     for leaves in [20, 1_000] {
         let mut random = ChaCha8Rng::seed_from_u64(leaves as u64);
         let mut entry = document(leaves, 1);
         let mut now_ms = 1_760_000_000_000u64;
-        // Actor, start, and n in the partition, where other keys are written too.
+        // Actor, generation and sequence number. The sequence is shared with the partition's other keys.
         let mut actors: Vec<(u64, u64, u64)> = (0..3).map(|_| (random.random(), now_ms / 1_000, 0)).collect();
         let mut starts = 3;
         let mut worst = 0.0f64;
         for update in 0..=1_000 {
             let packed = pack(&entry);
             assert!(same(&unpack(&packed).unwrap(), &entry));
-            // All that is neither value nor path: everything but the values and what the paths take, front-coded as they are.
+            // Metadata is everything except the values and the prefix-compressed paths.
             let valueless = pack_bare(&entry).len();
             let per_leaf = (valueless - path_bytes(&entry)) as f64 / leaves as f64;
             worst = worst.max(per_leaf);
@@ -293,7 +293,7 @@ fn version_data_stays_below_twelve_bytes_a_leaf_after_a_thousand_updates() {
     }
 }
 
-/// What the paths take in the packed form: their bytes, and the lengths before them.
+/// The encoded size of the paths, including their length fields.
 fn path_bytes(entry: &Entry) -> usize {
     let mut before: &[u8] = &[];
     let mut bytes = 0;

@@ -1,5 +1,4 @@
-//! Owners agree, at every step, with the naive way to do it: remembering every write ever heard of, each with the set of
-//! all writes in its past.
+//! Compares replicas, after every step, with a naive model that keeps each write's full causal history.
 
 use super::*;
 use crate::limits::SIBLINGS_MAX;
@@ -9,16 +8,16 @@ use std::collections::BTreeSet;
 const OWNERS: usize = 3;
 const KEYS: usize = 2;
 
-/// Every write, or delete, that somebody has heard of, by its number.
+/// A set of writes and deletes, by index.
 type History = BTreeSet<usize>;
 
 struct Write {
     past: History,
-    /// A delete has none.
+    /// `None` for a delete.
     dot: Option<Dot>,
 }
 
-/// One owner, as the crate does it and as the naive model does.
+/// A replica's real state and its model state (`heard`).
 #[derive(Clone, Default)]
 struct Owner {
     clock: Seen,
@@ -35,7 +34,7 @@ impl Owner {
     }
 }
 
-/// The writes that no other one heard of has in its past.
+/// The dots of the known writes that are not in the causal past of another.
 fn maximal(heard: &History, writes: &[Write]) -> BTreeSet<Dot> {
     let covered: History = heard.iter().flat_map(|n| writes[*n].past.iter().copied()).collect();
     heard.difference(&covered).filter_map(|n| writes[*n].dot).collect()
@@ -48,7 +47,7 @@ struct Tally {
     late: usize,
 }
 
-/// Owners that write, delete, tell each other of one key (at once, late, twice or never), and hand over clocks.
+/// Runs random writes, deletes, anti-entropy exchanges and replication messages, which may be delayed, duplicated or lost.
 fn run(seed: u64, tally: &mut Tally) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut owners: Vec<Owner> = vec![Owner::default(); OWNERS];
@@ -58,7 +57,7 @@ fn run(seed: u64, tally: &mut Tally) {
         match rng.random_range(0..100) {
             0..45 => {
                 let owner = &mut owners[here];
-                // With the whole context, or with what a client saw when it read another owner.
+                // Use the local context, or one that a client read from another replica.
                 let (context, past) = match rng.random_range(0..3) {
                     0 if !post.is_empty() => {
                         let (of, entry, heard) = &post[rng.random_range(0..post.len())];
@@ -90,7 +89,7 @@ fn run(seed: u64, tally: &mut Tally) {
                 owner.heard[key].extend(heard);
             }
             _ => {
-                // A whole comparison at once: every key, then the clock.
+                // An atomic anti-entropy pull: every key, then the clock.
                 let from = owners[(here + 1) % OWNERS].clone();
                 let owner = &mut owners[here];
                 for key in 0..KEYS {
@@ -115,7 +114,7 @@ fn run(seed: u64, tally: &mut Tally) {
 }
 
 #[test]
-fn owners_hold_exactly_the_writes_that_no_write_heard_of_has_in_its_past() {
+fn replicas_hold_exactly_the_causally_maximal_writes() {
     let (mut tally, seeds) = (Tally::default(), 1_500);
     (0..seeds).for_each(|seed| run(seed, &mut tally));
     let share = tally.siblings * 100 / tally.steps;

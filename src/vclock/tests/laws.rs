@@ -1,10 +1,10 @@
-//! The laws of entries and of the hybrid-logical clock.
+//! Algebraic properties of entries and the hybrid logical clock.
 
 use super::*;
 use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::vclock::HybridClock;
 
-/// What an entry says of a dot: *unknown < live < gone*.
+/// A dot's state in an entry; `Gone` means superseded.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum State {
     Unknown,
@@ -30,7 +30,7 @@ fn merged(a: &Entry, b: &Entry) -> Entry {
     both
 }
 
-/// The order of the versions, and no dot twice.
+/// True if the versions are sorted and their dots unique.
 fn is_in_order(entry: &Entry) -> bool {
     let mut dots: Vec<Dot> = entry.dots().collect();
     dots.sort_unstable();
@@ -38,7 +38,7 @@ fn is_in_order(entry: &Entry) -> bool {
     once && entry.versions().windows(2).all(|pair| (&pair[0].path, pair[0].dot) < (&pair[1].path, pair[1].dot))
 }
 
-/// A store's clock: it has seen at least the live dots of the key.
+/// An entry and a partition clock that contains its live dots.
 fn with_clock() -> impl Strategy<Value = (Entry, Seen)> {
     (entry(), clock()).prop_map(|(mut entry, mut clock)| {
         entry.dots().for_each(|dot| clock.insert(dot));
@@ -59,7 +59,7 @@ proptest! {
     }
 
     #[test]
-    fn merging_stays_a_law_when_one_dot_stands_for_different_values(a in broken_entry(), b in broken_entry(), c in broken_entry()) {
+    fn merge_laws_hold_when_a_dot_has_conflicting_values(a in broken_entry(), b in broken_entry(), c in broken_entry()) {
         prop_assert!(is_in_order(&a) && is_in_order(&merged(&a, &b)));
         prop_assert_eq!(merged(&a, &b), merged(&b, &a));
         prop_assert_eq!(merged(&merged(&a, &b), &c), merged(&a, &merged(&b, &c)));
@@ -67,7 +67,7 @@ proptest! {
     }
 
     #[test]
-    fn merging_keeps_what_neither_side_knows_as_gone_and_nothing_else(a in entry(), b in entry()) {
+    fn merge_takes_the_maximum_state_of_each_dot(a in entry(), b in entry()) {
         let both = merged(&a, &b);
         prop_assert!(is_in_order(&both));
         for dot in every_dot() {
@@ -77,8 +77,8 @@ proptest! {
     }
 
     #[test]
-    fn merging_with_an_entry_that_stays_gives_the_same(a in broken_entry(), b in broken_entry(), context in clock()) {
-        // Those that hold the same versions, with or without their values, go a way of their own.
+    fn merge_with_matches_merge(a in broken_entry(), b in broken_entry(), context in clock()) {
+        // Include the fast path: the same dots, with or without values.
         let (mut versions, _) = a.clone().into_parts();
         versions.iter_mut().step_by(2).for_each(|version| version.value = Bytes::new());
         for other in [b, Entry::new(versions, context)] {
@@ -92,7 +92,7 @@ proptest! {
     }
 
     #[test]
-    fn taking_is_merging_with_the_filled_context_and_stripping_again((mut here, mut clock) in with_clock(), incoming in entry()) {
+    fn take_equals_fill_merge_and_strip((mut here, mut clock) in with_clock(), incoming in entry()) {
         let (mut filled, mut after) = (here.clone(), clock.clone());
         filled.fill(&clock);
         filled.merge(incoming.clone());
@@ -104,7 +104,7 @@ proptest! {
         prop_assert_eq!(here.versions(), filled.versions());
         prop_assert_eq!(here.context(), filled.context());
         prop_assert_eq!(&clock, &after);
-        // Rule `add_context`: only live versions enter the clock; what the context names beyond them stays beside the key.
+        // Mutant `add_context`: only live dots enter the clock; the rest of the context stays with the key.
         let (before, clock_before) = (here.clone(), clock.clone());
         prop_assert_eq!(here.take(incoming, &mut clock), vec![]);
         prop_assert_eq!(here, before);
@@ -112,7 +112,7 @@ proptest! {
     }
 
     #[test]
-    fn stripping_does_not_change_what_an_owner_says((entry, clock) in with_clock(), other in entry()) {
+    fn strip_preserves_the_filled_entry((entry, clock) in with_clock(), other in entry()) {
         let says = |mut entry: Entry| { entry.fill(&clock); entry };
         let mut stripped = entry.clone();
         stripped.strip(&clock);
@@ -122,7 +122,7 @@ proptest! {
     }
 
     #[test]
-    fn covering_drops_what_the_context_has_seen_and_says_which(mut here in entry(), context in clock()) {
+    fn cover_drops_and_returns_superseded_dots(mut here in entry(), context in clock()) {
         let before = here.clone();
         let covered = here.cover(&context);
         prop_assert_eq!(covered, before.dots().filter(|dot| context.contains(*dot)).collect::<Vec<_>>());
@@ -130,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn the_hybrid_clock_never_goes_back_and_does_not_follow_one_that_is_far_ahead(
+    fn hybrid_clock_is_monotonic_and_ignores_far_future_timestamps(
         steps in prop::collection::vec((0..200_u64, 0..400_u64, any::<u16>(), any::<bool>()), 1..60)) {
         let ahead_max = 100;
         let (mut clock, mut followed, mut issued) = (HybridClock::default(), Timestamp(0), Timestamp(0));
@@ -153,7 +153,7 @@ proptest! {
 }
 
 #[test]
-fn the_hybrid_clock_counts_on_within_a_millisecond_and_into_the_next() {
+fn hybrid_clock_logical_overflow_carries_into_milliseconds() {
     let mut clock = HybridClock::default();
     let first = clock.issue(7);
     let last = (0..70_000).fold(first, |before, _| {
@@ -166,8 +166,8 @@ fn the_hybrid_clock_counts_on_within_a_millisecond_and_into_the_next() {
 }
 
 #[test]
-fn a_document_of_every_leaf_is_taken_in_again_and_overwritten_without_quadratic_time() {
-    // Every leaf written by another start, in an order that is not the paths'. With a look along the row for each this took minutes.
+fn largest_document_merges_in_subquadratic_time() {
+    // Dots are non-adjacent and not in path order. A linear search per leaf would take minutes.
     let leaves = DOCUMENT_LEAVES_MAX as u64;
     let document = |actor| (0..leaves).map(|n| version(dot(actor, (n * 40_503) % leaves * 2 + 1))).collect::<Vec<_>>();
     let (mut here, mut clock) = (Entry::default(), Seen::new());
@@ -178,7 +178,7 @@ fn a_document_of_every_leaf_is_taken_in_again_and_overwritten_without_quadratic_
     let new = Entry::new(document(2), old.dots().collect());
     assert!(here.take(new.clone(), &mut clock).is_empty());
     assert!(here.versions() == new.versions() && here.context().is_empty());
-    // What was overwritten comes late, to an owner that has not seen it before.
+    // The superseded document arrives late at a replica that never saw it.
     let mut other = Seen::new();
     let mut there = Entry::default();
     there.take(new.clone(), &mut other);

@@ -1,4 +1,4 @@
-//! The laws of dots, contexts, clocks and entries, and a small world of owners that keeps to DESIGN's rules on top of them.
+//! Property tests of dots, contexts, clocks and entries, and a small model of the replication protocol built on them.
 
 mod history;
 mod laws;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 
-/// The same cases on every machine, every time, and no file of failures.
+/// A proptest configuration with a fixed seed and no failure file.
 fn cases(cases: u32) -> Config {
     Config { cases, failure_persistence: None, rng_seed: RngSeed::Fixed(0x4845_4e47), ..Config::default() }
 }
@@ -20,12 +20,12 @@ fn dot(actor: u64, counter: u64) -> Dot {
     Dot { actor: Actor(actor), counter }
 }
 
-/// A version whose content follows from its dot, as it is when nothing is broken.
+/// A version whose content is determined by its dot, as in a correct system.
 fn version(dot: Dot) -> Version {
     version_of(dot, dot.counter as u8 % 3, dot.counter as u32)
 }
 
-/// A version of one of some leaves, with a number as its value.
+/// A version of the given leaf with `number` as its value.
 fn version_of(dot: Dot, leaf: u8, number: u32) -> Version {
     let (kind, value) = (Kind::Scalar, Bytes::from([&[leaf][..], &number.to_be_bytes()[..]].concat()));
     Version { dot, path: path_of(leaf), kind, value, time: Timestamp(number.into()), expiry_ms: 0 }
@@ -47,13 +47,13 @@ fn few_dots() -> impl Strategy<Value = Vec<Dot>> {
     prop::collection::vec((1..=3_u64, 1..=9_u64).prop_map(|(actor, counter)| dot(actor, counter)), 0..10)
 }
 
-/// Any entry of honest versions; its context may or may not list its live dots.
+/// An arbitrary well-formed entry. Its context may or may not list its live dots.
 fn entry() -> impl Strategy<Value = Entry> {
     (few_dots(), few_dots())
         .prop_map(|(live, seen)| Entry::new(live.into_iter().map(version).collect::<Vec<_>>(), seen.into_iter().collect()))
 }
 
-/// Any entry whatever: one dot may stand for different values, at different paths, as after a bug or on a broken disk.
+/// An entry in which one dot may have different values or paths, as after a bug or corruption.
 fn broken_entry() -> impl Strategy<Value = Entry> {
     let one = ((1..=2_u64, 1..=3_u64), 0..3_u8, 0..2_u32)
         .prop_map(|((actor, counter), leaf, number)| version_of(dot(actor, counter), leaf, number));

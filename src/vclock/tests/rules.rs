@@ -1,9 +1,9 @@
-//! The world is sound with its rules, and unsound without any one of them.
+//! Checks that the protocol model is correct as is, and that each mutant breaks it.
 
 use super::world::{self, Rule, World};
 
-/// Finds a violation in the first `seeds` random runs with the rule broken. That the very same runs are sound otherwise is
-/// what `random_worlds_…` shows: no rule may ask for more seeds than that.
+/// Asserts that one of the first `seeds` runs detects the mutant. `seeds` must not exceed `SOUND`, the number of seeds that the
+/// `random_worlds_…` test shows to pass without mutants.
 fn random_runs_need(rule: Rule, seeds: u64) {
     assert!(seeds <= SOUND);
     let found = (0..seeds).find_map(|seed| World::new(seed, Some(rule)).run().map(|bad| (seed, bad)));
@@ -11,7 +11,7 @@ fn random_runs_need(rule: Rule, seeds: u64) {
     println!("{rule:?} broken: seed {seed}: {bad}");
 }
 
-/// The same for a window that random runs hardly ever hit.
+/// Asserts that a scripted scenario detects the mutant, for races that random runs rarely hit.
 fn a_directed_run_needs(rule: Rule, run: fn(Option<Rule>) -> Option<String>) {
     assert_eq!(run(None), None);
     let bad = run(Some(rule)).unwrap_or_else(|| panic!("the directed run did not notice that {rule:?} is broken"));
@@ -21,7 +21,7 @@ fn a_directed_run_needs(rule: Rule, run: fn(Option<Rule>) -> Option<String>) {
 const SOUND: u64 = 2_500;
 
 #[test]
-fn random_worlds_lose_nothing_bring_nothing_back_and_keep_nothing_of_what_is_deleted() {
+fn random_worlds_have_no_lost_writes_resurrections_or_tombstones() {
     let (mut siblings, mut absent, mut closed, mut disasters) = (0, 0, 0, 0);
     for seed in 0..SOUND {
         let mut world = World::new(seed, None);
@@ -44,47 +44,47 @@ fn a_new_dot_must_not_claim_the_earlier_ones_of_its_actor() {
 }
 
 #[test]
-fn a_clock_must_not_take_in_the_context_of_an_entry() {
+fn clock_must_not_absorb_an_incoming_context() {
     random_runs_need(Rule::AddContext, 50);
 }
 
 #[test]
-fn a_stand_in_must_not_speak_with_a_clock() {
+fn fallback_node_must_not_fill_contexts_from_a_clock() {
     random_runs_need(Rule::StandinClock, 500);
 }
 
 #[test]
-fn a_start_must_have_a_number_of_its_own() {
+fn each_restart_must_use_a_new_generation() {
     random_runs_need(Rule::NoStart, 1_000);
 }
 
 #[test]
-fn after_a_power_cut_the_last_range_must_stay_open() {
+fn clock_gap_must_stay_open_after_power_loss() {
     random_runs_need(Rule::SkipSeen, 2_500);
 }
 
 #[test]
-fn a_store_with_a_hole_must_not_keep_its_clock() {
+fn corrupt_store_must_not_keep_its_clock() {
     random_runs_need(Rule::HoleClock, 500);
 }
 
 #[test]
-fn the_survivors_of_a_hole_must_not_be_filled_from_the_old_clock() {
+fn salvaged_entries_must_not_be_filled_from_the_old_clock() {
     random_runs_need(Rule::HoleFill, 500);
 }
 
 #[test]
-fn a_clock_must_not_be_taken_over_before_every_key_has_been_compared() {
+fn pull_must_compare_every_key_before_merging_clocks() {
     random_runs_need(Rule::EarlyTakeover, 50);
 }
 
 #[test]
-fn what_arrived_during_a_comparison_must_be_looked_at_again() {
+fn pull_must_recheck_concurrent_arrivals() {
     a_directed_run_needs(Rule::LateTakeover, world::late_arrival);
 }
 
 #[test]
-fn a_comparison_must_not_outlive_the_stores_it_began_with() {
+fn pull_must_not_outlive_either_store() {
     random_runs_need(Rule::StaleTakeover, 2_500);
 }
 
@@ -109,16 +109,16 @@ fn a_patch_must_not_travel_with_a_filled_context() {
 }
 
 #[test]
-fn a_write_without_a_context_must_cover_what_its_replicas_name() {
+fn blind_write_must_supersede_siblings_reported_by_replicas() {
     random_runs_need(Rule::BlindDelete, 50);
 }
 
 #[test]
-fn messages_of_a_start_whose_gaps_are_closed_must_be_refused() {
+fn messages_from_a_fenced_generation_must_be_rejected() {
     a_directed_run_needs(Rule::NoFence, world::write_of_an_ended_start);
 }
 
 #[test]
-fn gaps_must_stay_open_while_a_stand_in_holds_a_dot_of_them() {
+fn clock_gap_must_stay_open_while_a_hint_holds_one_of_its_dots() {
     a_directed_run_needs(Rule::CloseEarly, world::hint_of_an_ended_start);
 }

@@ -1,4 +1,4 @@
-//! A set of dots agrees with a plain set of dots, also where intervals touch and where counters end.
+//! Tests `Seen` against a `BTreeSet`, including adjacent intervals and extreme counters.
 
 use super::*;
 use crate::vclock::Interval;
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 const ZONE: u64 = 24;
 
-/// A counter near 0 or near the greatest.
+/// A counter near 0 or near `u64::MAX`.
 fn counter(n: u64, high: bool) -> u64 {
     if high { u64::MAX - (ZONE - 1) + n } else { n }
 }
@@ -28,7 +28,7 @@ fn op() -> impl Strategy<Value = Op> {
     prop_oneof![4 => plain, 1 => set.clone().prop_map(Op::Union), 1 => set.prop_map(Op::Subtract)]
 }
 
-/// Runs the operations on both.
+/// Applies the operations to a `Seen` and to the model.
 fn run(ops: &[Op]) -> (Seen, BTreeSet<Dot>) {
     let (mut seen, mut model) = (Seen::new(), BTreeSet::new());
     for op in ops {
@@ -60,7 +60,7 @@ fn every_dot() -> impl Iterator<Item = Dot> {
     (0..3).flat_map(|actor| [false, true].into_iter().flat_map(move |high| (0..ZONE).map(move |n| dot(actor, counter(n, high)))))
 }
 
-/// Sorted, apart from each other, and nothing empty.
+/// True if the intervals are sorted, non-adjacent and non-empty.
 fn is_canonical(seen: &Seen) -> bool {
     let runs: Vec<_> = seen.runs().collect();
     runs.windows(2).all(|pair| pair[0].0 < pair[1].0)
@@ -74,7 +74,7 @@ proptest! {
     #![proptest_config(cases(1_500))]
 
     #[test]
-    fn a_set_of_dots_agrees_with_a_plain_set(a in prop::collection::vec(op(), 0..30), b in prop::collection::vec(op(), 0..30)) {
+    fn dot_set_matches_the_model(a in prop::collection::vec(op(), 0..30), b in prop::collection::vec(op(), 0..30)) {
         let ((a, plain_a), (b, plain_b)) = (run(&a), run(&b));
         for (seen, plain) in [(&a, &plain_a), (&b, &plain_b)] {
             prop_assert!(is_canonical(seen), "{seen:?}");
@@ -98,7 +98,7 @@ proptest! {
 }
 
 #[test]
-fn an_interval_from_end_to_end_holds_every_counter_and_can_be_taken_away_in_parts() {
+fn full_range_interval_supports_insert_and_subtract() {
     let whole = Interval { actor: Actor(1), first: 0, last: u64::MAX };
     let mut seen = Seen::new();
     seen.insert(dot(1, u64::MAX));
@@ -118,8 +118,8 @@ fn an_interval_from_end_to_end_holds_every_counter_and_can_be_taken_away_in_part
 }
 
 #[test]
-fn large_sets_take_no_quadratic_time() {
-    // Every second dot of 30 actors in each: at the old cost per dot this took minutes, not milliseconds.
+fn large_set_operations_are_subquadratic() {
+    // Each set has every second dot of 30 actors. A quadratic implementation would take minutes.
     let of = |odd: u64| (0..200_000_u64).map(move |n| dot(n % 30, n / 30 * 2 + odd)).rev();
     let (mut even, odd): (Seen, Seen) = (of(0).collect(), of(1).collect());
     assert_eq!(even.interval_count(), 200_000);

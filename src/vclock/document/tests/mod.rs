@@ -1,4 +1,4 @@
-//! The laws of documents, and the model of them that the tests share: a plain tree.
+//! Document property tests and their shared model, a plain tree.
 
 mod arrays;
 mod patches;
@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-/// A JSON value as the tests know it: scalars by their text.
+/// The model of a JSON value. Scalars are kept as text.
 #[derive(Clone, PartialEq, Debug)]
 enum Doc {
     Scalar(String),
@@ -22,7 +22,7 @@ enum Doc {
 use Doc::{Array, Object, Scalar};
 
 impl Doc {
-    /// The text that is expected in answers.
+    /// The normalized text expected in responses.
     fn text(&self) -> String {
         let joined = |parts: Vec<String>| parts.join(",");
         match self {
@@ -34,7 +34,7 @@ impl Doc {
         }
     }
 
-    /// The same value as people might write it: members the other way round, some twice, white space, needless escapes.
+    /// An equivalent unnormalized text: reversed and duplicate members, whitespace and redundant escapes.
     fn sloppy_text(&self) -> String {
         match self {
             Scalar(text) => format!(" {}\t", text.replace('a', "\\u0061").replace("f\\u0061lse", "false")),
@@ -59,7 +59,7 @@ impl Doc {
         }
     }
 
-    /// RFC 7396, section 2, as it is written there.
+    /// A direct transcription of RFC 7396, section 2.
     fn merge_patch(target: Option<Doc>, patch: &Doc) -> Doc {
         let Object(patch) = patch else { return patch.clone() };
         let mut members = if let Some(Object(members)) = target { members } else { BTreeMap::new() };
@@ -74,7 +74,7 @@ impl Doc {
         Object(members)
     }
 
-    /// Puts a value at a path, making objects on the way.
+    /// Sets a path, creating intermediate objects.
     fn set(target: Option<Doc>, path: &[String], value: Doc) -> Doc {
         let Some((name, below)) = path.split_first() else { return value };
         let mut members = if let Some(Object(members)) = target { members } else { BTreeMap::new() };
@@ -83,7 +83,7 @@ impl Doc {
         Object(members)
     }
 
-    /// Removes what lies at a path that is not the root.
+    /// Deletes a non-root path.
     fn remove(&mut self, path: &[String]) {
         let Object(members) = self else { return };
         match path {
@@ -133,7 +133,7 @@ fn doc() -> impl Strategy<Value = Doc> {
     })
 }
 
-/// Patches that often meet what is there.
+/// Patches that often touch existing members.
 fn patch() -> impl Strategy<Value = Doc> {
     let leaf = prop_oneof![2 => Just(Scalar("null".into())), 1 => scalar()];
     leaf.prop_recursive(4, 30, 6, |inner| {
@@ -144,7 +144,7 @@ fn patch() -> impl Strategy<Value = Doc> {
     })
 }
 
-/// A store of one key with one author, who sees everything in it.
+/// A single-key store whose one writer has seen every version.
 #[derive(Clone, Default)]
 struct Key {
     entry: Entry,
@@ -161,7 +161,7 @@ impl Key {
         draft
     }
 
-    /// Adds leaves, covering nothing.
+    /// Adds leaves without superseding anything.
     fn write(&mut self, leaves: Vec<Leaf>) {
         let (mut versions, context) = std::mem::take(&mut self.entry).into_parts();
         for leaf in leaves {
@@ -172,7 +172,7 @@ impl Key {
                 0,
             ));
         }
-        // Over the wire and back, each time.
+        // Round-trip through the packed encoding on every write.
         self.entry = unpack(&pack(&Entry::new(versions, context))).unwrap();
     }
 
@@ -190,7 +190,7 @@ impl Key {
         render(&self.entry, &Path::parse(at).unwrap(), 0, last_writer_wins)
     }
 
-    /// The value at a path as text; it has no conflict.
+    /// The value at a path as text. Asserts that there are no conflicts.
     fn text(&self, at: &Path) -> Option<String> {
         let rendered = render(&self.entry, at, 0, false)?;
         assert_eq!((rendered.conflicts.as_slice(), rendered.hidden), (&[][..], 0));

@@ -1,9 +1,9 @@
-//! Changes of parts agree with a plain tree, and with RFC 7396 as it is written.
+//! Tests partial updates against the tree model and RFC 7396.
 
 use super::*;
 
 #[test]
-fn a_merge_patch_does_what_rfc_7396_says() {
+fn merge_patch_matches_rfc_7396() {
     let changed = Cell::new(0u32);
     check("merge patches", 6_000, (doc(), prop::collection::vec(patch(), 1..4)), |(doc, patches)| {
         let mut key = Key::with(&doc.text());
@@ -23,7 +23,7 @@ fn a_merge_patch_does_what_rfc_7396_says() {
 }
 
 #[test]
-fn setting_and_removing_paths_does_what_a_plain_tree_does() {
+fn set_and_delete_match_the_tree_model() {
     let (removed, emptied) = (Cell::new(0u32), Cell::new(0u32));
     let names = || prop::collection::vec(prop::sample::select(vec!["a", "b", "c", ""]).prop_map(str::to_owned), 1..4);
     let step = (names(), prop_oneof![1 => doc().prop_map(Some), 2 => scalar().prop_map(Some), 4 => Just(None)]);
@@ -86,7 +86,7 @@ fn the_examples_of_rfc_7396_hold() {
 }
 
 #[test]
-fn a_draft_says_what_it_writes_and_what_it_replaces() {
+fn draft_lists_written_leaves_and_superseded_dots() {
     let key = Key::with(r#"{"a":{"x":1,"y":2},"b":3}"#);
     let path = |text: &str| Path::parse(text).unwrap();
     let dots: Vec<Dot> = key.entry.dots().collect();

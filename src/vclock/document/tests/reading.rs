@@ -1,4 +1,4 @@
-//! What readers see of siblings, expiry, amounts and elements.
+//! Tests the rendering of siblings, expiry, counters and sets.
 
 use super::*;
 
@@ -46,7 +46,7 @@ fn a_scalar_over_an_object_is_a_conflict_if_concurrent_and_replaces_it_if_not() 
     assert_eq!((newest.value.map(text_of), newest.hidden), (Some(r#"{"a":{"x":2},"b":3}"#.into()), 2), "the newest leaf decides");
     assert_eq!(key.shown("a.x").1, vec![("a.x".into(), vec!["1".into(), "2".into()])]);
 
-    // An empty map says no more than its members do.
+    // An empty map does not conflict with concurrent members.
     let mut key = Key::with(r#"{"a":{}}"#);
     key.sibling("a.x", "1");
     key.sibling("", "{}");
@@ -54,7 +54,7 @@ fn a_scalar_over_an_object_is_a_conflict_if_concurrent_and_replaces_it_if_not() 
 }
 
 #[test]
-fn a_conflict_of_the_whole_value_leaves_no_value() {
+fn root_conflict_renders_no_value() {
     let mut key = Key::default();
     key.write(vec![Leaf::bytes(Bytes::from_static(b"\xff\x00"))]);
     assert_eq!(key.shown("").0.as_deref(), Some(r#"bytes b"\xff\0""#));
@@ -66,7 +66,7 @@ fn a_conflict_of_the_whole_value_leaves_no_value() {
 }
 
 #[test]
-fn bytes_come_back_with_their_content_type_which_tells_siblings_apart() {
+fn content_type_round_trips_and_distinguishes_siblings() {
     let leaf = |path: &str, value: &[u8]| Leaf {
         path: Path::parse(path).unwrap(),
         kind: Kind::Typed,
@@ -77,14 +77,14 @@ fn bytes_come_back_with_their_content_type_which_tells_siblings_apart() {
     let mut key = Key::default();
     key.write(vec![of("text/html")]);
     assert_eq!(key.read("", false).unwrap().value, Some(Value::Typed(typed("text/html"))));
-    // Equal siblings are one; another type makes another value, and so do bytes without one.
+    // Equal siblings collapse; a different or missing content type makes a distinct value.
     key.write(vec![of("text/html")]);
     assert_eq!(key.shown("").1, []);
     key.write(vec![of("text/plain"), Leaf::bytes(Bytes::from_static(b"<p>"))]);
     let values =
         vec![Value::Typed(typed("text/html")), Value::Typed(typed("text/plain")), Value::Bytes(Bytes::from_static(b"<p>"))];
     assert_eq!(key.read("", false).unwrap().conflicts, [Conflict { path: String::new(), values }]);
-    // What no client can write: a type that is none, and typed bytes inside a document.
+    // States that no client can write: a malformed content type, and typed bytes inside a document.
     let mut broken = Key::default();
     broken.write(vec![leaf("", b"\xffx")]);
     assert_eq!(broken.read("", false).unwrap().value, Some(Value::Bytes(Bytes::from_static(b"\xffx"))));
@@ -95,7 +95,7 @@ fn bytes_come_back_with_their_content_type_which_tells_siblings_apart() {
 }
 
 #[test]
-fn amounts_add_up_and_elements_gather() {
+fn increments_render_as_counters_and_elements_as_sets() {
     let leaf =
         |path: &str, kind, value: &[u8]| Leaf { path: Path::parse(path).unwrap(), kind, value: Bytes::copy_from_slice(value) };
     let mut key = Key::with(r#"{"z":0}"#);
@@ -106,7 +106,7 @@ fn amounts_add_up_and_elements_gather() {
     assert_eq!(key.text(&Path::ROOT).as_deref(), Some(expected));
     assert_eq!(key.text(&Path::parse("s.a").unwrap()).as_deref(), Some("\"a\""));
     assert_eq!(key.text(&Path::parse("n").unwrap()).as_deref(), Some("9223372036854775812"));
-    // A register beside them is a sibling of the sum, and an object beside a set one of the set.
+    // A concurrent scalar is a sibling of the counter, and a concurrent object a sibling of the set.
     key.sibling("n", "1");
     key.sibling("s.x", "1");
     let conflicts = vec![
@@ -137,14 +137,14 @@ fn expired_versions_are_hidden_by_the_readers_clock() {
 }
 
 #[test]
-fn whatever_versions_an_entry_has_a_reading_accounts_for_each_of_them() {
+fn render_accounts_for_every_live_version() {
     let conflicts = Cell::new(0);
     check("readings", 4_000, (crate::vclock::sampling::entry(), path()), |(entry, at)| {
         let live = |v: &&Version| at.contains(&v.path) && (entry.expiry_of(v) == 0 || entry.expiry_of(v) > 50);
         let dots: Vec<Dot> = entry.versions().iter().filter(live).map(|v| v.dot).collect();
         for last_writer_wins in [false, true] {
             let Some(rendered) = render(&entry, &at, 50, last_writer_wins) else {
-                // When amounts end is nothing by itself.
+                // A counter TTL alone is not a value.
                 prop_assert!(entry.versions().iter().filter(live).all(|v| v.kind == Kind::Term));
                 continue;
             };
@@ -163,7 +163,7 @@ fn whatever_versions_an_entry_has_a_reading_accounts_for_each_of_them() {
     println!("  {} conflicts", conflicts.get());
 }
 
-/// Two copies of a key, changed apart, then merged either way.
+/// Applies concurrent updates to two replicas and merges them, checking that the order does not matter.
 fn apart(text: &str, a: &[Change], b: &[Change]) -> Key {
     let base = Key::with(text);
     let (mut ours, mut theirs) = (Key { actor: 1, ..base.clone() }, Key { actor: 2, ..base });
@@ -177,7 +177,7 @@ fn apart(text: &str, a: &[Change], b: &[Change]) -> Key {
 }
 
 #[test]
-fn what_was_changed_apart_at_different_paths_stays_and_at_one_path_becomes_siblings() {
+fn concurrent_updates_conflict_only_on_overlapping_paths() {
     let document = r#"{"a":{"x":1,"y":2},"b":3}"#;
     let path = |text: &str| Path::parse(text).unwrap();
     let put = |at: &str, json: &str| set(path(at), json.as_bytes()).unwrap();
@@ -192,7 +192,7 @@ fn what_was_changed_apart_at_different_paths_stays_and_at_one_path_becomes_sibli
     let same = apart(document, &put("a.x", "10"), &put("a.x", "10"));
     assert_eq!(same.text(&Path::ROOT).as_deref(), Some(r#"{"a":{"x":10,"y":2},"b":3}"#));
 
-    // A removal of an object keeps what was written in it meanwhile, and an object emptied meanwhile is not in its way.
+    // A write inside an object survives a concurrent delete or emptying of that object.
     let kept = apart(document, &remove(path("a")), &put("a.x", "10"));
     assert_eq!(kept.text(&Path::ROOT).as_deref(), Some(r#"{"a":{"x":10},"b":3}"#));
     let emptied = apart(document, &merge_patch(br#"{"a":{"x":null,"y":null}}"#).unwrap(), &put("a.z", "30"));

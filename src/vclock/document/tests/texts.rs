@@ -1,9 +1,9 @@
-//! What goes in comes out, and what is no JSON does not go in.
+//! Tests that documents round-trip and that invalid JSON is rejected.
 
 use super::*;
 
 #[test]
-fn what_goes_in_comes_out_and_so_does_every_part_of_it() {
+fn documents_and_their_subtrees_round_trip() {
     let (leaves_seen, largest) = (Cell::new(0), Cell::new(0));
     check("documents", 3_000, (doc(), path()), |(doc, at)| {
         for text in [doc.text(), doc.sloppy_text()] {
@@ -30,7 +30,7 @@ fn what_goes_in_comes_out_and_so_does_every_part_of_it() {
 }
 
 #[test]
-fn what_comes_out_is_json_to_others() {
+fn rendered_text_is_valid_json() {
     check("documents as serde_json reads them", 1_000, doc(), |doc| {
         let text = Key::with(&doc.sloppy_text()).text(&Path::ROOT).unwrap();
         prop_assert!(serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok());
@@ -44,7 +44,7 @@ fn what_comes_out_is_json_to_others() {
 }
 
 #[test]
-fn a_member_with_serde_jsons_private_name_is_a_member_like_any_other() {
+fn serde_json_private_keys_are_ordinary_members() {
     for text in [
         r#"{"$serde_json::private::Number":"1"}"#,
         r#"{"$serde_json::private::Number":"no number"}"#,
@@ -63,7 +63,7 @@ fn a_member_with_serde_jsons_private_name_is_a_member_like_any_other() {
 }
 
 #[test]
-fn what_is_not_json_is_refused_with_its_place() {
+fn invalid_json_is_rejected_with_line_and_column() {
     for (text, line, column) in [
         ("", 1, 1),
         ("  \n ", 2, 2),
@@ -108,7 +108,7 @@ fn what_is_not_json_is_refused_with_its_place() {
 }
 
 #[test]
-fn the_reader_accepts_what_serde_json_accepts_and_nothing_else() {
+fn parser_accepts_the_same_inputs_as_serde_json() {
     let accepted = Cell::new(0u32);
     let texts = crate::vclock::sampling::mangled(doc().prop_map(|doc| doc.sloppy_text().into()));
     let pieces = prop::sample::select(vec![
@@ -132,7 +132,7 @@ fn the_reader_accepts_what_serde_json_accepts_and_nothing_else() {
     let made_up = prop::collection::vec(pieces, 0..8).prop_map(|pieces| pieces.concat().into_bytes());
     check("mangled JSON", 20_000, prop_oneof![texts, made_up], |text| {
         let ours = leaves_from_json(&text, &Path::ROOT);
-        // An empty exponent apart, `IgnoredAny` lets lone surrogates pass, and `Value` the private names.
+        // `IgnoredAny` accepts lone surrogates and `Value` special-cases the private keys, so neither can be the reference.
         let theirs = serde_json::from_slice::<Strict>(&text);
         prop_assert_eq!(ours.is_ok(), theirs.is_ok(), "{:?}: {:?}, {:?}", String::from_utf8_lossy(&text), ours.err(), theirs.err());
         accepted.set(accepted.get() + u32::from(theirs.is_ok()));
@@ -142,7 +142,7 @@ fn the_reader_accepts_what_serde_json_accepts_and_nothing_else() {
     println!("  {} of them were accepted", accepted.get());
 }
 
-/// Any JSON whose strings are all decoded, and whose private names do no harm.
+/// Validates any JSON, decoding every string and treating serde_json's private keys as ordinary.
 struct Strict;
 
 impl<'de> serde::Deserialize<'de> for Strict {

@@ -1,22 +1,22 @@
-//! What befalls the owners: others take their place, disks fail, and gaps of starts that are over are closed.
+//! Ownership changes, disk faults and clock-gap sealing.
 
 use super::store::range;
 use super::*;
 use crate::vclock::Start;
 
-/// Gaps that nobody can fill any more, of a start that is over. An owner asks every member, which promises to refuse messages
-/// of that start from then on and says whether it holds a hint with a dot of it. If none does, the owner pulls from every other
-/// owner and marks the rest as seen. Comparisons carry that on.
+/// An attempt to seal the clock gaps of ended generations. An owner asks every member to fence them and to report any hint that
+/// holds one of their dots. If there is none, it pulls from every other owner and marks the remaining counters as seen.
+/// Anti-entropy propagates the result.
 #[derive(Clone)]
 pub(super) struct Closing {
     pub actor: Actor,
-    /// The last counter, and the first start that is not over.
+    /// The last counter to seal, and the first generation that has not ended.
     pub end: u64,
     pub start: u32,
     pub owner: usize,
     pub store: u64,
     pub ask: Vec<usize>,
-    /// The pulls, and the owners when they began.
+    /// The pulls, and the set of owners when they began.
     pub pulls: Option<(Vec<usize>, Vec<usize>)>,
 }
 
@@ -24,7 +24,7 @@ impl World {
     pub(super) fn change_owners(&mut self) {
         let (owners, others) = (self.owners(), self.others());
         if let Some((leaver, pulls)) = self.leaver.clone() {
-            // It takes nothing any more; the others pull from it, then it drops all.
+            // The leaving owner rejects writes. It drops its data once the others have pulled from it.
             if pulls.iter().any(|pull| self.under_way.contains(pull)) {
                 return;
             }
@@ -33,7 +33,7 @@ impl World {
                 self.leaver = Some((leaver, pulls));
                 return;
             }
-            // A drop relies on what is durable elsewhere.
+            // The data must be durable elsewhere before it is dropped.
             owners.iter().for_each(|owner| self.peers[*owner].save());
             let (store, broken) = (self.new_store(), self.is_broken(Rule::DropCounter));
             let peer = &mut self.peers[leaver];
@@ -42,7 +42,7 @@ impl World {
             peer.save();
             self.leaver = None;
             if self.chance(30) {
-                self.join(leaver); // Straight back.
+                self.join(leaver); // Rejoin immediately.
             }
         } else if owners.len() <= self.replicas && !others.is_empty() {
             let joins = self.pick(&others);
@@ -59,7 +59,7 @@ impl World {
         self.peers[at].join(store);
     }
 
-    /// Who may be hit: loss is only excluded while fewer than a quorum of disks are lost between two repairs.
+    /// Picks an owner for a disk fault. Durability holds only if fewer than a quorum of disks fail between repairs.
     fn victim(&mut self) -> Option<usize> {
         let owners = self.owners();
         let whole = owners.len() == 3 && owners.iter().all(|owner| self.peers[*owner].complete);
@@ -70,7 +70,7 @@ impl World {
         Some(self.pick(&owners))
     }
 
-    /// A hole in the log: unknown damage. Of each key some record survives, an older one, or none.
+    /// Corrupts a WAL. Each key keeps its latest record, an older one, or none.
     pub(super) fn lose_part_of_a_log(&mut self) {
         let Some(victim) = self.victim() else { return };
         let (actor, new) = (self.new_actor(), self.new_store());
@@ -107,7 +107,7 @@ impl World {
         self.ended.push((peer.actor, Start(peer.start + 1).base()));
     }
 
-    /// A step of closing the gaps of some start that is over.
+    /// Runs one step of clock-gap sealing.
     pub(super) fn close(&mut self) {
         let all_owners = |world: &World| (0..world.peers.len()).filter(|at| world.peers[*at].owner).collect::<Vec<_>>();
         let Some(mut closing) = self.closing.take() else {
@@ -122,7 +122,7 @@ impl World {
         };
         let owner = &self.peers[closing.owner];
         if owner.store.id != closing.store || !owner.owner {
-            return; // Given up: it is another store now.
+            return; // Abort: the store has been replaced.
         }
         if let Some(asked) = closing.ask.pop() {
             let broken = self.is_broken(Rule::CloseEarly);
@@ -131,7 +131,7 @@ impl World {
             *fence = closing.start.max(*fence);
             let mut held = peer.hints.values().flat_map(|hint| hint.entry.dots());
             if !broken && held.any(|dot| dot.actor == closing.actor && dot.counter <= closing.end) {
-                return; // Given up: a hint still holds a dot of it.
+                return; // Abort: a hint still holds a dot in the range.
             }
             self.closing = Some(closing);
             return;
@@ -157,8 +157,8 @@ impl World {
         }
     }
 
-    /// After healing: everybody stops and starts again, and then all that is over is closed. (A dot that a stand-in made and
-    /// covered again before any owner had seen it stays in a context until the start of its author is over.)
+    /// Models restarting every peer and sealing all ended generations. Until then, a dot that a fallback node issued and superseded
+    /// before any owner saw it remains in an explicit context.
     pub(super) fn close_everything(&mut self) {
         let there = self.peers.iter().filter(|peer| !peer.gone);
         let over: Vec<(Actor, u64)> =

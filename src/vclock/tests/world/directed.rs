@@ -1,5 +1,5 @@
-//! Windows that random runs hardly ever hit. In the first two, an owner may drop its copy after the comparison, and with it
-//! all that knew of the delete.
+//! Scripted races that random runs rarely hit. The first two matter because an owner may drop its replica after the pull, and with
+//! it the only record of the delete.
 
 use super::change::Closing;
 use super::store::range;
@@ -8,7 +8,7 @@ use super::*;
 const KEY: u8 = 0;
 const NOBODY: BTreeSet<usize> = BTreeSet::new();
 
-/// Two owners, `0` and `1`, a third peer, and a write that the third has made.
+/// Owners 0 and 1, and a write issued by a third peer.
 fn owners_and_write(broken: Option<Rule>) -> (World, Entry) {
     let mut world = World::empty(0, broken, 3);
     world.peers[..2].iter_mut().for_each(|peer| (peer.owner, peer.complete) = (true, true));
@@ -20,7 +20,7 @@ fn delete(entry: &Entry) -> Entry {
     Entry::new(Vec::new(), entry.context().clone())
 }
 
-/// 1 has compared with 0, then takes in a late duplicate of what 0 has deleted, then finishes.
+/// During a pull from 0, peer 1 receives a late duplicate of a write that 0 has deleted.
 pub(in super::super) fn late_arrival(broken: Option<Rule>) -> Option<String> {
     let (mut world, entry) = owners_and_write(broken);
     world.peers[0].take(KEY, &entry, &NOBODY);
@@ -32,7 +32,7 @@ pub(in super::super) fn late_arrival(broken: Option<Rule>) -> Option<String> {
     (!world.peers[1].store.live(KEY).is_empty()).then(|| "RESURRECTED by a late arrival".into())
 }
 
-/// 0 is told to delete what only a stand-in holds so far; 1 compares with 0; then the stand-in pays 1.
+/// Peer 0 deletes a write that exists only as a hint. Peer 1 pulls from 0, then receives the hint.
 pub(in super::super) fn delete_before_write(broken: Option<Rule>) -> Option<String> {
     let (mut world, entry) = owners_and_write(broken);
     world.peers[2].take(KEY, &entry, &NOBODY);
@@ -43,7 +43,8 @@ pub(in super::super) fn delete_before_write(broken: Option<Rule>) -> Option<Stri
     (!world.peers[1].store.live(KEY).is_empty()).then(|| "RESURRECTED by a hint, though an owner had told of the delete".into())
 }
 
-/// 0 writes over what all three hold and loses power before its sync; 2 closes that start; then the message of 0 reaches 1.
+/// Peer 0 overwrites a fully replicated value and loses power before syncing. Peer 2 seals that generation; then the write reaches
+/// 1.
 pub(in super::super) fn write_of_an_ended_start(broken: Option<Rule>) -> Option<String> {
     let (mut world, entry) = owners_and_write(broken);
     (world.peers[2].owner, world.peers[2].complete) = (true, true);
@@ -64,7 +65,7 @@ pub(in super::super) fn write_of_an_ended_start(broken: Option<Rule>) -> Option<
     world.peers[1].store.live(KEY).is_empty().then(|| "LOST an acked write under a late one of an ended start".into())
 }
 
-/// 2 has coordinated a write as a stand-in and holds it for the owners over a restart; 0 wants to close that start.
+/// Peer 2 coordinates a write as a fallback node and keeps the hint across a restart. Peer 0 tries to seal that generation.
 pub(in super::super) fn hint_of_an_ended_start(broken: Option<Rule>) -> Option<String> {
     let (mut world, entry) = owners_and_write(broken);
     world.peers[2].take(KEY, &entry, &[0, 1].into());
@@ -77,7 +78,7 @@ pub(in super::super) fn hint_of_an_ended_start(broken: Option<Rule>) -> Option<S
     world.peers[1].store.live(KEY).is_empty().then(|| "LOST an acked write that a stand-in held".into())
 }
 
-/// Runs a closing, and its pulls, to their end.
+/// Runs a sealing attempt and its pulls to completion.
 fn close(world: &mut World) {
     while world.closing.is_some() {
         world.close();

@@ -1,4 +1,4 @@
-//! What must hold when all is healed: the naive way, by the sets of all writes before each write.
+//! The checker: verifies the converged state against each write's full causal history.
 
 use super::*;
 
@@ -33,7 +33,7 @@ impl World {
         None
     }
 
-    /// Judges what is left of one leaf of one key.
+    /// Checks one leaf's surviving writes for loss, resurrection and false siblings.
     fn judge_leaf(&self, key: u8, leaf: u8, left: &BTreeSet<u32>) -> Option<String> {
         let all = || (0..).zip(&self.writes).filter(|(_, write)| (write.key, write.leaf) == (key, leaf));
         let past = |number: u32| &self.writes[number as usize].past;
@@ -57,7 +57,7 @@ impl World {
         None
     }
 
-    /// Says where an owner still keeps a context when all is healed and all gaps are closed: a deleted key must cost nothing.
+    /// Seals all clock gaps and reports any remaining explicit context. A deleted key must use no space.
     pub(in super::super) fn leftover(&mut self) -> Option<String> {
         self.close_everything();
         for owner in self.owners() {
@@ -70,7 +70,7 @@ impl World {
         None
     }
 
-    /// How many keys are deleted, or were never written, in the end: they have no entry at all.
+    /// The number of keys that were written or deleted and now have no entry.
     pub(in super::super) fn absent(&self) -> usize {
         let store = &self.peers[self.owners()[0]].store;
         let written: BTreeSet<u8> = self.writes.iter().map(|write| write.key).collect();

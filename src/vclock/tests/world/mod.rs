@@ -1,6 +1,5 @@
-//! A small world: one partition, its owners and stand-ins, and all that may befall them, on top of the crate's own dots,
-//! sets and entries. Messages and turns are drawn from a seed. Each rule of DESIGN can be broken by a switch, which replaces
-//! the line that keeps it; a run then shows what the rule is for.
+//! A seeded model of one partition with its owners, fallback nodes and faults, built on the real dots, dot sets and entries. Each
+//! protocol rule has a mutant that disables it, so a failing run shows why the rule is needed.
 
 mod change;
 mod directed;
@@ -21,28 +20,28 @@ use store::Store;
 
 const KEYS: u8 = 3;
 
-/// What must not be done otherwise; each line says how it is broken.
+/// The mutants. Each variant describes the bug it injects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Rule {
     /// A new dot claims its actor's earlier dots (a context as a plain version vector).
     VvOnly,
     /// Receiving an entry adds the dots of its context to the clock, not only those of its live versions.
     AddContext,
-    /// A stand-in speaks with a clock, though it forgets what it has paid back.
+    /// A fallback node fills contexts from a clock, although it discards delivered hints.
     StandinClock,
-    /// After a power cut the counters go on from where the disk says, under the same start number.
+    /// After power loss, counters resume from their on-disk value in the same generation.
     NoStart,
-    /// After a power cut the counters that the last start may have used are marked as seen.
+    /// After power loss, the counters that the previous generation may have used are marked as seen.
     SkipSeen,
-    /// A store with a hole keeps its clock and goes on saying "seen and gone".
+    /// A corrupt store keeps its clock, so it reports lost versions as superseded.
     HoleClock,
-    /// The survivors of a hole are given contexts filled from the old clock.
+    /// Entries salvaged from a corrupt store have their contexts filled from the old clock.
     HoleFill,
-    /// A clock is taken over before every key has been compared.
+    /// A pull merges the remote clock before comparing every key.
     EarlyTakeover,
-    /// What arrived during the comparison is not looked at again before the clock is taken over.
+    /// Versions that arrive during a pull are not rechecked before the clock is merged.
     LateTakeover,
-    /// A comparison begun with a store that was dropped or restarted since still counts.
+    /// A pull continues after either store was dropped or restarted.
     StaleTakeover,
     /// Where the live dots are equal the explicit contexts are not exchanged.
     SkipContexts,
@@ -52,28 +51,28 @@ pub(super) enum Rule {
     BlindPatch,
     /// A patch travels with a context filled from its coordinator's clock.
     FilledPatch,
-    /// A write without a context covers only what its coordinator sees, not what the replicas name.
+    /// A write without a context supersedes only the coordinator's versions, not those that replicas report.
     BlindDelete,
-    /// Messages of a start whose gaps are being closed are still taken in.
+    /// Messages from a fenced generation are still accepted.
     NoFence,
-    /// The gaps of an actor are closed while a stand-in still holds its dots.
+    /// An actor's clock gaps are sealed while a fallback node still holds its dots.
     CloseEarly,
 }
 
-/// An entry on its way.
+/// A replication message in flight.
 #[derive(Clone)]
 struct Message {
     to: usize,
     key: u8,
     entry: Entry,
-    /// It was sent to an owner: one that is none any more refuses it.
+    /// Addressed to an owner; rejected if the recipient no longer is one.
     as_owner: bool,
     owed: BTreeSet<usize>,
-    /// The coordinator's actor and start.
+    /// The coordinator's actor and generation.
     origin: (Actor, u32),
 }
 
-/// What a client of a session saw of a key.
+/// A client's last read of a key.
 #[derive(Clone)]
 struct Session {
     numbers: BTreeSet<u32>,
@@ -81,7 +80,7 @@ struct Session {
     live: BTreeSet<Dot>,
 }
 
-/// One write of one leaf, as the judge sees it.
+/// The checker's record of one write to one leaf.
 struct Write {
     key: u8,
     leaf: u8,
@@ -90,7 +89,7 @@ struct Write {
     past: Past,
 }
 
-/// All writes before a write, by number; a bit for each.
+/// A write's causal past, as a bitset of write indexes.
 #[derive(Clone, Default)]
 struct Past(Vec<u64>);
 
@@ -111,7 +110,7 @@ impl Past {
     }
 }
 
-/// Something that may happen next.
+/// A simulation action.
 type Act = fn(&mut World);
 
 pub(super) struct World {
@@ -121,23 +120,23 @@ pub(super) struct World {
     replicas: usize,
     quorum: usize,
     net: Vec<Message>,
-    /// Every comparison ever begun, and which of them are under way.
+    /// All pulls ever started, and the indexes of those in progress.
     pulls: Vec<Pull>,
     under_way: Vec<usize>,
     sessions: BTreeMap<(u8, u8), Session>,
     writes: Vec<Write>,
-    /// Which write each dot belongs to: a second one is a violation.
+    /// Maps each dot to its write, to detect dot reuse.
     issued: BTreeMap<Dot, u32>,
     next_actor: u64,
     next_store: u64,
     bad: Option<String>,
     leaver: Option<(usize, Vec<usize>)>,
     closing: Option<change::Closing>,
-    /// Actors that were replaced, with the end of what they may have issued.
+    /// Retired actors, each with an upper bound on its counters.
     ended: Vec<(Actor, u64)>,
-    /// Disks that were destroyed or lost a part of their log.
+    /// Number of disks destroyed or corrupted.
     pub(super) disasters: usize,
-    /// Ranges of counters closed by asking every member.
+    /// Number of counter ranges sealed.
     pub(super) closed: usize,
     /// A leaf was seen with more than one version.
     pub(super) had_siblings: bool,
@@ -218,7 +217,7 @@ impl World {
         (0..self.peers.len()).filter(|at| !self.peers[*at].owner && !self.peers[*at].gone).collect()
     }
 
-    /// Runs the seed's history, heals everything, and says what is wrong in the end.
+    /// Runs the seed's history, lets the replicas converge, and returns any violation.
     pub(super) fn run(&mut self) -> Option<String> {
         const ACTS: [(Act, u32); 10] = [
             (World::write, 30),
@@ -232,7 +231,7 @@ impl World {
             (World::destroy_a_disk, 1),
             (World::close, 12),
         ];
-        // Another mixture for every seed.
+        // Vary the action mix per seed.
         let weights: Vec<u32> = ACTS.iter().map(|(_, weight)| weight * self.pick(&[1, 10, 10, 40])).collect();
         let all: u32 = weights.iter().sum();
         for _ in 0..self.rng.random_range(60..=500) {
@@ -251,7 +250,7 @@ impl World {
         self.judge()
     }
 
-    /// Delivers all that is under way and compares every two owners.
+    /// Delivers all messages and hints, then runs anti-entropy between every pair of owners.
     fn heal(&mut self) {
         for message in std::mem::take(&mut self.net) {
             self.arrive(&message);
@@ -280,7 +279,7 @@ impl World {
         }
     }
 
-    /// One message arrives; now and then a duplicate stays under way.
+    /// Delivers one message, sometimes leaving a duplicate in flight.
     fn deliver(&mut self) {
         if self.net.is_empty() {
             return;
@@ -300,7 +299,7 @@ impl World {
         }
     }
 
-    /// A stand-in pays a hint back and forgets it.
+    /// A fallback node delivers a hint and discards it.
     fn pay(&mut self) {
         let at = self.rng.random_range(0..self.peers.len());
         let keys: Vec<u8> = self.peers[at].hints.keys().copied().collect();
@@ -310,7 +309,7 @@ impl World {
         let key = self.pick(&keys);
         let hint = self.peers[at].hints.remove(&key).expect("the key was listed");
         let owners: BTreeSet<usize> = self.owners().into_iter().collect();
-        // If somebody owed is no owner any more, a write quorum of the present ones gets it.
+        // If a hint target is no longer an owner, deliver to the current owners instead.
         let to: Vec<usize> =
             if hint.owed.is_subset(&owners) { hint.owed.iter().copied().collect() } else { owners.into_iter().collect() };
         for owner in to {
@@ -320,7 +319,7 @@ impl World {
         self.peers[at].save();
     }
 
-    /// A step of a comparison.
+    /// Runs one step of anti-entropy.
     fn compare(&mut self) {
         let owners = self.owners();
         if owners.len() > 1 && self.under_way.len() < 4 && self.chance(40) {
@@ -336,7 +335,7 @@ impl World {
         }
     }
 
-    /// A clean stop, or a power cut that brings an older state back.
+    /// Restarts a peer, either cleanly or after a power loss that discards unsynced state.
     fn restart(&mut self) {
         let there: Vec<usize> = (0..self.peers.len()).filter(|at| !self.peers[*at].gone).collect();
         let (at, clean, store) = (self.pick(&there), self.chance(40), self.new_store());

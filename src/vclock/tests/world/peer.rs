@@ -1,17 +1,17 @@
-//! A peer: an owner with its store, or a stand-in with its hints.
+//! A model peer: an owner with a store, or a fallback node with hints.
 
 use super::store::range;
 use super::*;
 use crate::vclock::Start;
 
-/// What a stand-in holds for others: the entry with its explicit context, and who is owed it.
+/// An entry with its explicit context, and its hint targets.
 #[derive(Clone, Default)]
 pub(super) struct Hint {
     pub entry: Entry,
     pub owed: BTreeSet<usize>,
 }
 
-/// What a start finds again.
+/// The state that survives a restart.
 #[derive(Clone)]
 struct Disk {
     store: Store,
@@ -25,19 +25,19 @@ pub(super) struct Peer {
     broken: Option<Rule>,
     pub actor: Actor,
     pub start: u32,
-    /// Counters of this start.
+    /// Number of dots issued in this generation.
     pub used: u64,
     pub owner: bool,
     pub complete: bool,
     pub gone: bool,
     pub leaving: bool,
-    /// Starts of an actor below this one are refused.
+    /// Per actor, the lowest generation still accepted.
     pub fence: BTreeMap<Actor, u32>,
-    /// Owners with which an incomplete one has compared.
+    /// The complete owners that this peer has pulled from while incomplete.
     pub partners: BTreeSet<usize>,
     pub store: Store,
     pub hints: BTreeMap<u8, Hint>,
-    /// Every dot that was ever held here; only for a broken `StandinClock`.
+    /// Every dot ever held as a hint. Used only by the `StandinClock` mutant.
     ghost: Seen,
     disk: Disk,
 }
@@ -74,7 +74,7 @@ impl Peer {
         Dot { actor: self.actor, counter: Start(self.start).base() + self.used }
     }
 
-    /// What this peer may say of a key: its context lists the live dots, too.
+    /// This peer's read response for a key. The context includes the live dots.
     pub fn view(&self, key: u8) -> Entry {
         let mut entry = if self.owner { self.store.filled(key) } else { self.hints.get(&key).cloned().unwrap_or_default().entry };
         if !self.owner && self.broken == Some(Rule::StandinClock) {
@@ -85,7 +85,7 @@ impl Peer {
         entry
     }
 
-    /// The one way in: a store takes it, a stand-in holds it for those it owes.
+    /// Applies an entry: an owner stores it, and a fallback node keeps it as a hint for `owed`.
     pub fn take(&mut self, key: u8, entry: &Entry, owed: &BTreeSet<usize>) {
         if self.owner {
             return self.store.take(key, entry);
@@ -96,7 +96,7 @@ impl Peer {
         entry.dots().for_each(|dot| self.ghost.insert(dot));
     }
 
-    /// A new start: another start number, synced before anything else.
+    /// Restarts in a new generation, which is synced before use.
     pub fn begin(&mut self, clean: bool, store: u64) {
         if clean {
             self.save();
@@ -105,7 +105,7 @@ impl Peer {
         (self.store, self.hints, self.used, self.complete, self.partners) = (found, hints, used, complete, partners);
         self.store.id = store;
         if self.owner && (clean || self.broken == Some(Rule::SkipSeen)) {
-            // A store that knows what it issued closes its own range.
+            // After a clean shutdown the store knows which dots it issued and seals its own gap.
             let first = Start(self.start).base() + self.used + 1;
             self.store.take_clock(&range(self.actor, first, Start(self.start + 1).base()));
         }
@@ -115,14 +115,14 @@ impl Peer {
         self.save();
     }
 
-    /// A new identity of a store that has lost something.
+    /// Switches to a new actor after data loss.
     pub fn renew(&mut self, actor: Actor) {
         (self.actor, self.start, self.used) = (actor, 0, 0);
         (self.complete, self.partners) = (false, BTreeSet::new());
         self.save();
     }
 
-    /// Becomes an owner, with what it held as a stand-in.
+    /// Becomes an owner and applies its hints to the new store.
     pub fn join(&mut self, store: Store) {
         let hints = std::mem::take(&mut self.hints);
         (self.ghost, self.store, self.partners) = (Seen::new(), store, BTreeSet::new());

@@ -1,8 +1,8 @@
-//! One direction of a comparison: a takes from b what b has, key by key, and at the end b's clock as it was at the beginning.
+//! An anti-entropy pull: `a` fetches each key from `b`, then merges `b`'s clock as of the start of the pull.
 
 use super::*;
 
-/// An answer of b about one key, all of it read in one step.
+/// `b`'s response for one key, read atomically.
 #[derive(Clone)]
 struct Answer {
     key: u8,
@@ -15,15 +15,15 @@ struct Answer {
 pub(super) struct Pull {
     a: usize,
     b: usize,
-    /// The two stores.
+    /// The ids of both stores when the pull began.
     bound: (u64, u64),
     clock: Seen,
-    /// Per key, what was live here at the beginning, and what b named: all else that is live came in between.
+    /// Per key, the dots live at `a` initially or reported by `b`. Any other live dot arrived during the pull.
     before: Vec<BTreeSet<Dot>>,
     todo: Vec<u8>,
     mail: Vec<Answer>,
     pub done: bool,
-    /// With how many complete owners a must have compared to be complete.
+    /// Number of complete owners that `a` must pull from to become complete.
     need: usize,
 }
 
@@ -55,7 +55,7 @@ impl World {
         a.owner && b.owner && (pull.bound == (a.store.id, b.store.id) || self.is_broken(Rule::StaleTakeover))
     }
 
-    /// One step of a pull that is under way; true if it ended.
+    /// Advances a pull by one step. Returns true if it has ended.
     pub(super) fn step_pull(&mut self, at: usize) -> bool {
         if !self.is_valid(at) {
             return true;
@@ -95,7 +95,7 @@ impl Pull {
         }
     }
 
-    /// Every key that is still to be compared.
+    /// Compares all remaining keys.
     pub fn every_key(&mut self, world: &mut World) {
         while let Some(key) = self.todo.pop() {
             self.send(key, world);
@@ -124,7 +124,7 @@ impl Pull {
         self.done = true;
     }
 
-    /// All of it at once.
+    /// Runs the whole pull atomically.
     pub fn whole(mut self, world: &mut World) {
         self.every_key(world);
         self.finish(world);

@@ -1,4 +1,4 @@
-//! What clients do: whole writes, patches of one leaf, deletes, with and without a context; reads, and read repair.
+//! Client operations: puts, single-leaf patches and deletes, with or without a context, and reads with read repair.
 
 use super::*;
 
@@ -24,14 +24,14 @@ impl World {
             }
         }
         if session.is_none() && delete && !took.iter().any(|at| self.peers[*at].owner) {
-            return; // A stand-in cannot know what it would delete.
+            return; // A fallback node cannot know what it would delete.
         }
         if let Some(Session { live, .. }) = &session
             && patch
             && !self.is_broken(Rule::BlindPatch)
             && !self.learns(coordinator, key, live)
         {
-            return; // Says so rather than guess which leaf each dot belongs to.
+            return; // Fail rather than guess which leaf each dot belongs to.
         }
         let view = self.peers[coordinator].view(key);
         let (numbers, context) = match session.clone() {
@@ -64,7 +64,7 @@ impl World {
         let owed: BTreeSet<usize> = owners.iter().copied().filter(|at| !took.contains(at) || *at == coordinator).collect();
         took.iter().for_each(|at| self.peers[*at].take(key, &entry, &owed));
         if session.is_none() && !self.is_broken(Rule::BlindDelete) {
-            // What the replicas name as not covered is covered before the answer.
+            // Supersede the siblings that replicas report before responding.
             let named = self.not_covered(&took, key, leaves, &made);
             if !named.is_empty() {
                 (first..self.writes.len() as u32).for_each(|number| self.extend_past(number, named.values()));
@@ -88,7 +88,7 @@ impl World {
         }
     }
 
-    /// The coordinator of a patch asks other owners until it has seen what its client saw.
+    /// A patch's coordinator reads from other owners to catch up with the client's dots. Returns false if some are still unknown.
     fn learns(&mut self, coordinator: usize, key: u8, live: &BTreeSet<Dot>) -> bool {
         let knows = |world: &World| {
             let view = world.peers[coordinator].view(key);
@@ -107,7 +107,7 @@ impl World {
         knows(self)
     }
 
-    /// The live dots of these leaves that the write has not made, with the numbers of their writes.
+    /// The live dots of these leaves other than the write's own, mapped to their write indexes.
     fn not_covered(&self, took: &[usize], key: u8, leaves: &[u8], made: &BTreeSet<Dot>) -> BTreeMap<Dot, u32> {
         let mut named = BTreeMap::new();
         for version in took.iter().flat_map(|at| self.peers[*at].view(key).into_parts().0) {
@@ -119,7 +119,7 @@ impl World {
         named
     }
 
-    /// Tells the judge of a write whose client, or coordinator, has seen the writes of these numbers.
+    /// Records a write for the checker. `numbers` are the writes that its client or coordinator had seen.
     fn note_write(&mut self, key: u8, leaf: u8, delete: bool, numbers: &BTreeSet<u32>) -> u32 {
         let number = self.writes.len() as u32;
         self.writes.push(Write { key, leaf, delete, acks: 0, past: Past::default() });
@@ -145,7 +145,7 @@ impl World {
         if self.chance(70) {
             asked.push(self.pick(&[owners, self.others()].concat()));
         }
-        // Nothing that is not durable is read out.
+        // Reads return only durable state.
         asked.iter().for_each(|at| self.peers[*at].save());
         let mut entry = self.peers[asked[0]].view(key);
         asked[1..].iter().for_each(|at| entry.merge(self.peers[*at].view(key)));

@@ -1,15 +1,15 @@
-//! One partition at one owner.
+//! A model of one partition replica.
 
 use super::*;
 use crate::vclock::Interval;
 
-/// Another one after every start and every change of ownership: comparisons are bound to it.
+/// `id` changes on every restart and ownership change, which invalidates pulls in progress.
 #[derive(Clone)]
 pub(super) struct Store {
     pub id: u64,
     broken: Option<Rule>,
     pub entries: BTreeMap<u8, Entry>,
-    /// The record before, which stays in the log for a while.
+    /// Each key's previous record, which may still be in the WAL.
     pub old: BTreeMap<u8, Entry>,
     pub clock: Seen,
 }
@@ -49,7 +49,7 @@ impl Store {
         }
     }
 
-    /// Stores an entry that was put together elsewhere; its live versions become seen with it.
+    /// Stores a salvaged entry and adds its live dots to the clock.
     pub fn restore(&mut self, key: u8, mut entry: Entry) {
         entry.dots().for_each(|dot| self.clock.insert(dot));
         entry.strip(&self.clock);
