@@ -2,7 +2,6 @@
 
 use crate::server::Door;
 use socket2::{SockRef, TcpKeepalive};
-use std::io::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -37,8 +36,7 @@ pub(super) async fn accept_all<F>(
             accepted = listener.accept() => match accepted {
                 Ok((stream, address)) if served.len() >= connections_max => {
                     tracing::debug!(%address, connections_max, "turned a connection away: too many are open");
-                    // tokio's `try_write` sends nothing on a socket that it has not polled yet.
-                    let _ = stream.into_std().and_then(|mut stream| stream.write(busy));
+                    let _ = stream.try_write(busy);
                 }
                 Ok((stream, address)) => {
                     // The connection works without it.
