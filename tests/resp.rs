@@ -1,6 +1,7 @@
 //! The door for Redis clients: what works as in Redis, what is refused, and what holds while a peer is gone.
 
 mod connections;
+mod counters;
 mod differential;
 mod expiry;
 

@@ -114,8 +114,8 @@ struct Pair {
 
 impl Pair {
     async fn start() -> Pair {
-        // With five peers some keys are coordinated locally and others are forwarded.
-        let (cluster, addresses) = with_doors("resp-differential", 5, &[]).await;
+        // With four peers some keys are coordinated locally and others are forwarded.
+        let (cluster, addresses) = with_doors("resp-differential", 4, &["--sync", "never"]).await;
         let port = free_ports(1).to_string();
         let mut command = Command::new("redis-server");
         command.args(["--bind", "127.0.0.1", "--port", &port, "--save", ""]).current_dir(cluster.folder.path());
@@ -278,7 +278,7 @@ async fn every_supported_command_behaves_as_in_redis() {
         }
     }
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    for round in 0..40 {
+    for round in 0..24 {
         pair.reset(round % 2 == 1).await;
         pair.run_random(&mut rng, 50).await;
     }

@@ -10,6 +10,7 @@ use super::queue::Work;
 use super::session::Outcome;
 use super::strings::integer;
 use crate::message::{Request, Update, Value};
+use crate::vclock::counter_add;
 use bytes::Bytes;
 use std::rc::Rc;
 
@@ -39,13 +40,14 @@ pub(super) fn decrby(gate: Rc<Gate>, words: Words) -> Work {
 async fn add(gate: &Gate, key: &Bytes, amount: i64) -> Outcome {
     let before = match get(gate, key).await?.map(|found| found.value) {
         None => 0,
-        Some(Some(Value::Counter(sum))) => integer(&sum).map_err(|_| overflow())?,
+        Some(Some(Value::Counter(sum))) => std::str::from_utf8(&sum).ok().and_then(|sum| sum.parse().ok()).ok_or_else(overflow)?,
         Some(Some(Value::Bytes(_) | Value::Typed(_) | Value::Json(_))) => return Err(Answer::error(NO_COUNTER)),
         Some(_) => return Err(wrong_type()),
     };
-    let after = before.checked_add(amount).ok_or_else(overflow)?;
+    let after = counter_add(before, amount).ok_or_else(overflow)?;
     written(gate, Request::Update(Update::increment(key.clone(), "", amount))).await?;
-    Ok(Answer::Integer(after))
+    // A counter on its way back into range does not fit a RESP integer yet.
+    Ok(i64::try_from(after).map_or_else(|_| Answer::Bulk(after.to_string().into()), Answer::Integer))
 }
 
 const NO_COUNTER: &str = "WRONGTYPE the key holds a string, and not a counter: a string that two clients count up loses counts. A counter begins with its \
