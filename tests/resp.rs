@@ -4,6 +4,7 @@ mod connections;
 mod counters;
 mod differential;
 mod expiry;
+mod info;
 
 use crate::harness;
 use crate::harness::{Cluster, Folder, Peer, free_ports, json, put, tools, until};

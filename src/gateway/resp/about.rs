@@ -36,7 +36,7 @@ pub(super) fn time(_: &mut Session, _: &Words) -> Outcome {
 /// `INFO [section …]`.
 pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
-        let Reply::Status(status) = gate.ask(Request::Status).await else {
+        let (Reply::Status(status), Some(usage)) = (gate.ask(Request::Status).await, gate.door.usage().await) else {
             return Err(Answer::error("UNAVAILABLE this peer is stopping; ask another"));
         };
         let member = &status.member;
@@ -58,6 +58,7 @@ pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
             &[
                 ("redis_version", SPOKEN_VERSION.into()),
                 ("redis_mode", "standalone".into()),
+                ("arch_bits", usize::BITS.to_string()),
                 ("henge_version", member.version.clone()),
                 ("henge_member", member.member.to_string()),
                 ("henge_name", member.name.replace(char::is_control, " ")),
@@ -74,7 +75,18 @@ pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
                 ("scan_cursors", gate.cursors.borrow().len().to_string()),
             ],
         );
-        section("Memory", &[("used_memory_buffers", gate.held().to_string()), ("used_memory_keys", member.trie_bytes.to_string())]);
+        section(
+            "Memory",
+            &[
+                ("used_memory", usage.resident_bytes.to_string()),
+                ("used_memory_human", format!("{:.2}M", usage.resident_bytes as f64 / f64::from(1 << 20))),
+                ("used_memory_rss", usage.resident_bytes.to_string()),
+                ("maxmemory", member.memory_bytes_max.to_string()),
+                ("maxmemory_policy", "noeviction".into()),
+                ("used_memory_buffers", gate.held().to_string()),
+                ("used_memory_keys", member.trie_bytes.to_string()),
+            ],
+        );
         section("Persistence", &[("loading", "0".into()), ("log_bytes", member.log_bytes.to_string())]);
         section(
             "Stats",
@@ -88,7 +100,7 @@ pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
         );
         section("Replication", &[("role", "master".into()), ("connected_slaves", "0".into())]);
         section("Cluster", &[("cluster_enabled", "0".into())]);
-        section("Keyspace", &[("db0", format!("keys={},expires=0,avg_ttl=0", member.keys))]);
+        section("Keyspace", &[("db0", format!("keys={},expires={},avg_ttl=0", usage.keys, usage.expiring_keys))]);
         Ok(Answer::Text(out))
     })
 }
