@@ -1,8 +1,10 @@
 //! The door for Redis clients: what works as in Redis, what is refused, and what holds while a peer is gone.
 
 mod connections;
+mod counters;
 mod differential;
 mod expiry;
+mod info;
 
 use crate::harness;
 use crate::harness::{Cluster, Folder, Peer, free_ports, json, put, tools, until};
