@@ -48,7 +48,8 @@ pub(super) struct Series {
 pub(super) struct Durations {
     /// One count per entry of `BUCKETS`, then an overflow bucket.
     counts: [u64; BUCKETS.len() + 1],
-    nanoseconds: u64,
+    /// The sum. 64 bits would overflow within a year at a thousand concurrent requests.
+    nanoseconds: u128,
 }
 
 /// Tracks in-flight requests and the metrics of completed ones.
@@ -151,7 +152,7 @@ impl Series {
 impl Durations {
     fn note(&mut self, took: u64) {
         self.counts[BUCKETS_NS.iter().take_while(|end| **end < took).count()] += 1;
-        self.nanoseconds += took;
+        self.nanoseconds += u128::from(took);
     }
 
     /// Encodes the histogram in seconds.
@@ -296,6 +297,13 @@ fn shown(key: &[u8]) -> impl fmt::Display + '_ {
 mod tests {
     use super::*;
     use crate::message::{Failure, FailureKind};
+
+    #[test]
+    fn the_latency_sum_outlasts_64_bits() {
+        let mut durations = Durations { nanoseconds: u64::MAX.into(), ..Durations::default() };
+        durations.note(1);
+        assert_eq!(durations.nanoseconds, 1 << 64);
+    }
 
     #[test]
     fn each_failure_kind_has_its_own_outcome_label() {
