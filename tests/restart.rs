@@ -2,7 +2,7 @@
 
 use crate::harness;
 use crate::harness::values::{read_all, write};
-use crate::harness::{Folder, Process, connect, free_base_port, says, until};
+use crate::harness::{Cluster, Folder, Process, connect, free_base_port, says, until};
 use rustix::process::Signal;
 use std::path::Path;
 
@@ -91,4 +91,12 @@ async fn a_new_cluster_reports_no_failed_requests() {
     for peer in &cluster.peers {
         assert_eq!(peer.status().await.unwrap().member.requests.failed, 0);
     }
+}
+
+#[tokio::test]
+async fn a_client_accepts_an_unlimited_deadline() {
+    let cluster = Cluster::formed("unlimited-deadline", 1).await;
+    let options = henge::client::Options { deadline: std::time::Duration::MAX, ..Default::default() };
+    let client = henge::client::Client::connect(&cluster.addresses(), options).await.unwrap();
+    assert_eq!(client.status().await.unwrap().member.name, "peer-1");
 }

@@ -104,8 +104,7 @@ impl Channel {
     /// Sends a request and waits up to `patience` for the response. Dropping the future discards the response but does not cancel
     /// the request.
     pub(super) async fn call(&self, request: &Request, patience: Duration) -> Result<Reply, CallError> {
-        // Capped, because `Options::deadline` may be `Duration::MAX`.
-        let deadline = Instant::now() + patience.min(Duration::from_secs(u32::MAX.into()));
+        let deadline = Instant::now() + patience;
         let (received, is_full) = {
             let state = self.shared.lock();
             (state.received, state.out.len() >= limits::CLIENT_PAUSE_BYTES)

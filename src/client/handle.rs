@@ -79,6 +79,8 @@ impl Client {
         if addresses.is_empty() {
             return Err(ClientError::NoAddress);
         }
+        // `Duration::MAX` would overflow when it is added to the clock.
+        let options = Options { deadline: options.deadline.min(Duration::from_secs(u32::MAX.into())), ..options };
         let seeds = addresses.iter().map(|address| Arc::new(Slot::new(address, None))).collect();
         let inner = Inner {
             options,
