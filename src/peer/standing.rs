@@ -5,7 +5,7 @@ use crate::message::Position;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Completeness;
 
-/// Maximum number of alarms. Further ones are dropped.
+/// Alarms shown in the status. Older ones remain in the log.
 const ALARMS_MAX: usize = 32;
 
 /// Recovery progress of the incomplete partitions.
@@ -89,9 +89,12 @@ impl Peer {
         })
     }
 
-    /// Raises an alarm, which is logged once and shown in the status until the process exits.
+    /// Logs an alarm once and shows it in the status until the process ends or newer alarms displace it.
     pub(super) fn alarm(&mut self, text: String) {
-        if self.alarms.len() < ALARMS_MAX && !self.alarms.contains(&text) {
+        if !self.alarms.contains(&text) {
+            if self.alarms.len() == ALARMS_MAX {
+                self.alarms.remove(0);
+            }
             tracing::error!("{text}");
             self.alarms.push(text);
         }
