@@ -157,12 +157,12 @@ fn increments_of_an_earlier_generation_are_neither_compacted_nor_lost() {
     written(cluster.ask(at, increment("k", "", 1)));
     // A compacting increment reaches one other owner, and its coordinator loses it in a power failure.
     let other = owners[1];
-    let before = cluster.machines[at].disk.clone();
+    let before = cluster.machines[at].disk.clone_files();
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to == other);
     written(cluster.ask(at, increment("k", "", 10)));
     cluster.filter = Box::new(|_, _| true);
     cluster.kill(at);
-    cluster.machines[at].disk = before;
+    cluster.machines[at].disk.restore(&before);
     cluster.now.wall_ms += 2_000;
     cluster.start(at);
     cluster.connect(at);
