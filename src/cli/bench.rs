@@ -1,4 +1,4 @@
-//! `henge bench`: load on a cluster, or on a Redis server, by one and the same generator.
+//! `henge bench`: one load generator for both henge clusters and Redis servers.
 
 mod drive;
 mod keys;
@@ -24,61 +24,61 @@ use wire::{Shape, Wire};
 /// The flags of `henge bench`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "Each connection goes to one peer and uses keys that this peer owns first, as a client that knows the ring does; \
-                        --route any draws from all keys, so that peers forward; with --route client each connection is a client that \
-                        chooses the peer for each of all keys, and may ask another one. The keys are bench:0000000000 and so on; they are written \
-                        once before reads are measured, and stay. With --rate the loop is open: latency counts from the moment at which \
-                        an operation was meant to be sent."
+    after_help = "By default each connection targets one peer and uses keys whose first owner is that peer, like a \
+                  ring-aware client. With --route any it uses all keys, so peers forward requests. With --route client each \
+                  connection is a full client that routes each key and may hedge. Keys are named bench:0000000000 and so on; \
+                  they are populated before reads are measured and are not deleted afterwards. With --rate the benchmark is \
+                  open-loop: latency is measured from each operation's scheduled send time."
 )]
 pub struct Args {
-    /// What is done: put, get, or shares of both such as put:50,get:50
+    /// Workload: put, get, or percentages such as put:50,get:50
     #[arg(long, default_value = "put:50,get:50", value_name = "MIX", value_parser = parse_mix)]
     mix: Mix,
-    /// Connections
+    /// Number of connections
     #[arg(short, long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=4_096))]
     connections: u16,
-    /// Operations under way at once on each connection
+    /// Operations in flight per connection
     #[arg(short = 'P', long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=CLIENT_IN_FLIGHT_MAX as i64))]
     pipeline: u16,
-    /// Bytes of each value
+    /// Value size
     #[arg(short = 's', long, default_value_t = 100, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX as i64))]
     value_size: u32,
-    /// Different keys
+    /// Number of distinct keys
     #[arg(short, long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
     keys: u32,
-    /// How many replicas must answer a read: one, quorum, all, or a number
+    /// Replicas that must respond to a read: one, quorum, all, or a number
     #[arg(short, default_value = "quorum", value_parser = parse_quorum)]
     r: Quorum,
-    /// How many replicas must have stored a write: one, quorum, all, or a number
+    /// Replicas that must acknowledge a write: one, quorum, all, or a number
     #[arg(short, default_value = "quorum", value_parser = parse_quorum)]
     w: Quorum,
-    /// How long it is measured
+    /// Duration of the measurement
     #[arg(long, default_value_t = 10.0, value_parser = parse_seconds)]
     seconds: f64,
-    /// How long it runs before it is measured
+    /// Warm-up time before the measurement
     #[arg(long, default_value_t = 1.0, value_name = "SECONDS", value_parser = parse_warm_up)]
     warm_up: f64,
-    /// Open loop: so many operations a second, of all connections together
+    /// Run open-loop at this total rate across all connections
     #[arg(long, value_name = "PER_SECOND", value_parser = parse_rate)]
     rate: Option<f64>,
-    /// Which keys a connection uses, and whom it asks
+    /// How connections choose keys and peers (see below)
     #[arg(long, default_value = "owner", value_name = "owner|any|client", value_parser = ["owner", "any", "client"])]
     route: String,
-    /// With --route client: wait for the peer that was asked first, however late it is
+    /// With --route client: disable hedged requests
     #[arg(long)]
     no_hedge: bool,
-    /// Do not write the keys before reads are measured
+    /// Do not populate the keys before measuring reads
     #[arg(long)]
     no_fill: bool,
-    /// Drive this Redis server instead
+    /// Benchmark this Redis server instead
     #[arg(long, value_name = "ADDR")]
     redis: Option<String>,
-    /// With --redis: `WAIT N 0` behind every batch of SETs; they count as done when it is answered
+    /// With --redis: send `WAIT N 0` after each batch of SETs and count them as complete when it returns
     #[arg(long, value_name = "N", requires = "redis")]
     wait: Option<u8>,
 }
 
-/// Of 100 operations so many are puts; the rest are gets.
+/// The percentage of puts; the remaining operations are gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Mix {
     put_percent: u32,
@@ -127,7 +127,7 @@ fn number_in(text: &str, min: f64, max: f64) -> Result<f64, String> {
     number.ok_or_else(|| format!("write a number from {min} to {max}"))
 }
 
-/// Connects, fills, measures, tells.
+/// Connects, populates the keys, runs the benchmark and prints the results.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let keys = Keys::new(args.keys);
     let mut wires = connect(&args, global, keys).await?;
@@ -158,7 +158,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
 type Connected = (Wire, Choice);
 
 fn value(args: &Args) -> Bytes {
-    // Not zeros: some stores and file systems squeeze them.
+    // Random data, because some stores and file systems compress zeros.
     let mut dice = Dice(0xda7a);
     (0..args.value_size).map(|_| b'a' + dice.below(26) as u8).collect::<Vec<u8>>().into()
 }
@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mix_has_names_and_shares_that_make_a_hundred() {
+    fn mix_accepts_names_or_percentages_summing_to_100() {
         for (text, put_percent) in
             [("put", 100), ("get", 0), ("mixed", 50), ("put:50,get:50", 50), ("get:95,put:5", 5), ("put:100", 100)]
         {

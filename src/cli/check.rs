@@ -1,4 +1,4 @@
-//! `henge check`: reads all of a stopped peer's folder, and says what it holds and what is bad in it.
+//! `henge check`: verifies a stopped peer's data directory and reports its contents and any corruption.
 
 use super::{Exit, Global, output};
 use crate::server::file_disk::FileDisk;
@@ -11,19 +11,19 @@ use std::time::SystemTime;
 /// The flags of `henge check`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "Reads every record of the log and every image of the checkpoint, and compares their checksums; changes nothing. The peer must not \
-                  be running. Exit code 6: something is damaged."
+    after_help = "Verifies the checksum of every log record and checkpoint file. Changes nothing unless --repair is given. \
+                  The peer must be stopped. Exit code 6: corruption was found."
 )]
 pub struct Args {
-    /// The folder of a peer
+    /// The peer's data directory
     dir: PathBuf,
-    /// If a start would be refused: move the damaged log to quarantine/, and go on with what can be read. Nothing is deleted; the other owners
-    /// make the peer whole again when it is started
+    /// If corruption prevents startup, move the log to quarantine/ and keep the readable data. Nothing is deleted; the other
+    /// replicas restore the rest once the peer starts
     #[arg(long)]
     repair: bool,
 }
 
-/// Looks at a folder, and repairs it if that is asked for.
+/// Checks a data directory and, with `--repair`, repairs it.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     if !args.dir.is_dir() {
         return Err(Exit::new(Exit::USAGE, format!("there is no folder {:?}", args.dir)));
@@ -61,7 +61,7 @@ fn look(disk: &FileDisk) -> Result<Checked, Exit> {
     check(disk).map_err(|error| Exit::new(Exit::REFUSED, error.to_string()))
 }
 
-/// Why a folder is not looked at: it is no peer's. That of `henge up` has the peers' folders in it.
+/// The error message for a path that is not a data directory. Suggests a subdirectory if the path has the layout of `henge up`.
 fn no_peer(dir: &Path) -> String {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut peers: Vec<PathBuf> = entries.filter(|path| path.join("NODE.0").exists()).collect();
@@ -113,7 +113,7 @@ fn print(dir: &Path, checked: &Checked) -> Result<(), Exit> {
     lines.into_iter().try_for_each(output::print_line)
 }
 
-/// Records of all segments, and bytes of their files.
+/// Total records and file bytes across all segments.
 fn totals(checked: &Checked) -> (u64, u64) {
     let sum = |(records, bytes), segment: &crate::storage::CheckedSegment| (records + segment.records, bytes + segment.bytes);
     checked.segments.iter().fold((0, 0), sum)

@@ -1,4 +1,4 @@
-//! `henge completions`: what a shell needs to complete henge's commands and flags.
+//! `henge completions`: generates shell completion scripts.
 
 use super::{Cli, Exit, output};
 use clap::CommandFactory;
@@ -6,11 +6,11 @@ use clap::CommandFactory;
 /// The flags of `henge completions`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// For which shell
+    /// Target shell
     shell: clap_complete::Shell,
 }
 
-/// Prints the script. Source it, or put it where the shell looks for such scripts.
+/// Prints the script, which can be sourced or installed in the shell's completion directory.
 pub fn run(args: &Args) -> Result<(), Exit> {
     // The generator panics if its writer fails.
     let mut script = Vec::new();

@@ -1,4 +1,4 @@
-//! `henge config`: what is in force, and where it came from; whether a file is sound.
+//! `henge config`: shows the effective options and their sources, or validates a configuration file.
 
 use super::options::{InForce, Source, Told};
 use super::serve::{code, prepare};
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 pub struct Args {
     #[command(flatten)]
     told: Told,
-    /// A file with options, in TOML; flags and the environment go over it
+    /// TOML configuration file; flags and environment variables override it
     #[arg(long, env = "HENGE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(subcommand)]
@@ -24,14 +24,14 @@ pub struct Args {
 
 #[derive(clap::Subcommand, Debug)]
 enum Command {
-    /// Say whether `henge serve --config FILE` would find anything to object to, and touch nothing
+    /// Validate a file for `henge serve --config FILE` without changing anything
     Check {
-        /// The file
+        /// Configuration file
         file: PathBuf,
     },
 }
 
-/// Prints the options in force, or checks a file.
+/// Prints the effective options, or validates a file.
 pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<(), Exit> {
     match args.command {
         Some(Command::Check { file }) => {
@@ -69,8 +69,8 @@ fn show(in_force: &InForce, file: Option<&Path>, json: bool) -> Result<(), Exit>
     Ok(())
 }
 
-/// Everything that can be known before a peer starts: the names and values of the options, the files that they name, the addresses and
-/// the data directory. The environment applies, as it does to `serve`.
+/// Runs every check that is possible before startup: option names and values, referenced files, addresses and the data directory.
+/// Environment variables apply, as they do to `serve`.
 async fn check_file(in_force: &InForce, file: &Path, global: &Global) -> Result<(), Exit> {
     let (config, _, gateways) = prepare(&in_force.told)?;
     check(&config, &gateways)

@@ -1,4 +1,4 @@
-//! `henge del`: removes a key, or what lies at a path of it.
+//! `henge del`: deletes a key or a document path.
 
 use super::dotted_key::{self, Access};
 use super::key_path::KeyPath;
@@ -10,27 +10,28 @@ use crate::message::Remove;
 /// The flags of `henge del`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "In KEY.path the key ends at the first dot; write \\. for a dot that belongs to the key: `del www\\.example\\.org` \
-                        removes a whole key. With PATH as an argument of its own, KEY is taken as it stands, and an empty PATH means all of it. \
-                        Removing what is not there is no error, except for a bad array index: `del ada.tags.0` removes the first element."
+    after_help = "In KEY.path the key ends at the first dot; write \\. for a literal dot: `del www\\.example\\.org` deletes \
+                  a whole key. If PATH is a separate argument, KEY is taken literally and an empty PATH means the whole key. \
+                  `del ada.tags.0` deletes the first element of an array. Deleting a missing key or path succeeds, but an \
+                  invalid array index is an error."
 )]
 pub struct Args {
     /// KEY, or KEY.path
     #[arg(value_name = "KEY[.path]")]
     key: String,
-    /// The path, if it is not behind the key; '' for the whole key
+    /// Document path, if not given as KEY.path; '' for the whole key
     path: Option<String>,
     #[command(flatten)]
     flags: WriteFlags,
 }
 
-/// Connects and removes.
+/// Connects and deletes.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let remove = request(&args)?;
     write(remove, &args, &global.connect().await?, global.json).await
 }
 
-/// Removes, on a connection that is there.
+/// Runs the command with an existing client.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     write(request(&args)?, &args, client, json).await
 }

@@ -20,8 +20,8 @@ pub(super) enum Access {
     Increment,
 }
 
-/// Checks a `KEY.path` argument against stored keys that extend past its first dot. Exit code 2 if only such a key exists; a
-/// warning if the parsed reading exists too.
+/// Checks a `KEY.path` argument against stored keys that extend past its first dot. Fails with exit code 2 if only such a key
+/// exists; warns if the parsed target exists too.
 pub(super) async fn check(argument: &str, access: Access, client: &Client) -> Result<(), Exit> {
     let parsed = KeyPath::read(argument, None)?;
     let mut subscripts = parsed.path.split('[').skip(1).filter_map(|rest| rest.split_once(']'));
@@ -62,7 +62,7 @@ pub(super) async fn warn_if_path(argument: &str, client: &Client) {
     }
 }
 
-/// The longest other reading that exists, and whether the parsed one does.
+/// Returns the existing alternative parse with the longest key, and whether the parsed target exists too.
 async fn find_other_reading(
     argument: &str,
     parsed: &KeyPath,

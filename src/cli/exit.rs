@@ -1,40 +1,40 @@
-//! How a command ends.
+//! Exit codes and error messages.
 
 use super::r#gen::GenError;
 use crate::client::ClientError;
 use crate::message::{Failure, FailureKind};
 
-/// How a command ends that is not simply done: a code for scripts, and a message for people.
+/// An early exit from a command, with an exit code and an optional message.
 ///
-/// Codes: 0 done, 1 not found, 2 usage, 3 unavailable, 4 refused, 5 siblings, 6 damaged.
+/// Codes: 0 success, 1 not found, 2 usage, 3 unavailable, 4 refused, 5 siblings, 6 corruption.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Exit {
     /// The exit code.
     pub code: u8,
-    /// What happened, to what, what to do next; printed on stderr.
+    /// The error and suggested next step, printed on stderr.
     pub message: Option<String>,
 }
 
 impl Exit {
-    /// The key, or the path, is not there.
+    /// The key or path does not exist.
     pub const NOT_FOUND: u8 = 1;
-    /// The command line is wrong.
+    /// The command line is invalid.
     pub const USAGE: u8 = 2;
-    /// The peers cannot be reached, or cannot do it now, or it is not known whether they did.
+    /// The peers are unreachable or cannot serve the request now, or the outcome is unknown.
     pub const UNAVAILABLE: u8 = 3;
-    /// It was understood, and refused.
+    /// The request was rejected.
     pub const REFUSED: u8 = 4;
-    /// There are siblings, and they have been printed.
+    /// The read found siblings and printed them.
     pub const SIBLINGS: u8 = 5;
-    /// `check` has found damage, and has printed it.
+    /// `check` found corruption and reported it.
     pub const DAMAGED: u8 = 6;
 
-    /// Ends with a message.
+    /// An exit with a message.
     pub fn new(code: u8, message: impl Into<String>) -> Exit {
         Exit { code, message: Some(message.into()) }
     }
 
-    /// Ends without a word more.
+    /// An exit without a message.
     pub fn silent(code: u8) -> Exit {
         Exit { code, message: None }
     }

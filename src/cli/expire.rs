@@ -1,4 +1,4 @@
-//! `henge expire`: sets when a key expires, or that it never does.
+//! `henge expire`: sets or clears a key's TTL.
 
 use super::key_path::whole_key;
 use super::request_flags::{WriteFlags, parse_ttl};
@@ -11,19 +11,19 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// The flags of `henge expire`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "What the key holds keeps its value and the time at which it was written. Exit code 1: the key is not there."
+    after_help = "The key keeps its value and its original write timestamp. Exit code 1: the key does not exist."
 )]
 pub struct Args {
     /// The key
     key: String,
-    /// In how long: a number of seconds, or 500ms, 30s, 15m, 12h, 7d; or never
+    /// Time to live: a number of seconds, a duration (500ms, 30s, 15m, 12h, 7d), or never
     #[arg(value_name = "SECONDS|TIME|never", value_parser = parse_term)]
     term: Term,
     #[command(flatten)]
     flags: WriteFlags,
 }
 
-/// In so many milliseconds; none: never.
+/// A TTL in milliseconds; `None` clears the expiry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Term(Option<u64>);
 
@@ -37,13 +37,13 @@ fn parse_term(text: &str) -> Result<Term, String> {
     }
 }
 
-/// Connects and asks.
+/// Connects and sets the expiry.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let key = whole_key(&args.key)?;
     ask(key, &args, &global.connect().await?, global.json).await
 }
 
-/// Asks, on a connection that is there.
+/// Runs the command with an existing client.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     ask(whole_key(&args.key)?, &args, client, json).await
 }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_term_is_a_number_of_seconds_a_time_with_its_unit_or_never() {
+    fn ttl_accepts_seconds_a_duration_or_never() {
         assert_eq!(parse_term("60"), Ok(Term(Some(60_000))));
         assert_eq!(parse_term("500ms"), Ok(Term(Some(500))));
         assert_eq!(parse_term("never"), Ok(Term(None)));

@@ -1,4 +1,4 @@
-//! `henge form`: makes a cluster of peers that stand by.
+//! `henge form`: bootstraps a cluster from running peers.
 
 use super::{Exit, Global, output};
 use crate::client::{Client, Options};
@@ -11,18 +11,18 @@ use std::collections::BTreeMap;
 /// The flags of `henge form`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The founding peers, HOST:PORT each, as other peers reach them
+    /// Initial members, each as the HOST:PORT at which other peers reach it
     #[arg(required = true, value_name = "ADDR", value_delimiter = ',')]
     founders: Vec<String>,
-    /// Replicas of each key (N)
+    /// Replication factor (N)
     #[arg(long, default_value_t = limits::REPLICAS_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
     replicas: u8,
-    /// Partitions of the cluster: a power of two, fixed for ever
+    /// Number of partitions: a power of two; cannot be changed later
     #[arg(long, default_value_t = limits::PARTITIONS_DEFAULT, value_parser = parse_partitions)]
     partitions: u16,
 }
 
-/// Forms the cluster, and says what it did.
+/// Bootstraps the cluster and prints the result.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let formed = form(&args.founders, args.replicas, args.partitions, global.options()?).await?;
     let Change::Formed { cluster, partitions, replicas, founders, .. } = &formed.change;
@@ -61,7 +61,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     Ok(())
 }
 
-/// True if two of these peers answer but have no link to each other.
+/// True if two of these peers respond but have no link to each other.
 async fn has_missing_links(addresses: &[String], options: Options) -> bool {
     let Ok(client) = Client::connect(addresses, options).await else { return false };
     let mut links = BTreeMap::new();
@@ -71,18 +71,19 @@ async fn has_missing_links(addresses: &[String], options: Options) -> bool {
     links.values().flatten().any(|link| !link.up && links.contains_key(&link.member))
 }
 
-/// What forming came to.
+/// The result of a bootstrap.
 pub(super) struct Formed {
-    /// Change 0.
+    /// The bootstrap record (membership change 0).
     pub(super) change: Change,
-    /// True if it was made just now.
+    /// True if this call created the record.
     pub(super) new: bool,
-    /// The peers that it was handed to just now.
+    /// The peers that applied the record during this call.
     pub(super) taken_in: Vec<String>,
 }
 
-/// Asks every founder who it is; makes change 0, or finds it; hands it to all that lack it, one after the other: the first has it
-/// durably before the second hears of it, so that whatever happens on the way, this can be repeated and comes to the same.
+/// Fetches each peer's identity, finds or creates the bootstrap record, and sends it to the peers that lack it.
+///
+/// Each peer stores the record durably before the next receives it, so an interrupted call can be repeated with the same result.
 pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, options: Options) -> Result<Formed, Exit> {
     if addresses.len() > limits::MEMBERS_MAX {
         return Err(Exit::new(Exit::USAGE, format!("a cluster has at most {} peers", limits::MEMBERS_MAX)));
@@ -120,7 +121,7 @@ fn broken_off(address: &str, taken_in: &[String], message: &str) -> Exit {
     )
 }
 
-/// Each founder is another member, and stands at another address.
+/// Rejects duplicate member ids and advertised addresses.
 fn check_distinct(described: &[(String, Description)]) -> Result<(), Exit> {
     let (mut members, mut addresses) = (BTreeMap::new(), BTreeMap::new());
     for (address, Description { founder, .. }) in described {
@@ -139,7 +140,7 @@ fn check_distinct(described: &[(String, Description)]) -> Result<(), Exit> {
     Ok(())
 }
 
-/// The change that some of them have already. None if no one has; refused if they differ.
+/// The bootstrap record that any of the peers already holds. Fails if their records differ.
 fn existing(described: &[(String, Description)]) -> Result<Option<Change>, Exit> {
     let mut found: Option<(&String, &Change)> = None;
     for (address, description) in described {
@@ -168,7 +169,7 @@ fn existing(described: &[(String, Description)]) -> Result<Option<Change>, Exit>
     Ok(found.map(|(_, change)| change.clone()))
 }
 
-/// Those that are named are the founders of the cluster, or some of them.
+/// Checks that every listed peer is an initial member and can be given the bootstrap record.
 fn check_founders(described: &[(String, Description)], change: &Change) -> Result<(), Exit> {
     let Change::Formed { cluster, founders, secret, .. } = change;
     for (address, Description { founder, changes, .. }) in described {
@@ -196,7 +197,7 @@ fn cluster(change: &Change) -> ClusterId {
     *cluster
 }
 
-/// A fresh change 0. With fewer peers than replicas the number of replicas stays as asked: there is room to grow.
+/// Creates a bootstrap record. The replication factor is kept even if it exceeds the peer count, to leave room for growth.
 fn new_change(described: &[(String, Description)], replicas: u8, partitions: u16) -> Change {
     let founders: Vec<Founder> = described.iter().map(|(_, description)| description.founder.clone()).collect();
     Change::Formed {

@@ -1,4 +1,4 @@
-//! `henge gen`: random nested records, one `key : value` line each, as `henge load` reads them.
+//! `henge gen`: generates random nested records, one `key : value` line each, for `henge load`.
 
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
 use rand::rngs::{ChaCha8Rng, SysRng};
@@ -9,36 +9,37 @@ use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::PathBuf;
 
-/// The names and types of members unless a key file lists others.
+/// Field names and types used without a key file.
 const KEYS_DEFAULT: &str = "name string\nage int\nheight float\nstreet string\nlevel int\ncity string\nscore float\nyear int\n\
                             phone string\nprice float\ncount int\ncolour string\n";
-/// Longest string that may be asked for (characters): one more in a record that is long enough still fits a document.
+/// Maximum string length in characters, chosen so that a record of `RECORD_BYTES_ENOUGH` plus one more string still fits in a
+/// document.
 const STRING_CHARS_MAX: usize = DOCUMENT_BYTES_MAX / 8;
-/// A record that is this long gets no further members: whatever is asked for, it stays a document that can be stored.
-/// A quarter, because its packed form is the larger one where there are many small members.
+/// A record of this size gets no more fields, so it is storable with any options. The margin allows for the packed encoding, which
+/// is larger than the text when there are many small fields.
 const RECORD_BYTES_ENOUGH: usize = DOCUMENT_BYTES_MAX / 4;
-/// In how many of 100 members a map stands instead of a value, as long as the depth allows.
+/// Percentage of fields that hold a nested map, while the depth allows it.
 const NESTED_PERCENT: u32 = 30;
 
 /// Writes random nested records, one `'key1' : {'name' : 'Mary' , 'age' : 22}` line each.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// How many lines to write; the keys are key1, key2, …
+    /// Number of lines to write; the keys are key1, key2, …
     #[arg(short = 'n', long, value_name = "LINES", default_value_t = 1_000)]
     pub lines: u64,
-    /// How many levels of maps may lie below the record itself; 0 for plain values only
+    /// Maximum nesting depth below the record; 0 for flat records
     #[arg(short = 'd', long, value_name = "MAX_DEPTH", default_value_t = 2, value_parser = depth_in_range)]
     pub depth: usize,
-    /// Most members of the record, and of each map in it
+    /// Maximum fields in the record and in each nested map
     #[arg(short = 'm', long, value_name = "MAX_KEYS", default_value_t = 5)]
     pub members: usize,
-    /// Longest string, in letters and digits; the shortest has one
+    /// Maximum length of the alphanumeric strings; the minimum is 1
     #[arg(short = 'l', long, value_name = "MAX_STRING", default_value_t = 12, value_parser = string_in_range)]
     pub string: usize,
-    /// A file of names and types (string, int, float), one pair a line; a list is built in
+    /// File of field names and types (string, int, float), one pair per line; replaces the built-in list
     #[arg(short = 'k', long, value_name = "KEYFILE")]
     pub keys: Option<PathBuf>,
-    /// Draw from this seed: the same seed and options write the same lines. Random if left out
+    /// RNG seed; the same seed and options produce the same output. Random if omitted
     #[arg(long, value_name = "NUMBER")]
     pub seed: Option<u64>,
     /// Write to this file instead of standard output
@@ -59,75 +60,75 @@ fn in_range(text: &str, min: usize, max: usize) -> Result<usize, String> {
     number.ok_or_else(|| format!("expected a number from {min} to {max}"))
 }
 
-/// Why no records were written, or not all.
+/// An error from `henge gen`.
 #[derive(Debug, thiserror::Error)]
 pub enum GenError {
     /// The key file cannot be read; nothing was written.
     #[error("cannot read the key file {path}: {error}")]
     KeyFile {
-        /// The file.
+        /// Path of the key file.
         path: PathBuf,
-        /// Why not.
+        /// The I/O error.
         error: io::Error,
     },
-    /// The key file does not list names and types; nothing was written.
+    /// The key file is malformed; nothing was written.
     #[error("{path}, {error}")]
     Keys {
-        /// The file.
+        /// Path of the key file.
         path: PathBuf,
-        /// Which line, and what is wrong with it.
+        /// The parse error.
         error: KeysError,
     },
-    /// The output failed; what was written before is there.
+    /// A write failed; the output may be partial.
     #[error("cannot write the records to {to}: {error}")]
     Output {
         /// The file, or standard output.
         to: String,
-        /// Why not.
+        /// The I/O error.
         error: io::Error,
     },
-    /// The system gave no randomness; nothing was written.
+    /// The system RNG failed; nothing was written.
     #[error("the system gave no random seed ({0}); name one with --seed")]
     Seed(rand::rngs::SysError),
 }
 
-/// What is wrong with a key file.
+/// A parse error in a key file.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("line {line}: {reason}")]
 pub struct KeysError {
-    /// Which line, from 1.
+    /// One-based line number.
     pub line: usize,
-    /// What is wrong there, for people.
+    /// Human-readable description.
     pub reason: String,
 }
 
-/// The type of a member's values.
+/// The type of a field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Type {
     /// Letters and digits.
     String,
-    /// A whole number from 0 to 9,999.
+    /// An integer from 0 to 9,999.
     Int,
-    /// A number from 0 to 1,000 with two places.
+    /// A number from 0 to 1,000 with two decimal places.
     Float,
 }
 
-/// What records look like.
+/// The shape of generated records.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Names of members, no two equal, with their types.
+    /// Unique field names and their types.
     pub keys: Vec<(String, Type)>,
-    /// Levels of maps below the record itself.
+    /// Maximum nesting depth below the record.
     pub depth: usize,
-    /// Most members of one map.
+    /// Maximum fields per map.
     pub members: usize,
-    /// Longest string, in characters; at least 1.
+    /// Maximum string length in characters; at least 1.
     pub string: usize,
 }
 
-/// Reads a list of names and types, one pair a line, parted by white space. Blank lines, and lines that begin with `#`, say nothing.
+/// Parses one whitespace-separated name and type per line. Blank lines and lines starting with `#` are ignored.
 ///
-/// Errors: a line is no such pair, a type is not known, a name stands twice, or there is no name at all.
+/// Fails on a malformed line, an unknown type, a duplicate name or an empty list.
 pub fn parse_keys(text: &str) -> Result<Vec<(String, Type)>, KeysError> {
     let (mut keys, mut names) = (Vec::new(), BTreeSet::new());
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
@@ -159,7 +160,7 @@ pub fn parse_keys(text: &str) -> Result<Vec<(String, Type)>, KeysError> {
     }
 }
 
-/// One line, without its end: key `number`, and a record drawn from `rng`. It is never larger than a document may be.
+/// Generates the line for key `number`, without a newline. The record never exceeds the document size limit.
 pub fn generate(config: &Config, number: u64, rng: &mut impl Rng) -> String {
     let mut line = format!("'key{number}' : ");
     push_map(&mut line, config, config.depth, rng);
@@ -217,7 +218,7 @@ fn push_quoted(line: &mut String, name: &str) {
     line.push('\'');
 }
 
-/// Runs the command. A reader that goes away early, such as `head`, is no error.
+/// Runs the command. A pipe closed by a reader such as `head` is not an error.
 pub fn run(args: &Args) -> Result<(), GenError> {
     let keys = match &args.keys {
         None => parse_keys(KEYS_DEFAULT).expect("the built-in list is well-formed"),
@@ -240,7 +241,7 @@ pub fn run(args: &Args) -> Result<(), GenError> {
     outcome(written, to)
 }
 
-/// What the command says of how the writing went.
+/// Converts a write error, treating a broken pipe as success.
 fn outcome(written: io::Result<()>, to: String) -> Result<(), GenError> {
     match written {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),

@@ -16,20 +16,21 @@ use std::path::PathBuf;
 /// The flags of `henge get`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "A document is printed as JSON, indented at a terminal and on one line in a pipe; a string as its text; bytes as \
-                        they are. Exit code 1: there is no such key. Exit code 5: versions are in conflict; all are printed, one block each."
+    after_help = "Documents are printed as JSON (indented on a terminal, one line in a pipe), strings unquoted and bytes \
+                  verbatim. Exit code 1: the key does not exist. Exit code 5: the key has siblings; each is printed in its \
+                  own block."
 )]
 pub struct Args {
-    /// The key, as it stands
+    /// The key, taken literally
     key: String,
-    /// Write the value to this file, and nothing but the value
+    /// Write only the value to this file
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]
     flags: ReadFlags,
 }
 
-/// What is read, and how it is shown.
+/// The target and output options of a read.
 pub(super) struct Reading<'a> {
     pub(super) key: Bytes,
     /// In the client's syntax; empty for the whole key.
@@ -41,12 +42,12 @@ pub(super) struct Reading<'a> {
 /// Connects and reads.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let reading = reading(&args)?;
-    // Before anybody is asked.
+    // Validate the context before connecting.
     reading.flags.context()?;
     read(reading, &global.connect().await?, global.json).await
 }
 
-/// Reads, on a connection that is there.
+/// Runs the command with an existing client.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     read(reading(&args)?, client, json).await
 }
@@ -56,7 +57,7 @@ fn reading(args: &Args) -> Result<Reading<'_>, Exit> {
     Ok(Reading { key, path: String::new(), output: args.output.clone(), flags: &args.flags })
 }
 
-/// Reads and shows what was found.
+/// Performs the read and prints the result.
 pub(super) async fn read(reading: Reading<'_>, client: &Client, json: bool) -> Result<(), Exit> {
     let flags = reading.flags;
     let get = Get {
@@ -103,7 +104,7 @@ fn show_found(reading: &Reading, found: &Found, json: bool) -> Result<(), Exit> 
     if found.conflicts.is_empty() { Ok(()) } else { Err(in_conflict(reading, found)) }
 }
 
-/// One block for what is not in conflict, and one for each sibling.
+/// Prints one block for the conflict-free part of the value and one per sibling.
 fn show_conflicts(found: &Found) -> Result<(), Exit> {
     if let Some(value) = &found.value {
         output::print_line("--- the value without what is in conflict")?;

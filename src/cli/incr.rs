@@ -1,4 +1,4 @@
-//! `henge incr`: adds to a counter, and shows its sum.
+//! `henge incr`: increments a counter and prints its value.
 
 use super::dotted_key::{self, Access};
 use super::key_path::KeyPath;
@@ -13,35 +13,35 @@ use serde_json::json;
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     allow_negative_numbers = true,
-    after_help = "No increment is lost, whoever else adds at the same time. In KEY.path the key ends at the first dot; write \\. for a dot that \
-                  belongs to the key. The sum is read after the increment, so it holds what others have added meanwhile too. An increment \
-                  of what is no counter stands beside it, as a conflict (exit code 5). Counters are signed 64-bit integers; an increment \
-                  past that range is refused (exit code 4)."
+    after_help = "Concurrent increments are never lost. In KEY.path the key ends at the first dot; write \\. for a literal \
+                  dot. The value is read after the increment, so it may include other clients' increments. Incrementing a \
+                  value that is not a counter creates a sibling (exit code 5). Counters are signed 64-bit integers; an \
+                  increment past that range is rejected (exit code 4)."
 )]
 pub struct Args {
     /// KEY, or KEY.path
     #[arg(value_name = "KEY[.path]")]
     key: String,
-    /// How much; may be negative
+    /// Amount to add; may be negative
     #[arg(default_value_t = 1)]
     amount: i64,
     /// The path of the counter; KEY is then taken literally. '' for the whole key
     #[arg(long)]
     path: Option<String>,
-    /// The counter ends after this long, and begins anew: 500ms, 30s, 15m, 12h, 7d. Without it a counter keeps its end
+    /// Reset the counter after this long: 500ms, 30s, 15m, 12h, 7d. If omitted, the current expiry is kept
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<u64>,
     #[command(flatten)]
     flags: WriteFlags,
 }
 
-/// Connects and adds.
+/// Connects and increments the counter.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let place = KeyPath::read(&args.key, args.path.as_deref())?;
     add(place, &args, &global.connect().await?, global.json).await
 }
 
-/// Adds, on a connection that is there.
+/// Runs the command with an existing client.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     add(KeyPath::read(&args.key, args.path.as_deref())?, &args, client, json).await
 }
@@ -66,7 +66,7 @@ async fn add(place: KeyPath, args: &Args, client: &Client, json: bool) -> Result
     show_sum(&place, &done, flags, client, json).await
 }
 
-/// The increment is done whatever comes of reading the sum.
+/// Reads and prints the counter. The increment has been applied even if this read fails.
 async fn show_sum(place: &KeyPath, done: &Receipt, flags: &WriteFlags, client: &Client, json: bool) -> Result<(), Exit> {
     let get = Get {
         key: place.key.clone(),

@@ -1,8 +1,8 @@
-//! JSON with line ends and indentation, for people.
+//! JSON pretty-printing.
 
-/// The same JSON text, each member and element on a line of its own. Numbers, strings and order stay as they are.
+/// Puts each member and element on its own line, preserving numbers, strings and order.
 ///
-/// Requires: `json` is JSON without space between its parts, as answers are. Anything else comes out in some form, without harm.
+/// Expects compact JSON, as found in responses. Other input gives unspecified output but does not panic.
 pub(super) fn indent(json: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(json.len() * 2);
     let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
@@ -53,14 +53,14 @@ mod tests {
     use super::indent;
 
     #[test]
-    fn members_and_elements_have_lines_of_their_own_and_strings_stay_whole() {
+    fn indents_members_and_elements_but_preserves_strings() {
         let shown = indent(br#"{"a":{"b\"{,":[1,2.50],"c":[]},"d":{},"e":"x\\"}"#);
         let expected = "{\n  \"a\": {\n    \"b\\\"{,\": [\n      1,\n      2.50\n    ],\n    \"c\": []\n  },\n  \"d\": {},\n  \"e\": \"x\\\\\"\n}";
         assert_eq!(String::from_utf8(shown).unwrap(), expected);
     }
 
     #[test]
-    fn what_is_no_json_does_no_harm() {
+    fn invalid_json_does_not_panic() {
         for text in ["", "}}}", "[{", "\"\\", ",:,", "]["] {
             indent(text.as_bytes());
         }

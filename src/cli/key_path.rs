@@ -1,24 +1,24 @@
-//! `KEY.path.to.leaf` on a command line.
+//! Parsing of `KEY.path.to.leaf` arguments.
 //!
-//! The key ends at the first dot without a backslash. In it `\.` is a dot and `\\` a backslash. What follows is a path in the
-//! client's syntax (`vclock::Path`). Where a command has the path as an argument of its own, the key is taken as it stands.
+//! The key ends at the first unescaped dot; within it, `\.` is a dot and `\\` a backslash. The rest is a path in the client's
+//! syntax (`vclock::Path`). If the path is a separate argument, the key is taken literally.
 
 use super::Exit;
 use crate::limits::KEY_BYTES_MAX;
 use crate::vclock::Path;
 use bytes::Bytes;
 
-/// A key, and a path in it.
+/// A key and a document path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct KeyPath {
-    /// The key, without its escapes.
+    /// The unescaped key.
     pub(super) key: Bytes,
     /// The path in the client's syntax; empty for the whole key.
     pub(super) path: String,
 }
 
 impl KeyPath {
-    /// Reads `KEY.path`, or `KEY` as it stands beside a path. Exit code 2 if it is neither.
+    /// Parses `KEY.path`, or a literal key and a separate path. Exit code 2 if either is invalid.
     pub(super) fn read(key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
         let (key, path) = match path {
             Some(path) => (key.to_string(), path),
@@ -36,7 +36,7 @@ impl KeyPath {
         if self.path.is_empty() { key } else { format!("{key}.{}", self.path) }
     }
 
-    /// Like [`KeyPath::read`], and there has to be a path.
+    /// Like [`KeyPath::read`], but requires a non-empty path.
     pub(super) fn read_with_path(key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
         let read = KeyPath::read(key, path)?;
         if read.path.is_empty() {
@@ -47,7 +47,7 @@ impl KeyPath {
     }
 }
 
-/// A key as it stands. Exit code 2 if its length is wrong.
+/// Validates a literal key. Exit code 2 if it is empty or too long.
 pub(super) fn whole_key(key: &str) -> Result<Bytes, Exit> {
     match key.len() {
         0 => Err(Exit::new(Exit::USAGE, "a key must not be empty")),
@@ -56,7 +56,7 @@ pub(super) fn whole_key(key: &str) -> Result<Bytes, Exit> {
     }
 }
 
-/// The key without its escapes, and the text behind the dot that ends it.
+/// Splits at the first unescaped dot and unescapes the key.
 fn split(text: &str) -> Result<(String, &str), String> {
     let mut key = String::with_capacity(text.len());
     let mut rest = text.char_indices();
@@ -106,14 +106,14 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_name_and_a_lone_backslash_are_no_key_and_path() {
+    fn empty_segments_and_invalid_escapes_are_rejected() {
         for text in ["", ".a", "a.", "a..b", "a.b.", r"a\b", r"a\", r"a.b\"] {
             assert_eq!(read(text), None, "{text}");
         }
     }
 
     #[test]
-    fn beside_a_path_the_key_is_taken_as_it_stands() {
+    fn key_is_literal_when_the_path_is_separate() {
         let both = KeyPath::read(r"a.b\c", Some("d.e")).unwrap();
         assert_eq!((&both.key[..], both.path.as_str()), (&br"a.b\c"[..], "d.e"));
         assert!(KeyPath::read_with_path("a", None).is_err());

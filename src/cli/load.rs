@@ -1,4 +1,4 @@
-//! `henge load`: writes the records of a file, many at a time, until each is acknowledged.
+//! `henge load`: bulk-loads records from a file, retrying until each is acknowledged.
 
 mod source;
 mod verify;
@@ -20,30 +20,30 @@ use write::Load;
 
 /// The flags of `henge load`.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = "Lines look like 'key1' : {'name': {'age': 22}, 'city': 'Rome'} with quotes of either kind, or like \
-                        {\"key\": …, \"value\": …}. A line that cannot be read is listed, and the rest goes on. A write of which nobody \
-                        knows what became is issued again as a new write, and counted. Exit code 0: every line that could be read is \
-                        acknowledged (with --verify: equal); 2: the file cannot be read; 3: the cluster stayed down, lines are left; \
-                        4: lines were bad or refused, or differ.")]
+#[command(after_help = "Lines look like 'key1' : {'name': {'age': 22}, 'city': 'Rome'} with single or double quotes, or like \
+                  {\"key\": …, \"value\": …}. Malformed lines are reported and skipped. A write with an unknown outcome is \
+                  resent as a new write and counted. Exit code 0: every record was acknowledged (with --verify: matched); 2: \
+                  the file is unreadable; 3: the cluster stayed down and records remain unacknowledged; 4: some lines were \
+                  malformed, were rejected or did not match.")]
 pub struct Args {
-    /// The file; - reads standard input
+    /// Input file; - reads standard input
     file: PathBuf,
-    /// How many requests are under way at once
+    /// Number of concurrent requests
     #[arg(long, default_value_t = 256, value_name = "REQUESTS", value_parser = clap::value_parser!(u16).range(1..=8_192))]
     in_flight: u16,
-    /// How many replicas must have stored a record: one, quorum, all, or a number
+    /// Replicas that must acknowledge each write: one, quorum, all, or a number
     #[arg(short, default_value = "quorum", value_parser = parse_quorum)]
     w: Quorum,
-    /// With --verify, how many replicas must answer: one, quorum, all, or a number
+    /// With --verify, replicas that must respond: one, quorum, all, or a number
     #[arg(short, default_value = "quorum", value_parser = parse_quorum)]
     r: Quorum,
     /// Give up when nothing has been acknowledged for this long
     #[arg(long, default_value_t = 120, value_name = "SECONDS")]
     patience: u32,
-    /// Write nothing: read every record back and compare it with its line
+    /// Compare the stored records with the file instead of writing
     #[arg(long)]
     verify: bool,
-    /// With --verify, read this many random paths of the records back too
+    /// With --verify, also check this many randomly sampled document paths
     #[arg(long, default_value_t = 0, value_name = "PATHS", requires = "verify")]
     paths: u32,
 }
@@ -85,7 +85,7 @@ async fn work_on_paths(verify: Arc<Verify>, nth: usize, of: usize) {
     verify.work_on_paths(nth, of).await;
 }
 
-/// Runs so many workers at once, to their end.
+/// Runs `workers` tasks concurrently and waits for all of them.
 async fn each<F: Future<Output = ()> + Send + 'static>(workers: usize, worker: impl Fn(usize) -> F) -> Result<(), Exit> {
     let running: Vec<_> = (0..workers).map(|nth| tokio::spawn(worker(nth))).collect();
     for one in running {
@@ -128,7 +128,7 @@ async fn tick(bar: ProgressBar, source: Arc<Source>) {
     }
 }
 
-/// What is wrong with the input, for people: bad lines, and a file that ended early.
+/// Reports malformed input lines on stderr.
 fn tell_input(source: &Source) {
     let (bad, count) = source.bad_lines();
     for BadLine { number, column, reason } in &bad {

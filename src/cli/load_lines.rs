@@ -1,42 +1,42 @@
-//! The lines that `load` reads: one key and one value each.
+//! Parser for the input of `load`: one key and value per line.
 //!
-//! Two forms, told apart by how the line begins:
+//! The first character selects one of two formats:
 //!
 //! ```text
 //! 'key1' : {'name': {'age': 22}, 'city': 'Rome'}
 //! {"key": "key1", "value": {"name": {"age": 22}, "city": "Rome"}}
 //! ```
 //!
-//! In both, strings stand in single or double quotes, members are parted by `,` or `;` (one may also follow the last), space
-//! may stand anywhere between the parts, and Python's `True`, `False` and `None` are understood beside JSON's words. Numbers are
-//! JSON's and are kept as they were written. A line that is blank, or begins with `#`, says nothing.
+//! Both accept single- or double-quoted strings, `,` or `;` between members (and after the last), whitespace between tokens, and
+//! Python's `True`, `False` and `None` as well as the JSON literals. Numbers use JSON syntax and are preserved verbatim. Blank
+//! lines and lines starting with `#` are ignored.
 
 use crate::limits::{DOCUMENT_DEPTH_MAX, KEY_BYTES_MAX};
 use std::collections::BTreeSet;
 
-/// What a line says.
+/// A parsed line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Line {
     /// The key: 1 to `limits::KEY_BYTES_MAX` bytes of UTF-8.
     pub key: String,
-    /// The value as JSON text without space between its parts, members in the order of the line, numbers as they were written.
+    /// The value as compact JSON, with member order and number formatting preserved.
     pub json: String,
 }
 
-/// Why a line could not be read.
+/// A parse error.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("column {column}: {reason}")]
 pub struct LineError {
-    /// Where, in characters, from 1.
+    /// One-based position in characters.
     pub column: usize,
-    /// What is wrong there, for people.
+    /// Human-readable description.
     pub reason: String,
 }
 
-/// Reads one line, with or without its line end and a byte order mark. `None` if it is blank or a comment.
+/// Parses one line, ignoring a byte order mark and line terminator. Returns `None` for a blank line or comment.
 ///
-/// Errors: the line is not UTF-8 or has neither form; the key is too short or too long; the value is nested deeper than
-/// `limits::DOCUMENT_DEPTH_MAX`, or names a member twice.
+/// Fails on invalid UTF-8 or syntax, an empty or oversized key, nesting deeper than `limits::DOCUMENT_DEPTH_MAX`, or a duplicate
+/// member name.
 pub fn parse_line(line: &[u8]) -> Result<Option<Line>, LineError> {
     let text = match std::str::from_utf8(line) {
         Ok(text) => text,
@@ -58,14 +58,14 @@ pub fn parse_line(line: &[u8]) -> Result<Option<Line>, LineError> {
     Ok(Some(line))
 }
 
-/// The byte where it went wrong, and how.
+/// Byte offset and error message.
 type Failure = (usize, String);
 
 struct Parser<'a> {
     text: &'a str,
-    /// Byte of the next character.
+    /// Byte offset of the next character.
     at: usize,
-    /// What has been read of the value so far.
+    /// JSON output for the value parsed so far.
     json: String,
 }
 
@@ -81,7 +81,7 @@ impl Parser<'_> {
         Ok(Line { key, json: self.json })
     }
 
-    /// `{"key": …, "value": …}`, the two in any order.
+    /// `{"key": …, "value": …}`, in either order.
     fn json_line(mut self) -> Result<Line, Failure> {
         let (begin, mut key, mut has_value) = (self.at, None, false);
         self.expect('{', "expected '{'")?;
@@ -114,7 +114,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Any value, `depth` maps and arrays down. Calls itself, but no deeper than documents may be.
+    /// Parses a value at nesting level `depth`. Recursion is bounded by `DOCUMENT_DEPTH_MAX`.
     fn value(&mut self, depth: usize) -> Result<(), Failure> {
         self.skip_space();
         match self.peek() {
@@ -175,7 +175,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// A number as JSON writes it, taken over as it stands.
+    /// Copies a JSON number verbatim.
     fn number(&mut self) -> Result<(), Failure> {
         let is_part = |c: char| c.is_alphanumeric() || matches!(c, '+' | '-' | '.' | '_');
         let rest = &self.text[self.at..];
@@ -201,7 +201,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// A string in quotes of either kind.
+    /// Parses a single- or double-quoted string.
     fn string(&mut self, otherwise: &str) -> Result<String, Failure> {
         self.skip_space();
         let begin = self.at;
@@ -221,7 +221,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What stands behind a backslash at `begin`: JSON's escapes, `\'`, and Python's `\x` and `\U`.
+    /// Parses the escape whose backslash is at `begin`: JSON's escapes, `\'`, and Python's `\x` and `\U`.
     fn escape(&mut self, begin: usize) -> Result<char, Failure> {
         let bad = |reason: &str| (begin, reason.to_string());
         let code = match self.take() {
@@ -254,7 +254,7 @@ impl Parser<'_> {
         (0..digits).try_fold(0, |code: u32, _| Some(code.checked_mul(16)? + self.take()?.to_digit(16)?))
     }
 
-    /// After a member: a separator, or the closing bracket, which is left standing.
+    /// Consumes the separator after a member. A closing bracket is accepted but not consumed.
     fn separator(&mut self, close: char) -> Result<(), Failure> {
         self.skip_space();
         match self.peek() {
@@ -266,7 +266,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Takes the closing bracket if it is next.
+    /// Consumes the closing bracket if it is next.
     fn closes(&mut self, close: char) -> bool {
         self.skip_space();
         let closes = self.peek() == Some(close);
@@ -321,13 +321,13 @@ fn check_key(key: &str, begin: usize) -> Result<(), Failure> {
     }
 }
 
-/// A word from the line, not too long, for a message.
+/// Truncates a token for an error message.
 fn shown(word: &str) -> String {
     let begin: String = word.chars().take(24).collect();
     if begin.len() < word.len() { format!("{begin}…") } else { begin }
 }
 
-/// `-? (0 | 1-9 digits) (. digits)? (e ±? digits)?`, as RFC 8259 has it.
+/// The number grammar of RFC 8259: `-? (0 | 1-9 digits) (. digits)? (e ±? digits)?`.
 fn is_json_number(text: &str) -> bool {
     let unsigned = text.strip_prefix('-').unwrap_or(text);
     let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {

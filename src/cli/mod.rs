@@ -55,58 +55,58 @@ pub struct Cli {
 /// The commands.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Start a cluster on this machine: several peers, formed, with one command
+    /// Start a local cluster
     Up(up::Args),
     /// Run one peer
     Serve(serve::Args),
-    /// Show the options of a peer that are in force, and where each came from; check a file of them
+    /// Show a peer's effective options and their sources, or validate a configuration file
     Config(config::Args),
-    /// Read all of a stopped peer's folder, say what it holds, and what is damaged
+    /// Check a stopped peer's data directory for corruption
     Check(check::Args),
-    /// Form a cluster of peers that stand by
+    /// Bootstrap a cluster from running peers
     Form(form::Args),
     /// Write a value: JSON becomes a document, other text a string
     Put(put::Args),
     /// Read a value
     Get(get::Args),
-    /// Read what lies at a path of a document
+    /// Read a document path
     Query(query::Args),
-    /// Tell why a read of a key says what it says: who holds what, and who won
+    /// Explain a read: each replica's versions and how they resolve
     Why(why::Args),
-    /// Change some paths of a document, and nothing else
+    /// Update part of a document
     Patch(patch::Args),
-    /// Remove a key, or what lies at a path of it
+    /// Delete a key or a document path
     Del(del::Args),
-    /// Add to a counter, and show its sum
+    /// Increment a counter and print its value
     Incr(incr::Args),
-    /// Set when a key expires, or that it never does
+    /// Set or clear a key's TTL
     Expire(expire::Args),
-    /// List the keys that begin with a prefix, in order
+    /// List keys by prefix, in order
     Scan(scan::Args),
-    /// Ask every member how it is
+    /// Show the status of every member
     Status(status::Args),
-    /// Show the members, their shares, and who owns what
+    /// Show members and partition ownership
     Ring(ring::Args),
-    /// Write the records of a file, many at a time
+    /// Bulk-load records from a file
     Load(load::Args),
-    /// Type commands one after the other
+    /// Start an interactive shell
     Shell(shell::Args),
     /// Measure throughput and latency
     Bench(bench::Args),
-    /// Write random nested records, one line each, for `load`
+    /// Generate random nested records for `load`
     Gen(r#gen::Args),
-    /// Print a script that lets a shell complete henge's commands
+    /// Print a shell completion script
     Completions(completions::Args),
 }
 
-/// Parses the command line, runs the command, prints what went wrong, and returns the exit code.
+/// Parses the command line, runs the command, prints any error and returns the exit code.
 pub fn main() -> u8 {
-    // The matches say which values come from the environment.
+    // Keep the matches: they record which values came from the environment.
     let parsed = Cli::command().try_get_matches().and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     let (cli, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
-            // Help and version are no errors; `exit_code` knows. Printing fails only if nobody reads.
+            // clap also returns help and version output as errors. Ignore a closed pipe while printing.
             let _ = error.print();
             return if error.use_stderr() { Exit::USAGE } else { 0 };
         }

@@ -1,6 +1,6 @@
-//! What a peer is told that lasts: by flags, by the environment, by a file, in this order of precedence; and what holds if nobody says anything.
+//! Peer configuration. In order of precedence: flags, environment variables, the configuration file, defaults.
 //!
-//! Each option stands once, in [`Told`]: its flag, its variable `HENGE_…`, and its name in the file, which is that of the flag.
+//! Each option is declared once, in [`Told`], with its flag and `HENGE_…` variable. Its key in the file is the flag's name.
 
 use super::size::{parse_size, show_size};
 use super::{Exit, Global, cgroup};
@@ -13,116 +13,116 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 
-/// Options of a peer, as far as one source of them tells.
+/// Peer options from one configuration source.
 #[derive(clap::Args, Deserialize, Serialize, Clone, PartialEq, Default, Debug)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Told {
-    /// The folder with the peer's data; made if it does not exist
+    /// Data directory; created if missing
     #[arg(long, env = "HENGE_DIR", value_name = "FOLDER")]
     pub dir: Option<PathBuf>,
-    /// Where to listen; only loopback addresses go without --secret-file [default: 127.0.0.1:7401]
+    /// Listen address; non-loopback addresses require --secret-file [default: 127.0.0.1:7401]
     #[arg(long, env = "HENGE_LISTEN", value_name = "HOST:PORT")]
     pub listen: Option<String>,
-    /// Where other peers and clients reach this one [default: where it listens]
+    /// Address advertised to peers and clients [default: the listen address]
     #[arg(long, env = "HENGE_ADVERTISE", value_name = "HOST:PORT")]
     pub advertise: Option<String>,
     /// Extra addresses to dial while a member is unreachable, for example after all peers have moved
     #[arg(long, env = "HENGE_SEEDS", value_name = "HOST:PORT,...", value_delimiter = ',')]
     pub seeds: Option<Vec<String>>,
-    /// What people call it [default: the last part of the folder]
+    /// Display name [default: the name of the data directory]
     #[arg(long, env = "HENGE_NAME")]
     pub name: Option<String>,
-    /// The name to use if --name is set nowhere; the shipped systemd unit and container image pass the host name
+    /// Fallback for --name; the shipped systemd unit and container image pass the host name
     #[arg(long, env = "HENGE_DEFAULT_NAME", value_name = "NAME")]
     pub default_name: Option<String>,
-    /// Its failure zone: peers of one zone are expected to fail together [default: default]
+    /// Failure zone; peers in one zone are expected to fail together [default: default]
     #[arg(long, env = "HENGE_ZONE")]
     pub zone: Option<String>,
-    /// Its share of the data, relative to the others [default: 1]
+    /// Share of the data, relative to other peers [default: 1]
     #[arg(long, env = "HENGE_WEIGHT", value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::WEIGHT_MAX)))]
     #[serde(deserialize_with = "weight")]
     pub weight: Option<u16>,
-    /// Form a cluster of this one peer, unless it belongs to one already
+    /// Bootstrap a single-peer cluster, unless this peer already belongs to a cluster
     #[arg(long, env = "HENGE_FOUND", num_args = 0..=1, default_missing_value = "true")]
     pub found: Option<bool>,
-    /// When the log is synced: always, interval:MS, never [default: always]
+    /// When to sync the write-ahead log: always, interval:MS, never [default: always]
     #[arg(long, env = "HENGE_SYNC", value_name = "MODE", value_parser = parse_sync)]
     #[serde(serialize_with = "put_sync", deserialize_with = "take_sync")]
     pub sync: Option<SyncMode>,
-    /// Memory that the whole process may take, for example 4GiB: keys and recently used values [default: 1GiB, less under a cgroup limit]
+    /// Memory limit for the whole process, including the key index and value cache, for example 4GiB [default: 1GiB, less under a
+    /// cgroup limit]
     #[arg(long, env = "HENGE_MEMORY", value_name = "SIZE", value_parser = parse_memory)]
     #[serde(serialize_with = "put_memory", deserialize_with = "take_memory")]
     pub memory: Option<u64>,
-    /// Keys leave memory when nobody has asked for any of their partition for so long, in seconds [default: 600]
+    /// Evict a partition's keys from memory after it has been idle this long [default: 600]
     #[arg(long, env = "HENGE_UNLOAD_AFTER", value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     #[serde(deserialize_with = "take_seconds")]
     pub unload_after: Option<u32>,
-    /// A door for HTTP clients
+    /// Address of the HTTP listener
     #[arg(long, env = "HENGE_HTTP", value_name = "HOST:PORT")]
     pub http: Option<String>,
     /// Host names that the HTTP listener accepts besides localhost and IP addresses, such as a reverse proxy's; * accepts any
     #[arg(long, env = "HENGE_HTTP_ALLOWED_HOSTS", value_name = "NAME,...", value_delimiter = ',')]
     pub http_allowed_hosts: Option<Vec<String>>,
-    /// A door for Redis clients
+    /// Address of the Redis (RESP) listener
     #[arg(long, env = "HENGE_RESP", value_name = "HOST:PORT")]
     pub resp: Option<String>,
-    /// A file with the token that clients of these two doors show (`AUTH`, a bearer token)
+    /// File containing the token that clients must present (HTTP bearer token, Redis `AUTH`)
     #[arg(long, env = "HENGE_CLIENT_TOKEN_FILE", value_name = "FILE")]
     pub client_token_file: Option<PathBuf>,
-    /// Open these two doors to other machines too, though whatever passes them can be read on the way
+    /// Allow HTTP and RESP listeners on non-loopback addresses, although their traffic is unencrypted
     #[arg(long, env = "HENGE_INSECURE", num_args = 0..=1, default_missing_value = "true")]
     pub insecure: Option<bool>,
-    /// Never ask one replica more than a read needs, however late the others are: to measure what that brings
+    /// Disable hedged reads, to measure their effect
     #[arg(long, env = "HENGE_NO_HEDGE", num_args = 0..=1, default_missing_value = "true")]
     pub no_hedge: Option<bool>,
-    /// How to write the log of events on stderr [default: text]
+    /// Format of the log on stderr [default: text]
     #[arg(long, env = "HENGE_LOG_FORMAT", value_enum)]
     pub log: Option<LogFormat>,
-    /// Which events are written: error, warn, info, debug, or a filter of `tracing` [default: info]
+    /// Log level: error, warn, info, debug, or a `tracing` filter [default: info]
     #[arg(long, env = "HENGE_LOG", value_name = "FILTER")]
     pub log_filter: Option<String>,
-    /// A request that takes longer is told of in the log of events, in milliseconds [default: 1000]
+    /// Log requests slower than this many milliseconds [default: 1000]
     #[arg(long, env = "HENGE_SLOW_MS", value_name = "MS")]
     pub slow_ms: Option<u64>,
-    /// The flag of all commands, here for the file alone.
+    /// The configuration file's equivalent of the global `--secret-file` flag.
     #[arg(skip)]
     pub secret_file: Option<PathBuf>,
 }
 
-/// How events are written on stderr.
+/// The format of the log on stderr.
 #[derive(clap::ValueEnum, Deserialize, Serialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// What is in force, and where each value came from.
+/// The effective configuration and the source of each value.
 #[derive(Clone, PartialEq, Debug)]
 pub struct InForce {
-    /// All options; those that nobody has given and that have no default are missing.
+    /// The merged options. Unset options without a default are `None`.
     pub told: Told,
-    /// Name and source of each, by name.
+    /// The source of each option, sorted by name.
     pub sources: Vec<(String, Source)>,
 }
 
-/// Where a value came from.
+/// The source of an option's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Source {
     /// The command line.
     Flag,
-    /// A variable `HENGE_…`.
+    /// A `HENGE_…` environment variable.
     Environment,
-    /// The file.
+    /// The configuration file.
     File,
-    /// Nobody has said anything.
+    /// The built-in default.
     Default,
 }
 
 impl Told {
-    /// What holds if nobody says anything else.
     fn defaults() -> Told {
         Told {
             listen: Some("127.0.0.1:7401".to_string()),
@@ -141,7 +141,7 @@ impl Told {
         }
     }
 
-    /// What a file tells. Exit code 2 if it cannot be read, names an option that there is not, or gives one a value that it cannot have.
+    /// Parses a configuration file. Exit code 2 if it is unreadable or has an unknown option or invalid value.
     pub fn from_file(file: &Path) -> Result<Told, Exit> {
         let refused = |reason: String| Exit::new(Exit::USAGE, format!("the configuration {}: {reason}", file.display()));
         let text = std::fs::read_to_string(file).map_err(|error| refused(format!("it cannot be read: {error}")))?;
@@ -153,7 +153,7 @@ impl Told {
         Ok(self.map()?.values().filter(|value| !value.is_null()).count())
     }
 
-    /// Each option that is told, by its name.
+    /// All options by name; unset ones are null.
     fn map(&self) -> Result<Map<String, Value>, Exit> {
         match serde_json::to_value(self) {
             Ok(Value::Object(map)) => Ok(map),
@@ -164,8 +164,8 @@ impl Told {
 }
 
 impl InForce {
-    /// Puts what the command line and the environment say over what the file says, and that over the defaults. `matches` are those of the
-    /// command that `told` comes from.
+    /// Merges flags and environment variables over the file, and the file over the defaults. `matches` must belong to the
+    /// subcommand that produced `told`.
     pub fn settle(told: Told, global: &Global, matches: &ArgMatches, file: Option<&Path>) -> Result<InForce, Exit> {
         let typed = Told { secret_file: global.secret_file.clone(), ..told };
         let filed = file.map_or_else(|| Ok(Told::default()), Told::from_file)?;
@@ -195,7 +195,7 @@ impl InForce {
         Ok(InForce { told, sources })
     }
 
-    /// Name, value and source of each option; no value if nobody has given one.
+    /// The name, value (if set) and source of each option.
     pub fn rows(&self) -> Result<Vec<(String, Option<String>, Source)>, Exit> {
         let map = self.told.map()?;
         let shown = |value: &Value| match value {
@@ -219,7 +219,7 @@ impl std::fmt::Display for Source {
     }
 }
 
-/// `always`, `interval:MS`, `never`.
+/// Parses `always`, `interval:MS` or `never`.
 pub fn parse_sync(text: &str) -> Result<SyncMode, String> {
     match text.split_once(':') {
         None if text == "always" => Ok(SyncMode::Always),
@@ -232,7 +232,7 @@ pub fn parse_sync(text: &str) -> Result<SyncMode, String> {
     }
 }
 
-/// The way to write a sync mode that [`parse_sync`] reads.
+/// The inverse of [`parse_sync`].
 pub fn show_sync(sync: SyncMode) -> String {
     crate::gateway::json::sync_text(sync)
 }
@@ -246,7 +246,7 @@ fn take_sync<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<SyncMod
     text.map(|text| parse_sync(&text).map_err(|reason| D::Error::custom(format!("sync is not {text:?}: {reason}")))).transpose()
 }
 
-/// A size that is enough for a peer.
+/// Parses a memory limit into bytes. Rejects sizes below `limits::MEMORY_BYTES_MIN`.
 pub fn parse_memory(text: &str) -> Result<u64, String> {
     let bytes = parse_size(text)?;
     match bytes < limits::MEMORY_BYTES_MIN {

@@ -1,4 +1,4 @@
-//! What commands print: values on standard output as people or machines want them, remarks on standard error.
+//! Command output: values on standard output, diagnostics on standard error.
 
 use super::Exit;
 use super::indent::indent;
@@ -31,20 +31,19 @@ pub(super) fn print_line(line: impl std::fmt::Display) -> Result<(), Exit> {
     print(format!("{line}\n").as_bytes())
 }
 
-/// A remark for a person; not part of the output. Nobody may be listening.
+/// Prints a diagnostic on standard error, ignoring write errors.
 pub(super) fn remark(line: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// A remark that only somebody at a terminal wants.
+/// Prints a diagnostic only if standard error is a terminal.
 pub(super) fn remark_at_terminal(line: impl std::fmt::Display) {
     if std::io::stderr().is_terminal() {
         remark(line);
     }
 }
 
-/// A value as its reader wants it: bytes as they are, a string as its text, other scalars as JSON writes them, and a document as
-/// JSON, indented if asked for. No line end is added.
+/// Renders a value without a trailing newline: bytes verbatim, strings unquoted, and other scalars and documents as JSON.
 pub(super) fn value_bytes(value: &Value, indented: bool) -> Vec<u8> {
     match value {
         Value::Bytes(bytes) | Value::Counter(bytes) => bytes.to_vec(),
@@ -58,8 +57,7 @@ pub(super) fn value_bytes(value: &Value, indented: bool) -> Vec<u8> {
     }
 }
 
-/// Prints a value on standard output. A document or a scalar has a line of its own; bytes come as they are, with a line end only for
-/// a person.
+/// Prints a value and a newline on standard output. Raw bytes get the newline only on a terminal.
 pub(super) fn print_value(value: &Value) -> Result<(), Exit> {
     let at_terminal = std::io::stdout().is_terminal();
     let mut out = value_bytes(value, at_terminal);
@@ -69,23 +67,23 @@ pub(super) fn print_value(value: &Value) -> Result<(), Exit> {
     print(&out)
 }
 
-/// A value for a JSON answer, in the shape of the HTTP door: a document is itself, a counter a number, a set an array; bytes are `{"text": …}` if they
-/// are UTF-8, else `{"base64": …}`, with their `content_type` if they have one.
+/// Converts a value to the HTTP API's JSON form: a document is unchanged, a counter is a number and a set is an array. Bytes become
+/// `{"text": …}` if they are UTF-8 and `{"base64": …}` otherwise, plus any `content_type`.
 pub(super) fn value_json(value: &Value) -> serde_json::Value {
     as_json(&ValueShown::new(value))
 }
 
 fn as_json(shown: &impl serde::Serialize) -> serde_json::Value {
-    // Maps with text as names, numbers and texts: there is nothing in it that JSON cannot say.
+    // Cannot fail: the value holds only string-keyed maps, numbers and strings.
     serde_json::to_value(shown).expect("what is shown can be written as JSON")
 }
 
-/// A key for people and for JSON: its text, or what can be shown of it.
+/// Decodes a key for display, replacing invalid UTF-8.
 pub(super) fn key_text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
 }
 
-/// Bytes in a unit that a person grasps.
+/// Formats a byte count with a binary unit.
 pub(super) fn bytes_text(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut unit = 0;
@@ -97,7 +95,7 @@ pub(super) fn bytes_text(bytes: u64) -> String {
     if unit == 0 { format!("{bytes} B") } else { format!("{amount:.1} {}", UNITS[unit]) }
 }
 
-/// Milliseconds as a person says them.
+/// Formats milliseconds as a human-readable duration.
 pub(super) fn duration_text(ms: u64) -> String {
     let seconds = ms / 1_000;
     match seconds {
@@ -127,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_in_a_json_answer_are_told_apart_from_documents() {
+    fn json_output_distinguishes_bytes_from_documents() {
         assert_eq!(value_json(&json(r#"{"a":1.0}"#)).to_string(), r#"{"a":1.0}"#);
         assert_eq!(value_json(&Value::Bytes(Bytes::from_static(b"hi"))).to_string(), r#"{"text":"hi"}"#);
         assert_eq!(value_json(&Value::Bytes(Bytes::from_static(b"\xff\xfe"))).to_string(), r#"{"base64":"//4="}"#);
@@ -139,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_and_times_have_units() {
+    fn sizes_and_durations_have_units() {
         assert_eq!([0, 1_023, 1_024, 5 << 30].map(bytes_text), ["0 B", "1023 B", "1.0 KiB", "5.0 GiB"]);
         assert_eq!([59_999, 61_000, 7_260_000, 90_000_000].map(duration_text), ["59 s", "1 min 1 s", "2 h 1 min", "1 d 1 h"]);
     }

@@ -1,4 +1,4 @@
-//! `henge patch`: changes some paths of a document.
+//! `henge patch`: updates part of a document.
 
 use super::dotted_key::{self, Access};
 use super::key_path::{KeyPath, whole_key};
@@ -14,22 +14,22 @@ use crate::vclock::Path;
 #[command(
     allow_negative_numbers = true,
     override_usage = "henge patch [OPTIONS] KEY.path VALUE\n       henge patch [OPTIONS] KEY PATH VALUE\n       henge patch [OPTIONS] KEY --merge JSON",
-    after_help = "VALUE that is JSON is put at the path as it is, any other text as a string. It replaces the value there; a scalar \
-                  on the way becomes an object. Below an array, a name is the index of an existing element: ada.tags.0. \
-                  In KEY.path the key ends at the first dot; write \\. for a dot that belongs to the key or to a name. With --merge, and with \
-                  PATH as an argument of its own, KEY is taken as it stands."
+    after_help = "VALUE is stored as JSON if it is valid JSON, and as a string otherwise. It replaces the value at the path; \
+                  a scalar along the path becomes an object. Within an array, a path segment is the index of an existing \
+                  element: ada.tags.0. In KEY.path the key ends at the first dot; write \\. for a literal dot in a key or \
+                  name. With --merge or a separate PATH argument, KEY is taken literally."
 )]
 pub struct Args {
     /// KEY.path, or KEY
     #[arg(value_name = "KEY.path")]
     key: String,
-    /// The value; before it the path, if that is not behind the key
+    /// The value, preceded by the path if that is not given as KEY.path
     #[arg(value_name = "[PATH] VALUE", num_args = 0..=2)]
     rest: Vec<String>,
-    /// A merge patch (RFC 7396): members are set, null removes them
+    /// Apply a merge patch (RFC 7396); null deletes a member
     #[arg(long, value_name = "JSON", conflicts_with = "rest")]
     merge: Option<String>,
-    /// What is written expires after this long: 500ms, 30s, 15m, 12h, 7d
+    /// Time to live of the written values: 500ms, 30s, 15m, 12h, 7d
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<u64>,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     write(update, &args, &global.connect().await?, global.json).await
 }
 
-/// Writes, on a connection that is there.
+/// Runs the command with an existing client.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     write(request(&args)?, &args, client, json).await
 }
@@ -88,7 +88,7 @@ fn request(args: &Args) -> Result<Update, Exit> {
 }
 
 fn set(place: KeyPath, value: &str) -> Result<(bytes::Bytes, PatchBody), Exit> {
-    // It has been read once already.
+    // `KeyPath::read` has already validated the path.
     let at = Path::parse(&place.path).map_err(|error| Exit::new(Exit::USAGE, error.to_string()))?;
     Ok((place.key, PatchBody::Set { path: place.path, json: typed_json(value, &at)? }))
 }

@@ -16,9 +16,9 @@ use std::path::{Path as FilePath, PathBuf};
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     allow_negative_numbers = true,
-    after_help = "VALUE that is JSON becomes a document, any other text a string: `put greeting hello` and `put greeting '\"hello\"'` \
-                  mean the same. Text that begins like JSON ({, [ or \") but is broken is refused. What comes through a pipe (-) is a \
-                  document if it is JSON, and kept byte for byte if not."
+    after_help = "A JSON VALUE becomes a document and other text a string: `put greeting hello` and `put greeting \
+                  '\"hello\"'` are equivalent. Malformed JSON starting with {, [ or \" is rejected. Standard input (-) is \
+                  stored as a document if it is JSON, and verbatim otherwise."
 )]
 pub struct Args {
     /// The key
@@ -26,16 +26,16 @@ pub struct Args {
     /// JSON, or a string; - reads standard input
     #[arg(required_unless_present = "file", conflicts_with = "file")]
     value: Option<String>,
-    /// Write the bytes of this file, as they are
+    /// Store the contents of this file verbatim
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Keep the bytes of VALUE or of standard input as they are, JSON or not
+    /// Store VALUE or standard input verbatim, without parsing it as JSON
     #[arg(long)]
     raw: bool,
-    /// The content type of VALUE, FILE or standard input, which is kept as it is: image/png. With application/json it is a document
+    /// Store the input verbatim with this content type, such as image/png; application/json stores a document instead
     #[arg(long = "type", value_name = "TYPE", conflicts_with = "raw")]
     content_type: Option<String>,
-    /// What is written expires after this long: 500ms, 30s, 15m, 12h, 7d
+    /// Time to live: 500ms, 30s, 15m, 12h, 7d
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<u64>,
     #[command(flatten)]
@@ -48,7 +48,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     write(put, &args.flags, &global.connect().await?, global.json).await
 }
 
-/// Writes, on a connection that is there. Standard input belongs to whoever calls this, and is not read.
+/// Runs the command with an existing client. Rejects `-`, because the caller owns standard input.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.value.as_deref() == Some("-") {
         return Err(Exit::new(Exit::USAGE, "standard input holds the commands here; write '\"-\"' if you mean a dash"));
@@ -63,7 +63,7 @@ async fn write(put: Put, flags: &WriteFlags, client: &Client, json: bool) -> Res
     receipt::show("put", &key, &done, flags, client, json)
 }
 
-/// Everything that can be wrong is found before anybody is asked.
+/// Builds the request, validating the input before any peer is contacted.
 fn request(args: &Args) -> Result<Put, Exit> {
     let key = whole_key(&args.key)?;
     let body = match (&args.file, args.value.as_deref().unwrap_or_default()) {
@@ -89,12 +89,12 @@ fn request(args: &Args) -> Result<Put, Exit> {
     })
 }
 
-/// True if the bytes are what they are said to be, and nobody looks whether they are JSON.
+/// True if JSON auto-detection is disabled.
 fn is_kept(args: &Args) -> bool {
     args.raw || args.content_type.is_some()
 }
 
-/// Bytes that are kept as they are, of the type that they are said to be of.
+/// Builds a body from raw bytes and the declared content type.
 fn body_of(args: &Args, bytes: Bytes) -> Result<Body, Exit> {
     let body = Body::of_type(args.content_type.as_deref().unwrap_or_default(), bytes);
     body.map_err(|error| Exit::new(Exit::USAGE, format!("--type: {error}; nothing was written")))
@@ -105,7 +105,7 @@ fn read_file(file: &FilePath) -> Result<Bytes, Exit> {
     read_bounded(opened, &file.display().to_string())
 }
 
-/// Reads no more than a value may have: a device without an end must not take our memory.
+/// Reads up to the value size limit, so that an endless device cannot exhaust memory.
 fn read_bounded(source: impl Read, name: &str) -> Result<Bytes, Exit> {
     let mut bytes = Vec::new();
     source.take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| unreadable(name, &error))?;

@@ -1,4 +1,4 @@
-//! `henge query`: reads what lies at a path of a document.
+//! `henge query`: reads a document path.
 
 use super::dotted_key::{self, Access};
 use super::get::{self, Reading};
@@ -11,17 +11,17 @@ use std::path::PathBuf;
 /// The flags of `henge query`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "In KEY.path the key ends at the first dot; write \\. for a dot that belongs to the key or to a name, \\\\ for a \
-                        backslash, \\e for an empty name. With PATH as an argument of its own, KEY is taken as it stands. Below an array, \
-                        a name is an index from 0: ada.tags.0."
+    after_help = "In KEY.path the key ends at the first dot; write \\. for a literal dot in a key or name, \\\\ for a \
+                  backslash and \\e for an empty name. If PATH is a separate argument, KEY is taken literally. Within an \
+                  array, a path segment is a zero-based index: ada.tags.0."
 )]
 pub struct Args {
     /// KEY.path.to.leaf, or KEY
     #[arg(value_name = "KEY.path")]
     key: String,
-    /// The path, if it is not behind the key
+    /// Document path, if not given as KEY.path
     path: Option<String>,
-    /// Write the value to this file, and nothing but the value
+    /// Write only the value to this file
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]
@@ -34,7 +34,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     run_on(args, &global.connect().await?, global.json).await
 }
 
-/// Reads, on a connection that is there.
+/// Runs the command with an existing client.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.path.is_none() {
         dotted_key::check(&args.key, Access::Existing, client).await?;

@@ -1,4 +1,4 @@
-//! What is said about a write that was acknowledged.
+//! Output for acknowledged writes.
 
 use super::options::show_sync;
 use super::request_flags::WriteFlags;
@@ -9,7 +9,7 @@ use crate::message::{Ack, Receipt, SyncMode};
 use crate::ring::MemberId;
 use crate::vclock::Sealed;
 
-/// Prints a receipt: as JSON, at length, or as one short line for somebody at a terminal. `did` is the past tense of the command.
+/// Prints a write receipt as JSON, in verbose form, or as one line on a terminal. `did` is the command's verb in the past tense.
 pub(super) fn show(did: &str, key: &[u8], receipt: &Receipt, flags: &WriteFlags, client: &Client, json: bool) -> Result<(), Exit> {
     if json {
         let names = client.known_ring().map(|table| Names::of(&table)).unwrap_or_default();
@@ -44,14 +44,14 @@ pub(super) fn show(did: &str, key: &[u8], receipt: &Receipt, flags: &WriteFlags,
     Ok(())
 }
 
-/// What people call a member; the beginning of its id if the ring does not know it.
+/// A member's name, or its abbreviated id if it is not in the ring.
 fn name_of(client: &Client, member: MemberId) -> String {
     let known = client.known_ring();
     let founder = known.as_ref().and_then(|table| table.members.iter().find(|founder| founder.member == member));
     founder.map_or_else(|| format!("{member:?}"), |founder| founder.name.clone())
 }
 
-/// The mode that promises least among the replicas that have stored it.
+/// The least durable sync mode among the acknowledging replicas.
 fn weakest_sync(acks: &[Ack]) -> Option<SyncMode> {
     acks.iter().map(|ack| ack.sync).max_by_key(|sync| match sync {
         SyncMode::Always => 0,

@@ -1,4 +1,4 @@
-//! The flags that requests share: how many replicas, which context, how long.
+//! Flags shared by read and write commands: quorum, causal context and deadline.
 
 use super::Exit;
 use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
@@ -9,19 +9,19 @@ use bytes::Bytes;
 /// The flags of a read.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub(super) struct ReadFlags {
-    /// How many replicas must answer: one, quorum, all, or a number
+    /// Replicas that must respond: one, quorum, all, or a number
     #[arg(short, long, value_name = "R", default_value = "quorum", value_parser = parse_quorum)]
     pub(super) r: Quorum,
-    /// The answer must have seen what this context has seen (from --print-context or --json)
+    /// Require a result at least as recent as this causal context (from --print-context or --json)
     #[arg(long, value_name = "CONTEXT")]
     context: Option<String>,
-    /// Print the context of the answer, for a later write
+    /// Print the causal context, for use in a later write
     #[arg(long)]
     pub(super) print_context: bool,
-    /// Where versions are in conflict, show the newest
+    /// Show only the newest sibling (last writer wins)
     #[arg(long)]
     pub(super) lww: bool,
-    /// Give up after this long
+    /// Request timeout in milliseconds
     #[arg(long, value_name = "MS", value_parser = parse_deadline)]
     deadline: Option<u32>,
 }
@@ -29,28 +29,28 @@ pub(super) struct ReadFlags {
 /// The flags of a write.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub(super) struct WriteFlags {
-    /// How many replicas must have stored it: one, quorum, all, or a number
+    /// Replicas that must acknowledge the write: one, quorum, all, or a number
     #[arg(short, long, value_name = "W", default_value = "quorum", value_parser = parse_quorum)]
     pub(super) w: Quorum,
-    /// The write replaces what the answer with this context showed, and nothing else (from --print-context or --json)
+    /// Supersede only the versions in this causal context (from --print-context or --json)
     #[arg(long, value_name = "CONTEXT")]
     context: Option<String>,
-    /// Print the context of the key after the write
+    /// Print the key's causal context after the write
     #[arg(long)]
     pub(super) print_context: bool,
-    /// Only owners of the key count: nobody stands in for one that is down
+    /// Use a strict quorum: count only the key's owners, never fallback nodes
     #[arg(long)]
     pub(super) strict: bool,
-    /// Say who has stored it, and how
+    /// List the acknowledging replicas and their sync modes
     #[arg(short, long)]
     pub(super) verbose: bool,
-    /// Give up after this long
+    /// Request timeout in milliseconds
     #[arg(long, value_name = "MS", value_parser = parse_deadline)]
     deadline: Option<u32>,
 }
 
 impl ReadFlags {
-    /// The context, empty for none. Exit code 2 if the text is none.
+    /// Decodes `--context`; empty if absent. Exit code 2 if it is malformed.
     pub(super) fn context(&self) -> Result<Bytes, Exit> {
         read_context(self.context.as_deref())
     }
@@ -62,7 +62,7 @@ impl ReadFlags {
 }
 
 impl WriteFlags {
-    /// The context, empty for none. Exit code 2 if the text is none.
+    /// Decodes `--context`; empty if absent. Exit code 2 if it is malformed.
     pub(super) fn context(&self) -> Result<Bytes, Exit> {
         read_context(self.context.as_deref())
     }
@@ -78,7 +78,7 @@ fn read_context(text: Option<&str>) -> Result<Bytes, Exit> {
     Sealed::from_text(text).map_err(|error| Exit::new(Exit::USAGE, format!("--context: {error}")))
 }
 
-/// Reads R or W.
+/// Parses R or W.
 pub(super) fn parse_quorum(text: &str) -> Result<Quorum, String> {
     match text {
         "one" => Ok(Quorum::Exactly(1)),
@@ -91,7 +91,7 @@ pub(super) fn parse_quorum(text: &str) -> Result<Quorum, String> {
     }
 }
 
-/// Reads how long a value lives, as milliseconds.
+/// Parses a TTL into milliseconds.
 pub(super) fn parse_ttl(text: &str) -> Result<u64, String> {
     const UNITS: [(&str, u64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
     let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn how_long_a_value_lives_has_a_unit() {
+    fn ttl_requires_a_unit() {
         assert_eq!(parse_ttl("500ms"), Ok(500));
         assert_eq!(parse_ttl("30s"), Ok(30_000));
         assert_eq!(parse_ttl("15m"), Ok(900_000));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_no_context_is_a_mistake_of_the_command_line() {
+    fn malformed_context_is_a_usage_error() {
         assert_eq!(read_context(None).unwrap(), Bytes::new());
         assert_eq!(read_context(Some("AAEC")).unwrap(), Bytes::from_static(&[0, 1, 2]));
         assert_eq!(read_context(Some("not a context")).unwrap_err().code, Exit::USAGE);

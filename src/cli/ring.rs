@@ -1,4 +1,4 @@
-//! `henge ring`: the members, their shares, and who owns what.
+//! `henge ring`: shows members and partition ownership.
 
 use super::key_path::whole_key;
 use super::{Exit, Global, output};
@@ -21,12 +21,12 @@ pub struct Args {
     key: Option<String>,
 }
 
-/// Connects and asks.
+/// Connects and prints the ring.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     run_on(args, &global.connect().await?, global.json).await
 }
 
-/// Asks for the ring, on a connection that is there.
+/// Runs the command with an existing client.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     let table = client.ring_table().await?;
     let partitions = u16::try_from(table.owners.len()).ok().filter(|count| count.is_power_of_two());
@@ -62,7 +62,7 @@ fn show_ring(table: &RingTable, json: bool) -> Result<(), Exit> {
         return member_lines(table).into_iter().try_for_each(output::print_line);
     }
     let mut shares: Vec<_> = table.members.iter().zip(shares(table)).collect();
-    // As people count: peer-2 before peer-10.
+    // Natural order: peer-2 before peer-10.
     shares.sort_by(|(a, _), (b, _)| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
     output::print_line(format!(
         "cluster {}: {} members, {} partitions, {} replicas of each key",

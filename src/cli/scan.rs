@@ -12,19 +12,19 @@ use serde_json::json;
 /// The flags of `henge scan`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "Pages are asked for as they are printed: a scan is no snapshot, but a key that is there all the time is listed."
+    after_help = "Pages are fetched as they are printed. A scan is not a snapshot, but it lists every key that exists throughout."
 )]
 pub struct Args {
-    /// Only keys that begin with this; all if left out
+    /// Key prefix; lists all keys if omitted
     #[arg(default_value = "")]
     prefix: String,
     /// Stop after this many keys
     #[arg(short, long, value_name = "KEYS")]
     limit: Option<u64>,
-    /// Only keys after this one
+    /// Start after this key
     #[arg(long, value_name = "KEY", default_value = "")]
     after: String,
-    /// Print the values too: the key, a tab, the value on one line (text with line ends as a JSON string)
+    /// Also print each value, after a tab (multi-line text as a JSON string)
     #[arg(long)]
     values: bool,
     #[command(flatten)]
@@ -36,7 +36,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     run_on(args, &global.connect().await?, global.json).await
 }
 
-/// Lists, on a connection that is there.
+/// Runs the command with an existing client.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     let session = args.flags.context()?;
     let mut left = args.limit.unwrap_or(u64::MAX);
@@ -76,7 +76,7 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, session: Bytes, client: &Clien
         }
         return output::print(&out);
     }
-    // All values of some keys at once: a page of a thousand round trips would be slow, one of a thousand values large.
+    // Fetch in concurrent chunks: sequential round trips would be slow, and a whole page of values could be large.
     for some in keys.chunks(VALUES_AT_ONCE) {
         let asked: Vec<_> = some
             .iter()
@@ -95,7 +95,7 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, session: Bytes, client: &Clien
     Ok(())
 }
 
-/// How many values are asked for at once.
+/// Maximum concurrent value reads.
 const VALUES_AT_ONCE: usize = 32;
 
 fn get(args: &Args, key: Bytes, session: Bytes) -> Get {
@@ -103,7 +103,7 @@ fn get(args: &Args, key: Bytes, session: Bytes) -> Get {
     Get { key, path: String::new(), r, session, last_writer_wins: args.flags.lww, deadline_ms, wants_context: true }
 }
 
-/// One line for one key. A key that has gone since its page was made is left out.
+/// Appends the line for one key. Skips keys deleted since the page was listed.
 fn show_value(key: &[u8], answer: Read, out: &mut Vec<u8>, json: bool) {
     let Read::Found(found) = answer else { return };
     if json {
@@ -124,7 +124,7 @@ fn show_value(key: &[u8], answer: Read, out: &mut Vec<u8>, json: bool) {
     out.push(b'\n');
 }
 
-/// A value that takes one line whatever is in it: text with line ends or tabs as a JSON string, other bytes as their number.
+/// Renders a value on one line: text with control characters as a JSON string, binary data as its length.
 fn one_line(value: &Value) -> Vec<u8> {
     let bytes = output::value_bytes(value, false);
     match (value, std::str::from_utf8(&bytes)) {
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_takes_one_line_whatever_is_in_it() {
+    fn every_value_renders_on_one_line() {
         let bytes = |bytes: &'static [u8]| Value::Bytes(Bytes::from_static(bytes));
         let json = |text: &'static str| Value::Json(Bytes::from_static(text.as_bytes()));
         assert_eq!(one_line(&bytes(b"plain")), b"plain");

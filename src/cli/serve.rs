@@ -25,16 +25,17 @@ use tracing_subscriber::prelude::*;
 pub struct Args {
     #[command(flatten)]
     told: Told,
-    /// A file with options, in TOML; flags and the environment go over it
+    /// TOML configuration file; flags and environment variables override it
     #[arg(long, env = "HENGE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Once: move a damaged log, or one that the others have refused as an old copy, to quarantine/, and go on with what can be read
+    /// On this startup, move a log that is corrupt, or that other peers rejected as stale, to quarantine/ and continue with the
+    /// readable data
     #[arg(long)]
     quarantine: bool,
-    /// Take the place of this member (name, address or id), whose folder is lost; --dir is a fresh one
+    /// Replace this member (name, address or id) after its data was lost; --dir must be a new data directory
     #[arg(long, value_name = "MEMBER", requires = "from", conflicts_with_all = ["found", "quarantine"])]
     replace: Option<String>,
-    /// With --replace: a running peer, which is asked for the list of members
+    /// With --replace: a running peer to fetch the member list from
     #[arg(long, value_name = "HOST:PORT", requires = "replace")]
     from: Option<String>,
     /// Stop gracefully at the end of standard input
@@ -42,7 +43,7 @@ pub struct Args {
     stop_at_eof: bool,
 }
 
-/// Runs one peer until it is told to stop (SIGTERM, Ctrl-C).
+/// Runs one peer until SIGTERM or Ctrl-C.
 pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<(), Exit> {
     ignore_reload_signals(|message| tracing::info!("{message}"))?;
     let startup = StartupGuard::arm()?;
@@ -75,7 +76,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<()
     ended.map_err(|error| Exit::new(code(&error), error.to_string()))
 }
 
-/// What the server is told, and the doors that are to be opened. Reads the files that are named. Exit code 2 if something is missing or wrong.
+/// Builds the server configuration and frontends, reading any referenced files. Exit code 2 if an option is missing or invalid.
 pub(super) fn prepare(told: &Told) -> Result<(Config, ServeOptions, Vec<Gateway>), Exit> {
     let Some(dir) = told.dir.clone() else {
         return Err(Exit::new(Exit::USAGE, "which folder? Give --dir FOLDER (or HENGE_DIR, or `dir` in the file of --config)"));
@@ -124,14 +125,14 @@ fn dial_address(flag: &str, address: &str) -> Result<String, Exit> {
     })
 }
 
-/// Tells a supervisor that waits for it (systemd's `Type=notify`) that clients are served from now on.
+/// Signals readiness to the supervisor (systemd's `Type=notify`).
 fn notify_ready() {
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         tracing::warn!(%error, "the supervisor could not be told that this peer is ready");
     }
 }
 
-/// The doors that are to be opened.
+/// The configured HTTP and RESP frontends.
 fn gateways(told: &Told) -> Result<Vec<Gateway>, Exit> {
     let token = told.client_token_file.as_deref().map(read_token).transpose()?;
     let insecure = told.insecure.unwrap_or_default();
@@ -143,14 +144,14 @@ fn gateways(told: &Told) -> Result<Vec<Gateway>, Exit> {
     Ok(http.into_iter().chain(resp).collect())
 }
 
-/// Reads a token. Exit code 2 if the file cannot be read, or what stands in it is none.
+/// Reads a client token. Exit code 2 if the file is unreadable or the token is invalid.
 fn read_token(file: &Path) -> Result<Token, Exit> {
     let refused = |reason: String| Exit::new(Exit::USAGE, format!("the token file {} cannot be used: {reason}", file.display()));
     let contents = read_short(file).map_err(|error| refused(error.to_string()))?;
     Token::new(&contents).map_err(|error| refused(error.to_string()))
 }
 
-/// Asks a running peer for the list of members, and finds in it the one whose place is to be taken.
+/// Fetches the member list from a running peer and looks up the member to replace.
 async fn ask_for_members(member: &str, from: &str, secret: Option<Secret>) -> Result<Replacement, Exit> {
     let client = Client::connect(&[from.to_string()], Options { secret, ..Options::default() }).await?;
     let description =
@@ -188,7 +189,8 @@ async fn ask_for_members(member: &str, from: &str, secret: Option<Secret>) -> Re
     }
 }
 
-/// A peer that stops itself ends with 1, so that a supervisor sees a failure; what was asked for wrongly with 2.
+/// Maps a server error to an exit code. A peer that halts itself exits with 1 so that its supervisor sees a failure; invalid
+/// configuration gives 2.
 pub(super) fn code(error: &ServeError) -> u8 {
     match error {
         ServeError::Halted { .. } | ServeError::StartAnew { .. } | ServeError::Threads { .. } => 1,
@@ -201,7 +203,7 @@ pub(super) fn code(error: &ServeError) -> u8 {
     }
 }
 
-/// Events go to stderr, as the options say. Exit code 2 if the filter is none.
+/// Sets up logging to stderr. Exit code 2 if the filter is invalid.
 fn start_tracing(told: &Told) -> Result<(), Exit> {
     use std::io::IsTerminal;
     // Reporting a failed write would panic when standard error is a closed pipe or on a full disk.
@@ -238,7 +240,7 @@ fn label(flag: &str, text: &str, bytes_max: usize) -> Result<String, Exit> {
     Ok(text.to_string())
 }
 
-/// The last part of the folder's path.
+/// The last component of the data directory's path.
 fn name_of(dir: &Path) -> String {
     let whole = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
     whole.file_name().map_or_else(|| "peer".to_string(), |name| name.to_string_lossy().into_owned())

@@ -1,4 +1,4 @@
-//! `henge shell`: commands typed one after the other, on one connection.
+//! `henge shell`: an interactive shell that reuses one client.
 
 mod words;
 
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {}
 
-/// One line.
+/// A shell command line.
 #[derive(Parser)]
 #[command(
     no_binary_name = true,
@@ -22,10 +22,10 @@ pub struct Args {}
     disable_version_flag = true,
     name = "",
     override_usage = "COMMAND …",
-    help_template = "{subcommands}\n\nHELP COMMAND says more of one. Words with spaces go in quotes, JSON needs none:\n  PUT ada {\"name\": \"Ada\", \"born\": 1815}\n  QUERY ada.name\n"
+    help_template = "{subcommands}\n\nHELP COMMAND shows details. Quote arguments that contain spaces; JSON needs no quotes:\n  PUT ada {\"name\": \"Ada\", \"born\": 1815}\n  QUERY ada.name\n"
 )]
 struct ShellLine {
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -40,35 +40,35 @@ enum ShellCommand {
     Put(put::Args),
     /// Read a value
     Get(get::Args),
-    /// Read what lies at a path of a document
+    /// Read a document path
     Query(query::Args),
-    /// Tell why a read of a key says what it says
+    /// Explain a read: each replica's versions and how they resolve
     Why(why::Args),
-    /// Change some paths of a document, and nothing else
+    /// Update part of a document
     Patch(patch::Args),
-    /// Remove a key, or what lies at a path of it
+    /// Delete a key or a document path
     #[command(alias = "del")]
     Delete(del::Args),
-    /// Add to a counter, and show its sum
+    /// Increment a counter and print its value
     Incr(incr::Args),
-    /// Set when a key expires, or that it never does
+    /// Set or clear a key's TTL
     Expire(expire::Args),
-    /// List the keys that begin with a prefix, in order
+    /// List keys by prefix, in order
     Scan(scan::Args),
-    /// Ask every member how it is
+    /// Show the status of every member
     Status(status::Args),
-    /// Leave
+    /// Exit the shell
     #[command(alias = "quit")]
     Exit,
 }
 
-/// Connects, and reads commands until the end.
+/// Connects and runs commands until `exit` or the end of input.
 pub async fn run(_: Args, global: &Global) -> Result<(), Exit> {
     let client = global.connect().await?;
     if std::io::stdin().is_terminal() { converse(&client, global.json).await } else { obey(&client, global.json).await }
 }
 
-/// Commands from a pipe, without a prompt.
+/// Runs piped commands without a prompt.
 async fn obey(client: &Client, json: bool) -> Result<(), Exit> {
     for line in std::io::stdin().lock().lines() {
         let line = line.map_err(|error| Exit::new(Exit::USAGE, format!("standard input cannot be read: {error}")))?;
@@ -80,18 +80,18 @@ async fn obey(client: &Client, json: bool) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Commands from a person, with line editing and a history.
+/// Runs interactively, with line editing and history.
 async fn converse(client: &Client, json: bool) -> Result<(), Exit> {
     let failed = |error: ReadlineError| Exit::new(Exit::USAGE, format!("this terminal cannot be used: {error}"));
     let mut editor = DefaultEditor::new().map_err(failed)?;
     let history = history_file();
     if let Some(file) = &history {
-        // The first time there is none.
+        // The file does not exist on first use.
         let _ = editor.load_history(file);
     }
     output::remark("HELP lists the commands, EXIT or Ctrl-D leaves.");
     loop {
-        // While a line is typed the connection rests: nothing is under way on it.
+        // Blocking the event loop is safe here: no request is in flight.
         match editor.readline("henge> ") {
             Ok(line) => {
                 if !line.trim().is_empty() {
@@ -114,8 +114,8 @@ async fn converse(client: &Client, json: bool) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Performs one line. What goes wrong is told, and is no end; false if the person wants to leave.
-/// Errors: nobody reads our output any more.
+/// Executes one line and returns false on `exit`. Command errors are printed and do not end the shell. Fails only if standard
+/// output is closed.
 async fn perform(line: &str, client: &Client, json: bool) -> Result<bool, Exit> {
     let mut words = match words::words(line) {
         Ok(words) => words,
@@ -134,7 +134,7 @@ async fn perform(line: &str, client: &Client, json: bool) -> Result<bool, Exit> 
     let line = match ShellLine::try_parse_from(&words) {
         Ok(line) => line,
         Err(error) => {
-            // Help is among these.
+            // clap also returns help output as an error.
             let _ = error.print();
             return Ok(true);
         }
@@ -163,7 +163,7 @@ async fn perform(line: &str, client: &Client, json: bool) -> Result<bool, Exit> 
     }
 }
 
-/// Where the history is kept: in the folder for what programs remember, of whoever uses the shell.
+/// The history file in the user's XDG state directory.
 fn history_file() -> Option<PathBuf> {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let state = set("XDG_STATE_HOME").or_else(|| Some(set("HOME")?.join(".local/state")))?;

@@ -1,6 +1,6 @@
-//! Sizes as people write them: `512MiB`, `4GB`, `1073741824`.
+//! Human-readable sizes: `512MiB`, `4GB`, `1073741824`.
 
-/// What each unit stands for, the longest names first: `MiB` ends with a `B`, too.
+/// Bytes per unit. `show_size` relies on the four binary units coming first.
 const UNITS: [(&str, u64); 11] = [
     ("KiB", 1 << 10),
     ("MiB", 1 << 20),
@@ -15,7 +15,7 @@ const UNITS: [(&str, u64); 11] = [
     ("", 1),
 ];
 
-/// Bytes of a size: a whole number and a unit.
+/// Parses an integer with an optional unit into bytes.
 pub fn parse_size(text: &str) -> Result<u64, String> {
     let digits = text.trim_end_matches(|letter: char| !letter.is_ascii_digit());
     let unit = text[digits.len()..].trim_start();
@@ -24,7 +24,7 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| "it is a whole number with a unit, for example 512MiB or 4GiB".to_string())
 }
 
-/// The way to write a size that [`parse_size`] reads, in the largest unit in which it is a whole number.
+/// The inverse of [`parse_size`], using the largest binary unit that divides the size exactly.
 pub fn show_size(bytes: u64) -> String {
     let whole = |(_, each): &&(&str, u64)| bytes > 0 && bytes.is_multiple_of(*each);
     let (unit, each) = UNITS[..4].iter().rev().find(whole).unwrap_or(&("", 1));
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_they_are_written_and_others_are_refused() {
+    fn sizes_round_trip_and_invalid_ones_are_rejected() {
         for (text, bytes) in
             [("512MiB", 512 << 20), ("4GiB", 4 << 30), ("3GB", 3_000_000_000), ("0", 0), ("17 kB", 17_000), ("5B", 5)]
         {

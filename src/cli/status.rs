@@ -1,4 +1,4 @@
-//! `henge status`: asks every member how it is.
+//! `henge status`: shows the status of every member.
 
 use super::options::show_sync;
 use super::{Exit, Global, output};
@@ -17,22 +17,22 @@ use std::collections::BTreeMap;
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {}
 
-/// A member, and what it answered.
+/// A member and its status response.
 struct Asked {
     name: String,
     address: String,
     answer: Result<Status, Failure>,
 }
 
-/// Connects and asks.
+/// Connects and prints the cluster's status.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     run_on(args, &global.connect().await?, global.json).await
 }
 
-/// Asks every member, on a connection that is there.
+/// Runs the command with an existing client.
 pub(super) async fn run_on(_: Args, client: &Client, json: bool) -> Result<(), Exit> {
     let mut asked = ask(client, json).await?;
-    // As people count: peer-2 before peer-10.
+    // Natural order: peer-2 before peer-10.
     asked.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
     if json {
         return asked.iter().try_for_each(|asked| output::print_line(asked_json(asked)));
@@ -59,7 +59,7 @@ pub(super) async fn run_on(_: Args, client: &Client, json: bool) -> Result<(), E
     Ok(())
 }
 
-/// What a peer keeps for others, a line for each of them.
+/// Describes a peer's pending hints, one line per hint target.
 fn debts_in_words(status: &Status) -> Vec<String> {
     let MemberStatus { name, debts, hints_full, .. } = &status.member;
     let mut lines: Vec<String> = debts
@@ -85,7 +85,7 @@ fn debts_in_words(status: &Status) -> Vec<String> {
     lines
 }
 
-/// What there is to know of a member beside its figures: what it misses and how far it is, and its alarms.
+/// Describes a member's incomplete partitions, repair progress, scrub findings and alarms.
 fn told(name: &str, Status { member, comparisons, .. }: &Status) -> Vec<String> {
     let mut lines = Vec::new();
     if member.incomplete_partitions > 0 {
@@ -109,11 +109,12 @@ fn told(name: &str, Status { member, comparisons, .. }: &Status) -> Vec<String> 
     lines
 }
 
-/// All at once: one that is down must not make the others wait. JSON keeps the names as they were given; text makes them distinct.
+/// Queries all members concurrently, so that a down peer does not delay the others. Duplicate names are disambiguated in text
+/// output only.
 async fn ask(client: &Client, json: bool) -> Result<Vec<Asked>, Exit> {
     let members = match client.ring_table().await {
         Ok(table) => table.members.clone(),
-        // Not formed yet: whoever answers is all there is.
+        // Before bootstrap there is no member list, so report only the connected peer.
         Err(_) => {
             let status = client.status().await?;
             return Ok(vec![Asked {
@@ -151,10 +152,10 @@ async fn ask(client: &Client, json: bool) -> Result<Vec<Asked>, Exit> {
     Ok(asked)
 }
 
-/// What the peers say of each other, and of their clocks, as far as it is not all well.
+/// Describes gossip problems: clock warnings, degraded local health and members not seen as alive.
 fn said_of_others(asked: &[Asked]) -> Vec<String> {
     let mut said = Vec::new();
-    // For each member: who says so, in order of the worst first.
+    // Maps (member, state) to the peers that report it and for how long.
     let mut doubts: BTreeMap<(&str, &str), Vec<(&str, u64)>> = BTreeMap::new();
     for Asked { name, answer, .. } in asked {
         let Ok(Status { gossip, links, .. }) = answer else { continue };
@@ -231,13 +232,13 @@ fn row(name: &str, address: &str, Status { member, links, .. }: &Status) -> Vec<
     ]
 }
 
-/// What a peer holds in memory with what it caches, of what it may take.
+/// Memory in use, including the cache, and the limit.
 fn memory_text(member: &MemberStatus) -> String {
     let taken = member.memory_held_bytes + member.memory_cache_bytes;
     format!("{} of {}", output::bytes_text(taken), output::bytes_text(member.memory_bytes_max))
 }
 
-/// Whether a peer holds what its partners hold, as far as its comparisons tell. None if it has none.
+/// Summarizes how many partitions anti-entropy found in sync. `None` if the peer is down or shares no partitions.
 fn in_step_text(asked: &Asked) -> Option<String> {
     let Status { member, comparisons, .. } = asked.answer.as_ref().ok()?;
     if member.shared == 0 {

@@ -1,16 +1,16 @@
-//! What a value that somebody typed is meant to be.
+//! Interpretation of values given on the command line.
 //!
-//! * JSON is a document, or a scalar: `{"a": 1}`, `[1, 2]`, `42`, `true`, `"two words"`.
-//! * Text that begins like JSON's brackets or strings and is none is a mistake, and an error.
-//! * Any other text is a string: `hello` means what `"hello"` means.
+//! * Valid JSON is a document or scalar: `{"a": 1}`, `[1, 2]`, `42`, `true`, `"two words"`.
+//! * Invalid JSON that starts with a bracket or double quote is an error.
+//! * Any other text is a string: `hello` is equivalent to `"hello"`.
 
 use super::{Exit, output};
 use crate::message::Body;
 use crate::vclock::{DocumentError, Path, leaves_from_json, strip_bom};
 use bytes::Bytes;
 
-/// The JSON text that a typed value stands for. `at` says where it will stand, for the depth. Exit code 2 if it is broken JSON, 4 if it is
-/// over a limit.
+/// Converts an argument to JSON. `at` is the target path, which counts towards the depth limit. Exit code 2 for malformed JSON, 4
+/// if a limit is exceeded.
 pub(super) fn typed_json(text: &str, at: &Path) -> Result<Bytes, Exit> {
     match leaves_from_json(text.as_bytes(), at) {
         Ok(_) => Ok(Bytes::copy_from_slice(strip_bom(text.as_bytes()))),
@@ -22,8 +22,7 @@ pub(super) fn typed_json(text: &str, at: &Path) -> Result<Bytes, Exit> {
     }
 }
 
-/// What comes through a pipe: JSON is a document, everything else is kept as the bytes that it is.
-/// Exit codes as of [`typed_json`].
+/// Interprets piped input: JSON becomes a document and other input stays raw bytes. Exit codes match [`typed_json`].
 pub(super) fn piped_body(bytes: Bytes) -> Result<Body, Exit> {
     let is_json = |text: &str| leaves_from_json(text.as_bytes(), &Path::ROOT).is_ok();
     if let Some(text) = decode_utf16(&bytes).filter(|text| is_json(text)) {
@@ -64,7 +63,7 @@ fn decode_utf16(bytes: &[u8]) -> Option<String> {
     char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
-/// JSON and nothing else, for a merge patch. Exit codes as of [`typed_json`].
+/// Accepts only valid JSON, for a merge patch. Exit codes match [`typed_json`].
 pub(super) fn strict_json(text: &str) -> Result<Bytes, Exit> {
     match leaves_from_json(text.as_bytes(), &Path::ROOT) {
         Ok(_) => Ok(Bytes::copy_from_slice(strip_bom(text.as_bytes()))),
@@ -92,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_is_itself_and_a_bare_word_is_a_string() {
+    fn json_is_preserved_and_bare_text_becomes_a_string() {
         for (text, json) in [
             (r#"{"a": 1}"#, r#"{"a": 1}"#),
             ("42", "42"),
@@ -111,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_json_is_told_with_its_place_and_not_kept_as_a_string() {
+    fn malformed_json_is_rejected_with_its_column() {
         for text in [r#"{"a": }"#, "[1, 2", r#""open"#, "  {a: 1}"] {
             let exit = typed_json(text, &Path::ROOT).unwrap_err();
             assert_eq!(exit.code, Exit::USAGE);
@@ -121,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_piped_is_a_document_if_it_is_json_and_bytes_if_it_is_anything_else() {
+    fn piped_json_becomes_a_document_and_other_input_bytes() {
         let body = |bytes: &'static [u8]| piped_body(Bytes::from_static(bytes));
         assert!(matches!(body(b"{\"a\":1}\n"), Ok(Body::Json(_))));
         assert!(matches!(body(b"hello\n"), Ok(Body::Bytes(bytes)) if &bytes[..] == b"hello\n"));

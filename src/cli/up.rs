@@ -1,4 +1,4 @@
-//! `henge up`: a cluster on this machine, with one command.
+//! `henge up`: runs a local cluster.
 
 use super::form::{form, parse_partitions};
 use super::options::{Told, parse_memory, parse_sync, show_sync};
@@ -24,28 +24,28 @@ use tokio::time::{Instant, sleep, timeout};
 /// The flags of `henge up`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// How many peers
+    /// Number of peers
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100))]
     peers: u16,
     /// Peer i listens on 127.0.0.1 at this port + i, for HTTP at this port + 100 + i, and for Redis clients at this port + 200 + i
     #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: u16,
-    /// The folder with the data of all peers, one folder each
+    /// Parent of the peers' data directories
     #[arg(long, value_name = "FOLDER", default_value = "henge-data")]
     dir: PathBuf,
-    /// Replicas of each key (N), when the cluster is formed
+    /// Replication factor (N) of a new cluster
     #[arg(long, default_value_t = limits::REPLICAS_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
     replicas: u8,
-    /// Partitions, when the cluster is formed
+    /// Number of partitions of a new cluster
     #[arg(long, default_value_t = limits::PARTITIONS_DEFAULT, value_parser = parse_partitions)]
     partitions: u16,
-    /// When the logs are synced: always, interval:MS, never
+    /// When to sync the write-ahead logs: always, interval:MS, never
     #[arg(long, default_value = "always", value_parser = parse_sync)]
     sync: SyncMode,
-    /// Memory that each peer may take, for example 4GiB [default: 1GiB, less under a cgroup limit]
+    /// Memory limit per peer, for example 4GiB [default: 1GiB, less under a cgroup limit]
     #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
     memory: Option<u64>,
-    /// Reads never ask one replica more than they need, however late the others are
+    /// Disable hedged reads
     #[arg(long)]
     no_hedge: bool,
     /// Host names that the HTTP listener accepts besides localhost and IP addresses, such as a reverse proxy's; * accepts any
@@ -53,14 +53,14 @@ pub struct Args {
     http_allowed_hosts: Vec<AllowedHost>,
 }
 
-/// How long the peers may take to find each other once all of them answer.
+/// Timeout for the peers to connect to each other once all of them respond.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
-/// How often a person can be kept waiting for nothing: peers are looked at this often while they start.
+/// Polling interval during startup.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// How long the peers may take to stop before they are killed.
 const STOP_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Starts the peers, forms them, shows them, and watches over them until Ctrl-C or SIGTERM.
+/// Starts the peers, bootstraps the cluster, prints a summary and monitors the peers until Ctrl-C or SIGTERM.
 pub async fn run(mut args: Args, global: &Global) -> Result<(), Exit> {
     let mut stop_signals = StopSignals::install()?;
     ignore_reload_signals(output::remark)?;
@@ -81,7 +81,7 @@ pub async fn run(mut args: Args, global: &Global) -> Result<(), Exit> {
         started = start(&args, &mut peers, options, global.json) => started,
         _ = stop_signals.next() => Ok(()),
     };
-    // After a failed start the peers that could not start either would only repeat what is said already.
+    // After a failed startup, the other peers' exit statuses would only repeat the error.
     stop_all(&mut peers, end.is_ok()).await;
     end
 }
@@ -94,7 +94,7 @@ fn memory_share(peers: u16) -> Option<u64> {
     (share < limits::MEMORY_BYTES_DEFAULT && !is_inherited).then_some(share)
 }
 
-/// What is known of a peer before it runs.
+/// A peer's launch configuration.
 struct Plan {
     name: String,
     address: String,
@@ -107,9 +107,9 @@ struct Plan {
 
 struct Running {
     plan: Plan,
-    /// None once it has ended.
+    /// `None` once the process has exited.
     child: Option<Child>,
-    /// Our end of its standard input. Waiting for a child would close it, so it is kept apart.
+    /// The write end of the child's standard input, held separately because `Child::wait` would close it.
     pipe: Option<ChildStdin>,
 }
 
@@ -117,7 +117,7 @@ impl Plan {
     fn new(args: &Args, global: &Global, program: &Path, number: u16) -> Plan {
         let name = format!("peer-{number}");
         let [address, http, resp] = [0, 100, 200].map(|door| format!("127.0.0.1:{}", args.base_port + door + number));
-        // The line that brings the peer back works from any folder.
+        // An absolute path makes the printed restart command work from any directory.
         let dir = std::path::absolute(args.dir.join(&name)).unwrap_or_else(|_| args.dir.join(&name));
         let mut arguments = vec!["serve".to_string(), "--dir".to_string(), dir.display().to_string()];
         for (flag, at) in [("--listen", &address), ("--http", &http), ("--resp", &resp)] {
@@ -140,8 +140,7 @@ impl Plan {
         Plan { name, address, http, resp, log, program: program.to_path_buf(), arguments }
     }
 
-    /// Starts the peer as a child. It holds the other end of a pipe to us as its standard input, and stops when that ends: so no
-    /// peer outlives this process, however this one ends.
+    /// Spawns the peer. It stops when its standard input pipe closes, so it does not outlive this process, even after a crash.
     fn start(&self) -> Result<Child, Exit> {
         let failed = |error: std::io::Error| Exit::new(Exit::UNAVAILABLE, format!("{} cannot be started: {error}", self.name));
         let log = open_log(&self.log)?;
@@ -153,20 +152,20 @@ impl Plan {
             .stdin(Stdio::piped())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log)
-            // Ctrl-C at a terminal goes to the whole group; we tell the children ourselves, and say so.
+            // Ctrl-C signals the whole foreground group. A separate group lets this process manage and report the shutdown.
             .process_group(0)
             .spawn()
             .map_err(failed)
     }
 
-    /// What a person types to bring this peer back.
+    /// The shell command that restarts this peer.
     fn serve_line(&self) -> String {
         let words = std::iter::once(self.program.display().to_string()).chain(self.arguments.iter().cloned());
         words.map(|word| quoted(&word)).collect::<Vec<_>>().join(" ")
     }
 }
 
-/// Forms the peers and shows them; then watches for those that end, for ever.
+/// Bootstraps the cluster, prints a summary and monitors the peers. Returns only on error.
 async fn start(args: &Args, peers: &mut [Running], options: Options, json: bool) -> Result<(), Exit> {
     let addresses: Vec<String> = peers.iter().map(|peer| peer.plan.address.clone()).collect();
     for peer in &mut *peers {
@@ -186,7 +185,7 @@ async fn start(args: &Args, peers: &mut [Running], options: Options, json: bool)
     Ok(())
 }
 
-/// Waits until a peer answers, which it does when it has read its log. If it ends instead, what it said last is shown.
+/// Waits until a peer has replayed its WAL and responds. If it exits instead, the error includes its last log line.
 async fn answer(peer: &mut Running, options: &Options) -> Result<(), Exit> {
     loop {
         check_alive(peer)?;
@@ -199,7 +198,7 @@ async fn answer(peer: &mut Running, options: &Options) -> Result<(), Exit> {
     }
 }
 
-/// Peers find each other at the addresses at which they were formed. Those that are missing, or stand elsewhere now, would never be found.
+/// Checks that every member runs at its bootstrap address; the others would never find a missing or moved peer.
 fn check_as_formed(change: &Change, addresses: &[String]) -> Result<(), Exit> {
     let Change::Formed { founders, .. } = change;
     let Some(away) = founders.iter().find(|founder| !addresses.contains(&founder.address)) else { return Ok(()) };
@@ -248,8 +247,8 @@ fn check_alive(peer: &mut Running) -> Result<(), Exit> {
     Err(Exit::new(Exit::UNAVAILABLE, format!("{} did not start ({}): {said}", peer.plan.name, describe(status))))
 }
 
-/// Says at once when a child ends, and how to bring it back. Returns never: a peer that was brought back by hand is no child of
-/// ours and runs on as it likes.
+/// Reports each child's exit with a restart command. Never returns, because manually restarted peers are not children and may still
+/// be running.
 async fn watch(peers: &mut [Running]) {
     let watching = peers.iter_mut().map(|Running { plan, child, .. }| async move {
         let Some(running) = child else { return };
@@ -280,7 +279,7 @@ fn describe(status: ExitStatus) -> String {
     }
 }
 
-/// Stops the children gracefully, all at once: each stops when its standard input ends. Whoever does not is killed.
+/// Stops all children by closing their standard input, and kills any still running after `STOP_DEADLINE`.
 async fn stop_all(peers: &mut [Running], tell: bool) {
     peers.iter_mut().for_each(|peer| drop(peer.pipe.take()));
     let running: Vec<_> = peers.iter_mut().filter_map(|peer| Some((&peer.plan, peer.child.as_mut()?))).collect();
@@ -324,7 +323,7 @@ fn make_folder(dir: &Path) -> Result<(), Exit> {
     data_dir::create(dir).map_err(failed)
 }
 
-/// The file for what a peer says; it is begun anew when it has grown long.
+/// Opens a peer's log file for appending, or truncates it if it is too large.
 fn open_log(path: &Path) -> Result<File, Exit> {
     let long = std::fs::metadata(path).is_ok_and(|found| found.len() > EVENT_LOG_BYTES_MAX);
     let opened = match long {
@@ -334,14 +333,14 @@ fn open_log(path: &Path) -> Result<File, Exit> {
     opened.map_err(|error| Exit::new(Exit::REFUSED, format!("{} cannot be written: {error}; choose another --dir", path.display())))
 }
 
-/// A file of events longer than this is begun anew at the next start (bytes).
+/// Log files larger than this many bytes are truncated at the next startup.
 const EVENT_LOG_BYTES_MAX: u64 = 16 << 20;
 
 fn last_line(path: &Path) -> Option<String> {
     let text = std::fs::read(path).ok()?;
     let text = String::from_utf8_lossy(&text);
     let last = text.lines().rfind(|line| !line.trim().is_empty())?;
-    // It is shown behind a name of its own.
+    // The caller's message gets its own prefix.
     Some(last.strip_prefix("henge: ").unwrap_or(last).to_string())
 }
 
@@ -349,7 +348,7 @@ fn count_of_peers(count: usize) -> String {
     if count == 1 { "1 peer".to_string() } else { format!("{count} peers") }
 }
 
-/// A word as a shell reads it back.
+/// Quotes an argument for a POSIX shell if necessary.
 fn quoted(word: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:=,@%+".contains(&byte);
     if !word.is_empty() && word.bytes().all(plain) { word.to_string() } else { format!("'{}'", word.replace('\'', r"'\''")) }
@@ -413,7 +412,7 @@ mod tests {
     use super::quoted;
 
     #[test]
-    fn a_word_comes_back_from_a_shell_as_it_was() {
+    fn shell_arguments_are_quoted_when_needed() {
         for (word, shown) in [("a/b-1.log", "a/b-1.log"), ("", "''"), ("a b", "'a b'"), ("it's", r"'it'\''s'"), ("$x", "'$x'")] {
             assert_eq!(quoted(word), shown);
         }

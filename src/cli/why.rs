@@ -1,4 +1,4 @@
-//! `henge why`: why a read of a key says what it says.
+//! `henge why`: explains the result of a read from each replica's versions.
 
 use super::dotted_key::{self, Access};
 use super::key_path::KeyPath;
@@ -14,27 +14,27 @@ use comfy_table::presets::UTF8_FULL_CONDENSED;
 /// The flags of `henge why`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "Asks every peer that can be reached what it holds of the key, and waits for all of them or for the deadline. In KEY.path the \
-                        key ends at the first dot, as with `query`. Exit code 1: nobody holds it."
+    after_help = "Queries every reachable peer for its versions of the key and waits for all responses or the deadline. In \
+                  KEY.path the key ends at the first dot, as with `query`. Exit code 1: no responding peer holds the key."
 )]
 pub struct Args {
     /// KEY.path.to.leaf, or KEY
     #[arg(value_name = "KEY.path")]
     key: String,
-    /// The path, if it is not behind the key
+    /// Document path, if not given as KEY.path
     path: Option<String>,
-    /// How long it may take, in seconds
+    /// Request timeout in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=60))]
     deadline: u32,
 }
 
-/// Connects and asks.
+/// Connects and prints the explanation.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     KeyPath::read(&args.key, args.path.as_deref())?;
     run_on(args, &global.connect().await?, global.json).await
 }
 
-/// Asks, on a connection that is there.
+/// Runs the command with an existing client.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.path.is_none() {
         dotted_key::check(&args.key, Access::Existing, client).await?;
@@ -81,7 +81,7 @@ fn in_words(explained: &Explained) -> String {
     text
 }
 
-/// Where the key lies, and why there.
+/// Describes the key's partition and the hash that selects it.
 fn place(explained: &Explained) -> String {
     let key = output::key_text(&explained.key);
     let hashed = match explained.group == explained.key {
@@ -220,7 +220,7 @@ fn names(explained: &Explained, members: &[MemberId]) -> String {
     }
 }
 
-/// In UTC, to the millisecond. The days are counted in eras of 400 years that begin in March, so that a leap day ends its year.
+/// Formats Unix milliseconds as UTC. Uses 400-year eras starting in March, so that a leap day is the last day of its year.
 fn time_text(ms: u64) -> String {
     let (days, ms_of_day) = (ms / 86_400_000, ms % 86_400_000);
     let days = days + 719_468;
@@ -240,7 +240,7 @@ mod tests {
     use super::time_text;
 
     #[test]
-    fn times_are_written_as_people_read_them() {
+    fn timestamps_are_formatted_as_utc() {
         for (ms, text) in [
             (0, "1970-01-01 00:00:00.000 UTC"),
             (951_782_400_000, "2000-02-29 00:00:00.000 UTC"),

@@ -1,4 +1,4 @@
-//! One connection under load.
+//! The request loop of one benchmark connection.
 
 use super::keys::{Choice, Dice, Draws, Keys};
 use super::pace::Pace;
@@ -9,34 +9,34 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// What one connection does.
+/// The workload of one connection.
 pub(super) struct Lane {
-    /// Its number among all connections.
+    /// Connection index.
     pub(super) number: usize,
     pub(super) keys: Keys,
     pub(super) choice: Choice,
     pub(super) value: Bytes,
-    /// Operations under way at once.
+    /// Maximum operations in flight.
     pub(super) pipeline: usize,
-    /// Of 100 operations so many are puts.
+    /// Percentage of operations that are puts.
     pub(super) put_percent: u32,
-    /// Nothing that was sent before is counted.
+    /// End of the warm-up. Operations sent earlier are not recorded.
     pub(super) count_from: Instant,
     pub(super) end: Instant,
-    /// None for a closed loop: an operation is sent when another was answered.
+    /// The open-loop schedule. `None` for a closed loop, where each response triggers the next request.
     pub(super) pace: Option<Arc<Pace>>,
     pub(super) tally: Arc<Mutex<Tally>>,
 }
 
-/// An operation under way.
+/// An in-flight operation.
 struct Sent {
     is_put: bool,
-    /// When it was meant to be sent.
+    /// Scheduled send time.
     at: Instant,
     answered: bool,
 }
 
-/// Operations under way, by their numbers.
+/// In-flight operations, indexed by id.
 #[derive(Default)]
 struct Window {
     first: u64,
@@ -44,11 +44,11 @@ struct Window {
     open: usize,
 }
 
-/// After the end, answers are waited for this long.
+/// Timeout for responses still outstanding at the end of the run.
 const DRAIN: Duration = Duration::from_secs(10);
 
 impl Lane {
-    /// Keeps the connection under load until the end. Whatever ends it early is told in the tally.
+    /// Generates load until the run ends. A connection error is recorded in the tally.
     pub(super) async fn run(self, mut wire: Wire) {
         if let Err(why) = self.drive(&mut wire).await {
             self.tally().lost.push(why);
@@ -60,7 +60,7 @@ impl Lane {
         let (mut dice, mut draws) = (Dice(!seed), Draws::new(self.choice.clone(), seed));
         let (mut window, mut done, mut started) = (Window::default(), Vec::new(), 0_u64);
         loop {
-            // One look at the clock for all that is sent together.
+            // Read the clock once per batch.
             let now = Instant::now();
             let before = started;
             while window.open < self.pipeline
@@ -98,7 +98,7 @@ impl Lane {
         }
     }
 
-    /// When the next operation was meant to be sent; none if it is not due.
+    /// The scheduled send time of the next operation, or `None` if it is not due.
     fn next_at(&self, now: Instant, started: u64) -> Option<Instant> {
         match &self.pace {
             None => (now < self.end).then_some(now),
@@ -121,7 +121,7 @@ impl Lane {
         let mut tally = self.tally();
         for (id, outcome) in done.drain(..) {
             let (is_put, at) = window.take(id).ok_or("an answer came that nobody waits for")?;
-            // What was answered after the end is left out too: throughput is what was done between the two.
+            // A closed loop also excludes responses after `end`, so throughput covers only the measured interval.
             if at >= self.count_from && (now <= self.end || self.pace.is_some()) {
                 tally.add(is_put, outcome, now.saturating_duration_since(at));
             }
@@ -137,7 +137,7 @@ impl Lane {
 impl Window {
     fn add(&mut self, id: u64, sent: Sent) {
         if self.sent.is_empty() {
-            // The numbers of a connection that was used before do not begin at 0.
+            // Ids on a reused connection do not start at 0.
             self.first = id;
         }
         assert_eq!(id, self.first + self.sent.len() as u64, "operations are numbered in order");
@@ -145,7 +145,7 @@ impl Window {
         self.open += 1;
     }
 
-    /// Whether the operation was a put, and when it was sent; none if it is not under way.
+    /// Completes an operation and returns `(is_put, send time)`, or `None` if it is not in flight.
     fn take(&mut self, id: u64) -> Option<(bool, Instant)> {
         let place = usize::try_from(id.checked_sub(self.first)?).ok()?;
         let sent = self.sent.get_mut(place).filter(|sent| !sent.answered)?;
@@ -160,10 +160,10 @@ impl Window {
     }
 }
 
-/// A batch of keys of which none can be written is tried this often.
+/// Attempts without progress before `fill` gives up on a batch.
 const FILL_TRIES: u32 = 50;
 
-/// Writes every key of a share once, so that reads find something.
+/// Writes each key in this connection's share once, so that reads hit.
 pub(super) async fn fill(wire: &mut Wire, keys: Keys, choice: &Choice, value: &Bytes, share: (usize, usize)) -> Result<(), String> {
     const BATCH: usize = 64;
     let (nth, of) = share;
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_may_come_in_any_order_and_only_once() {
+    fn window_accepts_reordered_responses_and_rejects_duplicates() {
         let (mut window, at) = (Window::default(), Instant::now());
         (7..10).for_each(|id| window.add(id, Sent { is_put: id == 8, at, answered: false }));
         assert_eq!(window.take(8), Some((true, at)));

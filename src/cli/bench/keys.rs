@@ -1,22 +1,22 @@
-//! The keys of a benchmark, and which connection uses which.
+//! Benchmark keys and their assignment to connections.
 
 use crate::message::RingTable;
 use crate::ring::partition_of;
 use bytes::Bytes;
 
-/// So many keys, `bench:` and ten digits each. They are spelled when they are needed: to fetch one from a long list would cost as much as all the rest
-/// of a request.
+/// A key space of `bench:` followed by ten digits. Keys are formatted on demand, because a lookup in a large table would cost as
+/// much as the rest of the request.
 #[derive(Clone, Copy)]
 pub(super) struct Keys {
     count: u32,
 }
 
-/// Numbers of keys that a connection draws from.
+/// The key indexes that a connection samples from.
 #[derive(Clone, Debug)]
 pub(super) enum Choice {
-    /// Any of so many.
+    /// All indexes below this count.
     Any(u32),
-    /// These: the ones that the peer at the other end owns first.
+    /// The keys whose first owner is the connected peer.
     Some(std::sync::Arc<Vec<u32>>),
 }
 
@@ -38,7 +38,7 @@ impl Keys {
         Bytes::copy_from_slice(&key)
     }
 
-    /// For each member of the ring the keys that it owns first, of those members that are up. None if the ring is malformed.
+    /// Groups key indexes by their first live owner. Returns `None` if the ring is malformed.
     pub(super) fn by_first_owner(self, table: &RingTable, is_up: &[bool]) -> Option<Vec<Vec<u32>>> {
         let partitions = u16::try_from(table.owners.len()).ok().filter(|count| count.is_power_of_two())?;
         let mut owned = vec![Vec::new(); table.members.len()];
@@ -76,14 +76,14 @@ impl Choice {
     }
 }
 
-/// The numbers of keys for one connection. Many are drawn at once: then their places in a long list are fetched from memory side by side.
+/// Random key indexes for one connection, sampled in batches so that cache misses on a large key list overlap.
 pub(super) struct Draws {
     choice: Choice,
     dice: Dice,
     ahead: Vec<u32>,
 }
 
-/// So many at once.
+/// Sampling batch size.
 const DRAWN: usize = 64;
 
 impl Draws {
@@ -99,7 +99,7 @@ impl Draws {
     }
 }
 
-/// A generator of numbers that costs next to nothing (SplitMix64; Steele, Lea, Flood 2014): good enough to choose keys with.
+/// A cheap RNG for key selection (SplitMix64; Steele, Lea, Flood 2014).
 pub(super) struct Dice(pub(super) u64);
 
 impl Dice {
@@ -111,7 +111,7 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// From 0 to `bound` - 1. Requires: `bound` is not 0.
+    /// A number in `0..bound`. `bound` must not be 0.
     pub(super) fn below(&mut self, bound: u32) -> u32 {
         (((self.next() >> 32) * u64::from(bound)) >> 32) as u32
     }
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dice_are_fair_enough_and_stay_below_their_bound() {
+    fn rng_is_roughly_uniform_and_bounded() {
         let mut dice = Dice(7);
         let mut seen = [0_u32; 10];
         (0..10_000).for_each(|_| seen[dice.below(10) as usize] += 1);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_told_apart_and_have_one_length() {
+    fn keys_are_distinct_and_fixed_width() {
         assert_eq!(Keys::new(1_000).key(42), &b"bench:0000000042"[..]);
         assert_eq!(Keys::new(1_000).key(u32::MAX), &b"bench:4294967295"[..]);
     }

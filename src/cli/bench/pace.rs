@@ -1,14 +1,14 @@
-//! Open loop: operations are due at fixed times, whether or not earlier ones have been answered.
+//! Open-loop scheduling: operations are due at fixed times, regardless of outstanding responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// Tells each connection how many operations are due. Operation k of all falls to connection k mod their number.
+/// Assigns due operations to connections round-robin.
 pub(super) struct Pace {
     start: Instant,
-    /// Operations a second, of all connections together.
+    /// Total operations per second.
     rate: f64,
     lanes: Vec<Lane>,
     over: AtomicBool,
@@ -20,11 +20,11 @@ struct Lane {
     news: Notify,
 }
 
-/// How often the pace looks at the clock at most: finer than what is measured, coarse enough to cost little.
+/// Minimum timer interval: finer than the measured latencies, but coarse enough to be cheap.
 const TICK: Duration = Duration::from_micros(100);
 
 impl Pace {
-    /// Starts to count at `start`. A thread of its own keeps the time: tokio's timers know milliseconds only.
+    /// Starts the schedule on a dedicated thread, because tokio timers have only millisecond resolution.
     pub(super) fn start(start: Instant, end: Instant, rate: f64, connections: usize) -> Arc<Pace> {
         let lanes = (0..connections).map(|_| Lane::default()).collect();
         let pace = Arc::new(Pace { start, rate, lanes, over: AtomicBool::new(false) });
@@ -54,17 +54,17 @@ impl Pace {
         self.lanes[connection].due.load(Ordering::Acquire)
     }
 
-    /// True when nothing more becomes due.
+    /// True once the schedule has ended.
     pub(super) fn is_over(&self) -> bool {
         self.over.load(Ordering::Acquire)
     }
 
-    /// Completes when more is due on this connection, or nothing will be.
+    /// Waits until another operation is due on this connection or the schedule ends.
     pub(super) async fn more(&self, connection: usize) {
         self.lanes[connection].news.notified().await;
     }
 
-    /// When operation `nth` (from 0) of this connection was meant to be sent.
+    /// The scheduled send time of this connection's `nth` operation (zero-based).
     pub(super) fn intended(&self, connection: usize, nth: u64) -> Instant {
         let operation = nth * self.lanes.len() as u64 + connection as u64;
         self.start + Duration::from_secs_f64((operation + 1) as f64 / self.rate)

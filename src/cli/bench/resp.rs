@@ -1,13 +1,13 @@
-//! Just enough of RESP, the protocol of Redis, to drive such a server: SET, GET and WAIT, and the shape of answers.
+//! A minimal RESP codec for benchmarking Redis with SET, GET and WAIT.
 
 use bytes::BytesMut;
 
-/// An answer, as far as a load generator cares.
+/// A response, reduced to its type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Answer {
     /// A simple string or a bulk string.
     Done,
-    /// A null: nothing is there.
+    /// A null (missing key).
     Nothing,
     /// An integer.
     Number(i64),
@@ -15,7 +15,7 @@ pub(super) enum Answer {
     Failed,
 }
 
-/// Longest line and longest bulk string that are taken from a server (bytes).
+/// Maximum line and bulk string lengths accepted from a server, in bytes.
 const LINE_BYTES_MAX: usize = 64 << 10;
 const BULK_BYTES_MAX: usize = 512 << 20;
 
@@ -29,9 +29,10 @@ pub(super) fn push_command(out: &mut BytesMut, words: &[&[u8]]) {
     }
 }
 
-/// Digit by digit: `format!` costs more than all the rest of a command, and whoever is slow to ask makes the server look slow.
+/// Formats digits by hand: `format!` costs more than the rest of the command, and a slow generator would understate the server's
+/// speed.
 fn push_number(out: &mut BytesMut, mark: u8, number: usize) {
-    // A mark, 20 digits and a line end fit.
+    // Fits a type byte, 20 digits and CRLF.
     let mut text = *b"                      \r\n";
     let (mut at, mut rest) = (text.len() - 2, number);
     while rest > 0 || at == text.len() - 2 {
@@ -43,9 +44,9 @@ fn push_number(out: &mut BytesMut, mark: u8, number: usize) {
     out.extend_from_slice(&text[at - 1..]);
 }
 
-/// The answer that `bytes` begin with, and how many bytes it has. None while it is not complete.
+/// Parses the first response in `bytes` and returns it with its length, or `None` if it is incomplete.
 ///
-/// Errors: the bytes are no answer to these commands.
+/// Fails if the bytes are not a valid response to SET, GET or WAIT.
 pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Answer, usize)>, String> {
     let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
         return if bytes.len() > LINE_BYTES_MAX { Err("a line of the answer has no end".into()) } else { Ok(None) };
@@ -86,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_cut_where_they_end_and_waited_for_until_then() {
+    fn parse_consumes_exactly_one_complete_response() {
         for (bytes, answer) in [
             (&b"+OK\r\n"[..], Answer::Done),
             (b"$5\r\nhe\r\no\r\n", Answer::Done),
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_answer_is_an_error() {
+    fn malformed_responses_are_rejected() {
         for bytes in [&b"hello\r\n"[..], b"\r\n", b":x\r\n", b"$-2\r\n", b"$99999999999\r\n", b"+OK\n"] {
             assert!(parse(bytes).is_err(), "{:?}", String::from_utf8_lossy(bytes));
         }

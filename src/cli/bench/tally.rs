@@ -1,4 +1,4 @@
-//! What a benchmark has counted, and how it is told.
+//! Benchmark statistics and reports.
 
 use super::wire::Outcome;
 use crate::message::FailureKind;
@@ -7,32 +7,32 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Latencies are kept from 1 ns to this, with three digits.
+/// Upper bound of the latency histogram, which starts at 1 ns and keeps three significant digits.
 const LATENCY_NS_MAX: u64 = 120_000_000_000;
 
 /// Counts and latencies of one kind of operation.
 pub(super) struct Kind {
     latency_ns: Histogram<u64>,
     missing: u64,
-    /// How many took longer than [`SLOW`].
+    /// Operations slower than [`SLOW`].
     slow: u64,
 }
 
-/// An operation that takes longer than this is one that a person may notice.
+/// The latency at which a user may notice a delay.
 const SLOW: Duration = Duration::from_millis(100);
 
-/// Everything that is counted.
+/// The statistics of one run.
 pub(super) struct Tally {
     pub(super) puts: Kind,
     pub(super) gets: Kind,
     failed: BTreeMap<String, u64>,
-    /// Connections that ended early, and why.
+    /// Errors of connections that ended early.
     pub(super) lost: Vec<String>,
 }
 
 impl Kind {
     fn new() -> Kind {
-        // The bounds are constants that fit.
+        // Cannot fail with these constant bounds.
         let latency_ns = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3).expect("the bounds are well-formed");
         Kind { latency_ns, missing: 0, slow: 0 }
     }
@@ -79,7 +79,7 @@ impl Tally {
         Tally { puts: Kind::new(), gets: Kind::new(), failed: BTreeMap::new(), lost: Vec::new() }
     }
 
-    /// Counts one operation. What failed has no latency.
+    /// Records one operation. Failures are excluded from the latency histogram.
     pub(super) fn add(&mut self, is_put: bool, outcome: Outcome, latency: Duration) {
         let kind = if is_put { &mut self.puts } else { &mut self.gets };
         match outcome {
@@ -100,7 +100,6 @@ impl Tally {
         self.failed.values().sum()
     }
 
-    /// One JSON object.
     pub(super) fn json(&self, seconds: f64) -> serde_json::Value {
         let all = self.puts.count() + self.gets.count();
         json!({
@@ -114,7 +113,6 @@ impl Tally {
         })
     }
 
-    /// For people.
     pub(super) fn text(&self, seconds: f64) -> String {
         let mut lines = Vec::new();
         let kinds = [("put", &self.puts), ("get", &self.gets)];
@@ -133,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_are_counted_by_kind_and_leave_the_latencies_alone() {
+    fn failures_are_counted_by_kind_and_excluded_from_latencies() {
         let mut tally = Tally::new();
         (1..=100).for_each(|ms| tally.add(true, Outcome::Done, Duration::from_millis(ms)));
         tally.add(true, Outcome::Failed(Some(FailureKind::Overloaded)), Duration::from_secs(100));

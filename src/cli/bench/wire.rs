@@ -1,4 +1,4 @@
-//! One connection of the load generator, in either protocol.
+//! Benchmark connections over the native protocol or RESP.
 
 use super::resp::{self, Answer};
 use crate::client::{Client, Connection, Options};
@@ -9,38 +9,37 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-/// How an operation ended.
+/// The result of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Outcome {
-    /// As it should.
+    /// Success.
     Done,
     /// A read found nothing.
     Missing,
-    /// It failed.
+    /// An error. Only the native protocol reports its kind.
     Failed(Option<FailureKind>),
 }
 
 /// One connection. Operations are numbered 0, 1, 2, … as they are queued.
-// One of each connection: their sizes do not matter.
+// There is one value per connection, so variant size does not matter.
 #[allow(clippy::large_enum_variant)]
 pub(super) enum Wire {
-    /// To a peer.
+    /// A direct connection to one peer.
     Henge(HengeWire),
-    /// To a cluster, as a program does that uses the client.
+    /// A cluster client, as an application would use.
     Client(ClientWire),
-    /// To a Redis server.
+    /// A connection to a Redis server.
     Redis(RedisWire),
 }
 
-/// To a peer.
 pub(super) struct HengeWire {
     connection: Connection,
-    /// Kept whole and given another key each time, so that a request costs no allocation.
+    /// Reused with a new key each time, to avoid allocating a request.
     put: Request,
     get: Request,
 }
 
-/// To a cluster: every operation is a request of one client, which chooses the peer.
+/// Sends every operation through one `Client`, which chooses the peer.
 pub(super) struct ClientWire {
     client: Client,
     put: Request,
@@ -50,22 +49,21 @@ pub(super) struct ClientWire {
     ended: mpsc::UnboundedReceiver<(u64, Outcome)>,
 }
 
-/// To a Redis server.
 pub(super) struct RedisWire {
     socket: TcpStream,
     inbox: BytesMut,
     out: BytesMut,
     wait: Option<Wait>,
-    /// What is answered next, in the order in which it was sent.
+    /// Outstanding commands, in send order.
     expected: VecDeque<Expected>,
     next: u64,
-    /// SETs whose WAIT has not been answered.
+    /// SETs whose WAIT is still outstanding.
     unconfirmed: Vec<(u64, Outcome)>,
-    /// SETs have been queued behind the last WAIT.
+    /// True if SETs have been queued since the last WAIT.
     to_confirm: bool,
 }
 
-/// `WAIT replicas 0` behind every batch of SETs.
+/// Sends `WAIT replicas 0` after each batch of SETs.
 #[derive(Clone, Copy, Debug)]
 struct Wait {
     replicas: i64,
@@ -77,7 +75,7 @@ enum Expected {
     Wait,
 }
 
-/// What the requests of a run have in common.
+/// Parameters shared by all requests of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Shape {
     pub(super) value: Bytes,
@@ -88,7 +86,7 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    /// A write and a read without a key.
+    /// Put and get templates with empty keys.
     fn requests(&self) -> (Request, Request) {
         let (context, key) = (Bytes::new(), Bytes::new());
         let put = Put {
@@ -123,7 +121,7 @@ impl Wire {
         Ok(Wire::Henge(HengeWire { connection, put, get }))
     }
 
-    /// Connects to a cluster by a client of its own.
+    /// Connects to a cluster with a dedicated `Client`.
     pub(super) async fn client(addresses: &[String], options: &Options, shape: &Shape) -> Result<Wire, String> {
         let client = Client::connect(addresses, options.clone()).await.map_err(|error| error.to_string())?;
         let (put, get) = shape.requests();
@@ -182,17 +180,17 @@ impl Wire {
         }
     }
 
-    /// Sends what is queued.
+    /// Sends the queued requests.
     pub(super) async fn flush(&mut self) -> Result<(), String> {
         match self {
             Wire::Henge(wire) => wire.connection.flush().await.map_err(|error| error.to_string()),
-            // Each request is on its way already.
+            // `Client` requests are sent without a flush.
             Wire::Client(_) => Ok(()),
             Wire::Redis(wire) => wire.flush().await,
         }
     }
 
-    /// Waits for at least one byte of an answer, and takes all answers that are there. Safe to cancel, once flushed.
+    /// Waits for response data and collects all complete responses. Cancel-safe after `flush`.
     pub(super) async fn receive(&mut self, done: &mut Vec<(u64, Outcome)>) -> Result<(), String> {
         match self {
             Wire::Henge(wire) => {
@@ -204,7 +202,7 @@ impl Wire {
                 Ok(())
             }
             Wire::Client(wire) => {
-                // The wire holds a sender itself, so there is always one.
+                // `wire` holds a sender, so the channel never closes.
                 done.extend(wire.ended.recv().await);
                 while let Ok(ended) = wire.ended.try_recv() {
                     done.push(ended);
@@ -239,7 +237,7 @@ impl ClientWire {
         let (client, sender) = (self.client.clone(), self.sender.clone());
         tokio::spawn(async move {
             let reply = client.request(request).await;
-            // A connection that has ended early waits for nothing.
+            // The receiver is gone if the connection ended early.
             let _ = sender.send((id, outcome(&reply)));
         });
         id

@@ -12,7 +12,7 @@ fn lines(config: &Config, count: u64, seed: u64) -> String {
     String::from_utf8(output).unwrap()
 }
 
-/// Levels of maps below this one, most members of a map, longest string; `None` where a value is not of its name's type.
+/// Returns the maximum depth, field count and string length, or `None` if a field has the wrong type.
 fn shape(value: &Value, config: &Config) -> Option<(usize, usize, usize)> {
     let members = value.as_object()?;
     let mut most = (0, members.len(), 0);
@@ -31,7 +31,7 @@ fn shape(value: &Value, config: &Config) -> Option<(usize, usize, usize)> {
 }
 
 #[test]
-fn every_line_can_be_loaded_and_keeps_to_what_was_asked_for() {
+fn generated_lines_parse_and_respect_the_limits() {
     for (depth, members, string) in [(0, 5, 4), (1, 3, 1), (3, 6, 10), (2, 0, 3), (5, 12, 7)] {
         let config = config(depth, members, string);
         let mut reached = (0, 0, 0);
@@ -41,14 +41,14 @@ fn every_line_can_be_loaded_and_keeps_to_what_was_asked_for() {
             let found = shape(&serde_json::from_str(&line.json).unwrap(), &config).unwrap_or_else(|| panic!("{}", line.json));
             reached = (reached.0.max(found.0), reached.1.max(found.1), reached.2.max(found.2));
         }
-        // No more than asked for, and among so many records all of it.
+        // With 1,000 records, every limit is reached and none is exceeded.
         let wanted = if members == 0 { (0, 0, 0) } else { (depth, members, string) };
         assert_eq!(reached, wanted);
     }
 }
 
 #[test]
-fn a_line_looks_as_people_know_it() {
+fn lines_use_the_quoted_key_value_format() {
     let only = |name: &str| Config { keys: parse_keys(name).unwrap(), depth: 0, members: 1, string: 3 };
     let first = |name: &str| lines(&only(name), 50, 1).lines().find(|line| line.contains(" : {'")).unwrap().to_string();
     let (int, float) = (first("age int"), first("height float"));
@@ -58,14 +58,14 @@ fn a_line_looks_as_people_know_it() {
 }
 
 #[test]
-fn the_same_seed_writes_the_same_lines_and_another_seed_others() {
+fn output_is_determined_by_the_seed() {
     let config = config(2, 5, 8);
     assert_eq!(lines(&config, 100, 3), lines(&config, 100, 3));
     assert_ne!(lines(&config, 100, 3), lines(&config, 100, 4));
 }
 
 #[test]
-fn a_record_fits_a_document_whatever_is_asked_for() {
+fn records_fit_the_document_limit_with_extreme_options() {
     let keys = (0..40).map(|n| (format!("n{n}"), Type::String)).collect();
     let wild = Config { keys, depth: DOCUMENT_DEPTH_MAX - 1, members: usize::MAX, string: STRING_CHARS_MAX };
     let many = Config { string: 1, ..wild.clone() };
@@ -98,7 +98,7 @@ fn a_bad_key_file_is_refused_with_its_line() {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_told_apart_from_a_disk_that_fails() {
+fn broken_pipe_is_ignored_but_a_full_disk_is_an_error() {
     struct Gone(ErrorKind);
     impl Write for Gone {
         fn write(&mut self, _: &[u8]) -> io::Result<usize> {
@@ -115,7 +115,7 @@ fn a_reader_that_goes_away_is_told_apart_from_a_disk_that_fails() {
 }
 
 #[test]
-fn the_options_have_the_letters_that_people_know() {
+fn short_flags_are_parsed_and_range_checked() {
     use clap::Parser;
     #[derive(clap::Parser)]
     struct Command {

@@ -1,8 +1,7 @@
-//! The lines of a file, read and parsed on a thread of their own, handed to many workers one by one.
+//! Parses the input file on a dedicated thread and distributes its records to the workers.
 //!
-//! Memory is bounded whatever the file is: a few batches are ahead, one record per worker is under way, and a line that is too long is
-//! skipped without being kept. Records of one key are never under way at the same time, and go in the order of their lines: so the
-//! last line of a key wins.
+//! Memory is bounded for any input: read-ahead is a few batches, each worker has one record in flight, and oversized lines are
+//! discarded. Records with the same key are processed sequentially in file order, so the last one wins.
 
 use super::super::load_lines::{Line, parse_line};
 use crate::limits::DOCUMENT_BYTES_MAX;
@@ -12,15 +11,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 
-/// One record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Record {
-    /// The line where it stands, from 1.
+    /// One-based line number.
     pub(super) number: u64,
     pub(super) line: Line,
 }
 
-/// A line that could not be read.
+/// A line that failed to parse.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct BadLine {
     pub(super) number: u64,
@@ -28,18 +26,18 @@ pub(super) struct BadLine {
     pub(super) reason: String,
 }
 
-/// How far the reading thread has come.
+/// Progress of the reader thread.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// Bytes of the file.
+    /// Bytes read.
     pub(super) bytes: AtomicU64,
-    /// Lines, those without a record too.
+    /// Lines read, including those without a record.
     pub(super) lines: AtomicU64,
 }
 
-/// Where the workers draw their records from.
+/// The workers' shared record queue.
 pub(super) struct Source {
-    /// Only one worker looks for the next record at a time.
+    /// Only one worker dequeues at a time.
     batches: tokio::sync::Mutex<Incoming>,
     busy: Mutex<Busy>,
     finished: Notify,
@@ -54,13 +52,13 @@ struct Incoming {
 struct Batch {
     records: Vec<Record>,
     bad: Vec<BadLine>,
-    /// Why the file ended early.
+    /// The error that ended the input early.
     failed: Option<std::io::Error>,
 }
 
 #[derive(Default)]
 struct Busy {
-    /// Keys under way, and the records that wait for them.
+    /// In-flight keys and the records queued behind them.
     keys: BTreeMap<String, VecDeque<Record>>,
     waiting: usize,
     bad: Vec<BadLine>,
@@ -68,19 +66,19 @@ struct Busy {
     failed: Option<String>,
 }
 
-/// The longest line (bytes): a document, each of whose characters is an escape, and its key.
+/// Maximum line length in bytes, with room for a heavily escaped document and its key.
 const LINE_BYTES_MAX: usize = DOCUMENT_BYTES_MAX * 4;
-/// Batches have about this many bytes, or one record.
+/// Target batch size in bytes; a single record may exceed it.
 const BATCH_BYTES: usize = 64 << 10;
-/// Batches that may be ahead.
+/// Read-ahead limit, in batches.
 const BATCHES_AHEAD: usize = 8;
-/// Records that may wait because an earlier one of their key is under way.
+/// Maximum records queued behind in-flight records with the same key.
 const WAITING_MAX: usize = 1_024;
-/// Lines that could not be read are listed up to this number, and then only counted.
+/// Malformed lines beyond this number are counted but not listed.
 pub(super) const BAD_LINES_LISTED: usize = 20;
 
 impl Source {
-    /// Starts to read.
+    /// Spawns the reader thread.
     pub(super) fn start(input: impl Read + Send + 'static) -> Arc<Source> {
         let (sender, receiver) = mpsc::channel(BATCHES_AHEAD);
         let progress = Arc::new(Progress::default());
@@ -94,7 +92,7 @@ impl Source {
         })
     }
 
-    /// The next record whose key is not under way; none at the end. Whoever gets it has to call `finish` with its key.
+    /// The next record whose key is not in flight, or `None` at the end of input. The caller must call `finish` with its key.
     pub(super) async fn next(&self) -> Option<Record> {
         let mut incoming = self.batches.lock().await;
         loop {
@@ -110,7 +108,7 @@ impl Source {
         }
     }
 
-    /// The record, if its key is not under way. Else it waits, and if too many do, so do we.
+    /// Returns the record if its key is not in flight. Otherwise queues it, waiting if `WAITING_MAX` records are already queued.
     async fn begin(&self, record: Record) -> Option<Record> {
         loop {
             let finished = self.finished.notified();
@@ -134,7 +132,7 @@ impl Source {
         }
     }
 
-    /// A record of this key is done with. The next one that waited for it, if there is one, is under way from now on.
+    /// Completes the in-flight record for `key`. Returns the next record queued for that key, which is now in flight.
     pub(super) fn finish(&self, key: &str) -> Option<Record> {
         let mut busy = self.busy();
         let next = busy.keys.get_mut(key).and_then(VecDeque::pop_front);
@@ -147,13 +145,13 @@ impl Source {
         next
     }
 
-    /// The first lines that could not be read, and how many there are.
+    /// The first malformed lines and the total count.
     pub(super) fn bad_lines(&self) -> (Vec<BadLine>, u64) {
         let busy = self.busy();
         (busy.bad.clone(), busy.bad_count)
     }
 
-    /// Why the file could not be read to its end.
+    /// The error that ended the input early, if any.
     pub(super) fn failed(&self) -> Option<String> {
         self.busy().failed.clone()
     }
@@ -217,7 +215,8 @@ fn take_line(number: u64, text: &[u8], batch: &mut Batch) {
     }
 }
 
-/// Reads up to and with the next line end; keeps at most one byte more than a line may have, and skips the rest. How many bytes were read; 0 at the end.
+/// Reads through the next newline, keeping at most `LINE_BYTES_MAX + 1` bytes. Returns the bytes consumed, or 0 at the end of
+/// input.
 fn read_line(input: &mut impl BufRead, text: &mut Vec<u8>) -> std::io::Result<u64> {
     text.clear();
     let mut read = input.take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', text)? as u64;
@@ -245,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_that_cannot_be_read_are_listed_and_the_rest_goes_on() {
+    async fn malformed_lines_are_reported_and_skipped() {
         let text = format!("'a' : 1\n\n'b' 2\n# remark\n'{}\n'c' : 3", "x".repeat(LINE_BYTES_MAX));
         let source = source(text);
         assert_eq!(source.next().await.map(|record| (record.number, record.line.key)), Some((1, "a".to_string())));
@@ -265,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn records_of_one_key_wait_for_each_other_in_the_order_of_their_lines() {
+    async fn records_with_the_same_key_run_in_file_order() {
         let source = source("'a' : 1\n'a' : 2\n'a' : 3\n'b' : 4\n".to_string());
         assert_eq!(source.next().await.unwrap().line.json, "1");
         assert_eq!(source.next().await.unwrap().line.json, "4");

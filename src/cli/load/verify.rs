@@ -1,4 +1,4 @@
-//! Reading everything back, and comparing it with the lines.
+//! `load --verify`: compares stored records with the input file.
 
 use super::super::output;
 use super::source::{Record, Source};
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// What all workers share.
+/// State shared by the verification workers.
 pub(super) struct Verify {
     pub(super) client: Client,
     pub(super) source: Arc<Source>,
@@ -28,14 +28,14 @@ struct Differences {
     first: Vec<String>,
 }
 
-/// A fair sample of all paths that went by, of a fixed size (reservoir sampling, Vitter 1985).
+/// A fixed-size uniform sample of all document paths (reservoir sampling, Vitter 1985).
 struct Sample {
     wanted: usize,
     seen: u64,
     places: Vec<Place>,
 }
 
-/// One path of one record, and what should lie there.
+/// A document path and its expected value.
 #[derive(Clone, Debug)]
 struct Place {
     key: String,
@@ -43,9 +43,9 @@ struct Place {
     expected: Json,
 }
 
-/// Differences are listed up to this number, and then only counted.
+/// Differences beyond this number are counted but not listed.
 const DIFFERENCES_LISTED: usize = 20;
-/// How often a read is tried that finds too few replicas.
+/// Maximum attempts per read, to ride out unavailable replicas.
 const TRIES: u32 = 20;
 
 impl Verify {
@@ -54,7 +54,7 @@ impl Verify {
         Verify { client, source, r, equal: AtomicU64::new(0), differences: Mutex::default(), sample }
     }
 
-    /// One worker: reads record after record back.
+    /// Worker loop: verifies records until the input ends.
     pub(super) async fn work(&self) {
         while let Some(record) = self.source.next().await {
             let mut next = Some(record);
@@ -65,7 +65,7 @@ impl Verify {
         }
     }
 
-    /// One of so many workers: reads its part of the sampled paths. Requires: all records have been looked at.
+    /// Verifies worker `nth`'s share of the sampled paths. Call only after all records have been processed.
     pub(super) async fn work_on_paths(&self, nth: usize, of: usize) {
         let places: Vec<Place> = lock(&self.sample).places.iter().skip(nth).step_by(of).cloned().collect();
         for place in places {
@@ -73,12 +73,12 @@ impl Verify {
         }
     }
 
-    /// How many paths have been sampled.
+    /// Number of sampled paths.
     pub(super) fn sampled(&self) -> usize {
         lock(&self.sample).places.len()
     }
 
-    /// How many differences there are, and the first of them.
+    /// The total number of differences and the first few.
     pub(super) fn differences(&self) -> (u64, Vec<String>) {
         let differences = lock(&self.differences);
         (differences.count, differences.first.clone())
@@ -154,7 +154,7 @@ impl Verify {
 }
 
 impl Sample {
-    /// Offers every path below the root. What is in an array has none.
+    /// Offers every path below the root to the sample. Does not descend into arrays.
     fn offer(&mut self, key: &str, value: &Json, names: &mut Vec<String>) {
         if !names.is_empty() {
             self.seen += 1;
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sample_has_the_size_that_was_asked_for_and_holds_real_paths() {
+    fn sample_is_bounded_and_contains_valid_paths() {
         let value: Json = serde_json::from_str(r#"{"a":{"b.c":1,"d":[{"x":1}]},"e":{}}"#).unwrap();
         let mut sample = Sample { wanted: 100, seen: 0, places: Vec::new() };
         sample.offer("k", &value, &mut Vec::new());

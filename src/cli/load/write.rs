@@ -1,4 +1,4 @@
-//! Writing records until each of them is acknowledged.
+//! Writes records, retrying until each is acknowledged.
 
 use super::source::{Record, Source};
 use crate::client::Client;
@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// What all workers share.
+/// State shared by the load workers.
 pub(super) struct Load {
     pub(super) client: Client,
     pub(super) source: Arc<Source>,
     pub(super) w: Quorum,
-    /// How long nothing may succeed before a record, or all of it, is given up.
+    /// Retry timeout per record. The whole load aborts if no write succeeds for this long.
     pub(super) patience: Duration,
     pub(super) counts: Counts,
     first_refused: Mutex<Vec<Refused>>,
@@ -22,22 +22,22 @@ pub(super) struct Load {
     given_up: AtomicBool,
 }
 
-/// What has been counted.
+/// Load statistics.
 #[derive(Default)]
 pub(super) struct Counts {
     /// Records that were acknowledged.
     pub(super) acked: AtomicU64,
-    /// Writes that were issued again as new ones, because it was not known what became of them.
+    /// Writes resent as new requests after an unknown outcome.
     pub(super) issued_again: AtomicU64,
-    /// Tries that found too few replicas, or too busy ones.
+    /// Attempts that failed because replicas were unavailable or overloaded.
     pub(super) retried: AtomicU64,
-    /// Records that the cluster refuses: trying again would not help.
+    /// Records rejected with a non-retryable error.
     pub(super) refused: AtomicU64,
-    /// Records that were given up while the cluster was down.
+    /// Records abandoned while the cluster was down.
     pub(super) unacked: AtomicU64,
 }
 
-/// A record that the cluster refuses, and why.
+/// A rejected record and the reason.
 #[derive(Clone, Debug)]
 pub(super) struct Refused {
     pub(super) number: u64,
@@ -45,9 +45,9 @@ pub(super) struct Refused {
     pub(super) reason: String,
 }
 
-/// Refused records are listed up to this number, and then only counted.
+/// Rejected records beyond this number are counted but not listed.
 const REFUSED_LISTED: usize = 20;
-/// Pauses between tries grow from this to the next.
+/// Bounds of the exponential retry backoff.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -57,7 +57,7 @@ impl Load {
         Load { client, source, w, patience, counts: Counts::default(), first_refused, last_ack, given_up: AtomicBool::new(false) }
     }
 
-    /// One worker: takes record after record until there are no more, or all is given up.
+    /// Worker loop: writes records until the input ends or the load aborts.
     pub(super) async fn work(&self) {
         while !self.is_given_up()
             && let Some(record) = self.source.next().await
@@ -70,7 +70,7 @@ impl Load {
         }
     }
 
-    /// True once the cluster has been down for longer than the patience.
+    /// True once the load has aborted because no write succeeded within the timeout.
     pub(super) fn is_given_up(&self) -> bool {
         self.given_up.load(Ordering::Relaxed)
     }
@@ -86,7 +86,7 @@ impl Load {
             context: Bytes::new(),
             w: self.w,
             deadline_ms: 0,
-            // The client numbers each try anew: issued again, it is a new write.
+            // The client assigns a new id per call, so a resend is a new write.
             retry: None,
             strict: false,
             ttl_ms: 0,

@@ -16,7 +16,7 @@ fn refused(line: impl AsRef<[u8]>) -> String {
     parse_line(line.as_ref()).expect_err("it must be refused").to_string()
 }
 
-/// How one value is written down; drawn from, round and round.
+/// Serializes a value, cycling through `draws` to choose among equivalent syntaxes.
 struct Style<'a> {
     draws: std::iter::Cycle<std::slice::Iter<'a, u8>>,
     text: String,
@@ -160,14 +160,14 @@ proptest! {
     #![proptest_config(cases(3_000))]
 
     #[test]
-    fn a_value_written_in_any_style_is_read_as_it_was((key, value, line) in line()) {
+    fn values_round_trip_in_every_syntax((key, value, line) in line()) {
         let read = parse_line(line.as_bytes()).unwrap().unwrap();
         prop_assert_eq!(&read.json, &value.to_string(), "{}", line);
         prop_assert_eq!(read.key, key);
     }
 
     #[test]
-    fn a_mutilated_line_is_read_or_refused_at_a_column_of_its_own((_, _, line) in line(), cuts in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>(), 0..4_u8), 1..5)) {
+    fn mutated_lines_parse_or_fail_at_a_valid_column((_, _, line) in line(), cuts in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>(), 0..4_u8), 1..5)) {
         let mut bytes = line.into_bytes();
         for (at, byte, how) in cuts {
             let at = at.index(bytes.len() + 1);
@@ -187,7 +187,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         let _ = parse_line(&bytes);
     }
 }
@@ -227,14 +227,14 @@ fn a_value_may_be_a_scalar_an_array_or_empty() {
 }
 
 #[test]
-fn a_blank_line_and_a_comment_say_nothing() {
+fn blank_lines_and_comments_are_ignored() {
     for line in ["", "\n", "  \r\n", "\u{feff}", "\u{feff}\r\n", "# made by gen", "   # 'key1' : 1"] {
         assert_eq!(parse_line(line.as_bytes()), Ok(None), "{line:?}");
     }
 }
 
 #[test]
-fn a_refusal_names_the_column_and_the_reason() {
+fn errors_report_column_and_reason() {
     assert_eq!(refused("'key1'  {'a': 1}"), "column 9: expected ':' after the key");
     assert_eq!(refused("'ключ' 1"), "column 8: expected ':' after the key");
     assert_eq!(refused("key1 : 1"), "column 1: a line begins with the key in quotes, or with {\"key\": …, \"value\": …}");
@@ -275,7 +275,7 @@ fn the_longest_key_is_read_and_a_longer_one_refused() {
 }
 
 #[test]
-fn the_deepest_value_is_read_and_a_deeper_one_refused_however_deep() {
+fn nesting_limit_is_enforced_without_stack_overflow() {
     let nested = |depth: usize| format!("'k' : {}1{}", "{'a':".repeat(depth), "}".repeat(depth));
     assert!(parse_line(nested(DOCUMENT_DEPTH_MAX).as_bytes()).is_ok());
     for depth in [DOCUMENT_DEPTH_MAX + 1, 1_000_000] {
@@ -285,7 +285,7 @@ fn the_deepest_value_is_read_and_a_deeper_one_refused_however_deep() {
 }
 
 #[test]
-fn numbers_are_those_of_json() {
+fn numbers_follow_the_json_grammar() {
     for number in ["0", "-0", "10", "0.5", "1e9", "1E-9", "-12.50e+07"] {
         assert!(is_json_number(number), "{number}");
     }

@@ -26,7 +26,7 @@ fn source_of(in_force: &InForce, name: &str) -> Source {
 }
 
 #[test]
-fn flags_go_over_the_file_and_the_file_over_the_defaults() {
+fn flags_override_the_file_which_overrides_defaults() {
     let file = written(
         "listen = '127.0.0.1:1'\nzone = 'rack'\nweight = 3\nsync = 'interval:250'\nsecret-file = '/s'\nno-hedge = true",
         "over",
@@ -46,7 +46,7 @@ fn flags_go_over_the_file_and_the_file_over_the_defaults() {
 }
 
 #[test]
-fn every_option_has_a_flag_and_a_variable_of_its_name() {
+fn every_option_has_a_flag_and_an_environment_variable() {
     let command = command();
     for name in Told::default().map().unwrap().keys().filter(|name| *name != "secret-file") {
         let argument =
@@ -58,7 +58,7 @@ fn every_option_has_a_flag_and_a_variable_of_its_name() {
 }
 
 #[test]
-fn a_file_with_a_mistake_is_refused_with_its_place_and_what_would_be_right() {
+fn file_errors_report_location_and_valid_values() {
     let wrong = [
         ("lisen = 'x'", &["lisen", "listen", "line 1"][..]),
         ("dir = '/x'\nweight = 0", &["line 2", "from 1 to"]),
@@ -82,7 +82,7 @@ fn a_file_with_a_mistake_is_refused_with_its_place_and_what_would_be_right() {
 }
 
 #[test]
-fn sync_modes_are_read_as_they_are_written_and_others_are_refused() {
+fn sync_modes_round_trip_and_invalid_ones_are_rejected() {
     for mode in [SyncMode::Always, SyncMode::Interval(250), SyncMode::Never] {
         assert_eq!(parse_sync(&show_sync(mode)), Ok(mode));
     }

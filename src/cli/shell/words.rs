@@ -1,10 +1,10 @@
-//! A line of the shell, cut into words.
+//! Splits a shell line into arguments.
 //!
-//! Words are parted by white space. In single quotes everything stands for itself; in double quotes `\"` is a quote and `\\` a
-//! backslash. A word that begins with `{` or `[` goes to the bracket that closes it, spaces and all, so that JSON needs no quotes.
-//! Elsewhere a backslash stands for itself: `query a\.b.c` is what it looks like.
+//! Whitespace separates arguments. Single quotes are literal; in double quotes, `\"` is a quote and `\\` a backslash. An argument
+//! starting with `{` or `[` extends through the matching bracket, so JSON needs no quoting. Elsewhere backslashes are literal, as
+//! in `query a\.b.c`.
 
-/// The words of a line. Errors: a quote or a bracket is not closed; for people.
+/// Splits a line. Returns an error message if a quote or bracket is unclosed.
 pub(super) fn words(line: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
@@ -18,7 +18,7 @@ pub(super) fn words(line: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-/// A word with or without quotes in it, and what follows.
+/// Parses one possibly quoted argument and returns it with the remaining text.
 fn plain(text: &str) -> Result<(String, &str), String> {
     let mut word = String::new();
     let mut rest = text.char_indices();
@@ -43,7 +43,7 @@ fn plain(text: &str) -> Result<(String, &str), String> {
     Ok((word, ""))
 }
 
-/// JSON up to the bracket that closes it, and what follows. Which bracket closes which is left to the JSON parser.
+/// Splits after the closing bracket. Checking that bracket types match is left to the JSON parser.
 fn bracketed(text: &str) -> Result<(String, &str), String> {
     let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
     for (at, c) in text.char_indices() {
@@ -69,7 +69,7 @@ mod tests {
     use super::words;
 
     #[test]
-    fn words_are_parted_by_space_and_kept_together_by_quotes_and_brackets() {
+    fn splits_on_whitespace_outside_quotes_and_brackets() {
         for (line, expected) in [
             ("", &[][..]),
             ("   ", &[]),
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_closed_is_told() {
+    fn unclosed_quotes_and_brackets_are_rejected() {
         for line in ["put k 'a", "put k \"a", "put k {\"a\": 1", "put k [\"a]", "put k \"a\\"] {
             assert!(words(line).is_err(), "{line}");
         }
