@@ -1,8 +1,8 @@
-//! Other doors to the same coordinator: HTTP for everything that speaks it, RESP for Redis clients.
+//! The HTTP and Redis (RESP) frontends.
 //!
-//! A door translates. It asks the peer through [`Door::ask`](crate::server::Door::ask) with the plain requests of `message`, as every client does, and says what it
-//! answers in the words of its protocol; so all doors promise the same (docs/consistency.md). Each connection is a task of its own, bounded in
-//! number by [`accept`], and in what it may hold by its door.
+//! A frontend only translates between its protocol and the `message` requests that native clients use, which it submits through
+//! [`Door::ask`](crate::server::Door::ask). All protocols therefore have the same guarantees (docs/consistency.md). Each connection
+//! runs in its own task; [`accept`] limits their number, and each frontend limits their memory.
 
 mod accept;
 pub mod http;

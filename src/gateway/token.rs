@@ -1,21 +1,21 @@
-//! What clients of these doors show to be let in: the password of `AUTH`, the bearer token of HTTP.
+//! The client token: the password for Redis `AUTH` and the bearer token for HTTP.
 
 use siphasher::sip128::{Hasher128, SipHasher24};
 use std::hash::Hasher;
 
-/// Fewest bytes of a token: enough that nobody finds it by trying.
+/// Minimum token length in bytes, to resist guessing.
 const BYTES_MIN: usize = 16;
-/// Most bytes of a token.
+/// Maximum token length in bytes.
 const BYTES_MAX: usize = 512;
 
-/// What clients have to show. Only its hash, under a key that nobody knows, is kept: so a comparison tells nothing by the time it takes.
+/// A client token. Only a randomly keyed hash is stored, so comparison timing reveals nothing about it.
 #[derive(Clone)]
 pub struct Token {
     key: [u8; 16],
     hash: u128,
 }
 
-/// The contents of a token file are no token.
+/// A token file has invalid contents.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "a token is {BYTES_MIN} to {BYTES_MAX} printable characters without spaces, and this one {what}; \
@@ -26,10 +26,10 @@ pub struct TokenError {
 }
 
 impl Token {
-    /// A token from the contents of its file; white space at either end is no part of it.
+    /// Parses the contents of a token file, ignoring surrounding whitespace.
     ///
     /// # Errors
-    /// It is too short, too long, or could not be sent in a header.
+    /// The token is too short, too long, or has characters unsuitable for an HTTP header.
     pub fn new(contents: &[u8]) -> Result<Token, TokenError> {
         let token = contents.trim_ascii();
         let wrong = match token.len() {
@@ -45,7 +45,7 @@ impl Token {
         Ok(Token { key, hash: hash(&key, token) })
     }
 
-    /// True if this is it.
+    /// True if `shown` matches the token.
     pub fn is(&self, shown: &[u8]) -> bool {
         hash(&self.key, shown) == self.hash
     }
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_knows_itself_alone_and_does_not_show_itself() {
+    fn token_matches_exactly_and_is_redacted_in_debug_output() {
         let token = Token::new(b"  correct-horse-battery\n").unwrap();
         assert!(token.is(b"correct-horse-battery"));
         for other in [&b""[..], b"correct-horse-batter", b"correct-horse-battery\n", b"Correct-horse-battery"] {
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused() {
+    fn invalid_tokens_are_rejected() {
         for wrong in [&b""[..], b"short", b"fifteen-letters", b"with a space inside", b"not\x00printable-at-all", &[b'x'; 513]] {
             assert!(Token::new(wrong).is_err(), "{wrong:?}");
         }

@@ -1,4 +1,4 @@
-//! `/batch/get` and `/batch/put`: many keys in one request, each of them for itself. Nothing is atomic here: every entry has its own answer.
+//! `/batch/get` and `/batch/put`: multi-key requests. Batches are not atomic; each entry has its own result.
 
 use super::batch_body::{parse_keys, parse_puts};
 use super::body::arrived;
@@ -21,7 +21,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-/// What became of one entry.
+/// The result of one entry.
 #[derive(Serialize)]
 struct Outcome {
     key: KeyShown,
@@ -146,7 +146,8 @@ pub(super) async fn put(State(serving): State<Serving>, request: Request) -> Ans
     Ok(json_response(StatusCode::OK, &Outcomes { results }))
 }
 
-/// Asks all of these, some at a time; the outcomes are in the order of the questions. `judge` is told each answer when it comes.
+/// Runs the requests with bounded concurrency and returns the results in request order. `judge` converts each response as it
+/// arrives.
 async fn all_at_once(
     serving: &Serving,
     asked: impl Iterator<Item = Asked>,
@@ -164,7 +165,7 @@ async fn all_at_once(
         }
         match under_way.join_next().await {
             Some(Ok((at, answered))) => outcomes.push((at, judge(at, answered))),
-            // One that has panicked is a bug of ours, and has said so.
+            // A panic is a bug and has already been reported by the panic hook.
             Some(Err(_)) => {}
             None => break,
         }
@@ -173,7 +174,7 @@ async fn all_at_once(
     outcomes.into_iter().map(|(_, outcome)| outcome).collect()
 }
 
-/// About how many bytes an answer takes of the room for all of them.
+/// The approximate bytes that a result adds to the response.
 fn weight(found: &Found) -> usize {
     let of = |value: &Value| match value {
         Value::Json(bytes) | Value::Counter(bytes) => bytes.len(),

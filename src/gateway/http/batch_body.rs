@@ -88,7 +88,8 @@ struct Puts {
     entries: Entries,
 }
 
-/// A write as it comes, with just one of `json`, `text` and `base64`; beside the latter two `content_type`, which means what the header means in a PUT.
+/// A `/batch/put` entry. It must have exactly one of `json`, `text` and `base64`. The last two may have a `content_type`,
+/// equivalent to the header of a PUT.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PutGiven {
@@ -107,7 +108,7 @@ struct PutGiven {
     ttl: Option<u64>,
 }
 
-/// `null` is a value of JSON like any other, and no way to leave a member out.
+/// Treats `null` as a value, not as an absent member.
 fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
 }
@@ -151,7 +152,7 @@ fn decoded(base64: &str) -> Result<Vec<u8>, Problem> {
     STANDARD.decode(base64).map_err(|error| bad(&format!("that is no base64 with padding: {error}")))
 }
 
-/// A write of this entry; what all entries have in common is still to be filled in.
+/// Converts an entry to a `Put`. The caller fills in the batch-wide options.
 fn put_of(entry: PutGiven) -> Result<Put, Problem> {
     let typed = |bytes: Bytes| {
         let content_type = entry.content_type.as_deref().unwrap_or_default();
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_has_one_value_and_null_is_one() {
+    fn entry_requires_exactly_one_value_and_accepts_json_null() {
         assert_eq!(put(r#"{"key":"a","json":null}"#).unwrap().body, Body::Json("null".into()));
         assert_eq!(put(r#"{"key":"a","json":{"n": 1.0}}"#).unwrap().body, Body::Json(r#"{"n": 1.0}"#.into()));
         assert_eq!(put(r#"{"key":"a","text":"hi"}"#).unwrap().body, Body::Bytes("hi".into()));

@@ -1,4 +1,4 @@
-//! The body of a request: bounded before it is read, and in time.
+//! Reads request bodies with size limits and a timeout.
 
 use super::problem::{Kind, Problem};
 use super::serving::Serving;
@@ -12,16 +12,16 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-/// A body that is there, and the room that it takes until this goes.
+/// A complete body and its memory reservation, which is released on drop.
 pub(super) struct Arrived {
     pub(super) bytes: Bytes,
     _room: Vec<OwnedSemaphorePermit>,
 }
 
-/// Reads a body of at most so many bytes.
+/// Reads a body of at most `bytes_max` bytes.
 pub(super) async fn arrived(serving: &Serving, headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<Arrived, Problem> {
     match headers.get(CONTENT_LENGTH) {
-        // The connection has seen to it that it is a number.
+        // hyper has already checked that the header is numeric.
         Some(length) => match length.to_str().ok().and_then(|length| length.parse::<u64>().ok()) {
             Some(said) if said <= bytes_max as u64 => {}
             _ => return Err(too_large(&format!("has {} bytes", length.to_str().unwrap_or("too many")), bytes_max)),
@@ -53,7 +53,7 @@ async fn whole(serving: &Serving, mut body: Body, bytes_max: usize) -> Result<Ar
         while bytes > (room.len() + 1) * HTTP_BODY_BYTES_STEP {
             room.push(serving.room_for_step().map_err(Problem::closing)?);
         }
-        // One piece, as most are, needs no copy.
+        // Most bodies arrive in one chunk and need no copy.
         if first.is_empty() && gathered.is_empty() {
             first = piece;
         } else {

@@ -9,8 +9,8 @@ use siphasher::sip128::{Hasher128, SipHasher24};
 use std::hash::Hasher;
 use std::ops::Range;
 
-/// The strong ETag of what these dots make: each of them is one write, for ever, so equal dots are equal bytes. Not so for what
-/// last-writer-wins has picked out of them, which has an ETag of its own.
+/// A strong ETag derived from a value's dots. Each dot identifies one immutable write, so equal dots imply equal bytes. A
+/// last-writer-wins read may render the same dots differently, so it gets a distinct ETag.
 pub(super) fn etag(dots: &[Dot], last_writer_wins: bool) -> String {
     let mut hasher = SipHasher24::new();
     hasher.write_u8(last_writer_wins.into());
@@ -21,18 +21,18 @@ pub(super) fn etag(dots: &[Dot], last_writer_wins: bool) -> String {
     format!("\"{:032x}\"", hasher.finish128().as_u128())
 }
 
-/// What the conditions of a GET or HEAD make of the answer.
+/// The result of evaluating the preconditions of a GET or HEAD.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
-    /// The whole answer.
+    /// Send the normal response.
     Whole,
-    /// It is what the client has.
+    /// 304 Not Modified.
     NotModified,
-    /// It is not what the client wants.
+    /// 412 Precondition Failed.
     Failed,
 }
 
-/// Holds the conditions of a read against the ETag of what was found. Dates mean nothing here: values have none.
+/// Evaluates a read's preconditions against the ETag. Date conditions are ignored because values have no modification date.
 pub(super) fn judge(headers: &HeaderMap, etag: Option<&str>) -> Verdict {
     if lists(headers, IF_MATCH).is_some_and(|wanted| !names(&wanted, etag, true)) {
         return Verdict::Failed;
@@ -58,7 +58,7 @@ pub(super) fn apply_if_untagged(verdict: Verdict, response: Response) -> Respons
     }
 }
 
-/// Nobody can promise that a write is done only if nobody else has written: says so.
+/// Rejects conditional writes: without a leader, no peer can rule out a concurrent write.
 pub(super) fn refuse_conditions(headers: &HeaderMap) -> Result<(), Problem> {
     // If-Modified-Since applies only to GET and HEAD (section 13.1.3).
     let asked = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE];
@@ -71,18 +71,18 @@ pub(super) fn refuse_conditions(headers: &HeaderMap) -> Result<(), Problem> {
     ))
 }
 
-/// What a Range asks for.
+/// The result of evaluating a `Range` header.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Wanted {
-    /// All of it.
+    /// The whole value.
     Whole,
-    /// These bytes.
+    /// A byte range.
     Part(Range<usize>),
-    /// Bytes that are not there.
+    /// The range is unsatisfiable.
     Nothing,
 }
 
-/// What of a value with so many bytes is asked for. A range that cannot be read, or several, stand for the whole.
+/// Evaluates `Range` for a value of `length` bytes. Malformed or multiple ranges select the whole value.
 pub(super) fn wanted_part(headers: &HeaderMap, etag: &str, length: usize) -> Wanted {
     let mut ranges = headers.get_all(RANGE).iter();
     let (Some(range), None) = (ranges.next(), ranges.next()) else { return Wanted::Whole };
@@ -113,31 +113,31 @@ fn part(text: &str, length: usize) -> Option<Wanted> {
     Some(if wanted.start < wanted.end { Wanted::Part(wanted) } else { Wanted::Nothing })
 }
 
-/// Digits; more than fit are as good as the most.
+/// Parses decimal digits, saturating on overflow.
 fn number(text: &str) -> Option<usize> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| text.parse().unwrap_or(usize::MAX))
 }
 
-/// For the answer to a range that is not there.
+/// The 416 response for an unsatisfiable range.
 pub(super) fn unsatisfied(length: usize) -> Problem {
     let said = HeaderValue::try_from(format!("bytes */{length}")).unwrap_or(HeaderValue::from_static("bytes */0"));
     Problem::new(Kind::RangeNotSatisfiable, format!("the value has {length} bytes")).with(CONTENT_RANGE, said)
 }
 
-/// The lines of a header as one list; none if it is not there.
+/// Joins repeated header lines into one list; `None` if the header is absent.
 fn lists(headers: &HeaderMap, name: axum::http::HeaderName) -> Option<String> {
     let lines: Vec<_> = headers.get_all(name).iter().map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
     (!lines.is_empty()).then(|| lines.join(","))
 }
 
-/// True if a list of ETags names this one. A strong comparison passes over weak ones.
+/// True if the ETag list matches `etag`. Strong comparison ignores weak tags.
 fn names(list: &str, etag: Option<&str>, strong: bool) -> bool {
     if list.trim() == "*" {
         return true;
     }
     let Some(etag) = etag else { return false };
-    // Our own ETags hold no comma.
+    // Splitting on commas is safe because our ETags contain none.
     list.split(',').map(str::trim).any(|one| match one.strip_prefix("W/") {
         Some(weak) => !strong && weak == etag,
         None => one == etag,
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_etag_tells_dots_apart_and_what_is_picked_from_them() {
+    fn etag_depends_on_dots_and_last_writer_wins() {
         let dot = |counter| Dot { actor: Actor(7), counter };
         let tags = [etag(&[dot(1)], false), etag(&[dot(2)], false), etag(&[dot(1), dot(2)], false), etag(&[dot(1)], true)];
         assert_eq!(tags[0].len(), 34);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_of_reads_are_judged() {
+    fn read_preconditions_are_evaluated() {
         let verdict = |name, value| judge(&headers(&[(name, value)]), Some("\"a\""));
         for known in ["\"a\"", "*", "W/\"a\"", "\"b\", \"a\"", "\"b\",W/\"a\""] {
             assert_eq!(verdict("if-none-match", known), Verdict::NotModified, "{known}");
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_range_is_a_part_and_anything_odd_the_whole() {
+    fn single_ranges_apply_and_malformed_or_multiple_ranges_are_ignored() {
         let wanted = |range: &str| wanted_part(&headers(&[("range", range)]), "\"a\"", 10);
         for (range, part) in [
             ("bytes=0-0", 0..1),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_of_something_older_is_the_whole() {
+    fn if_range_mismatch_selects_the_whole_value() {
         let wanted = |had| wanted_part(&headers(&[("range", "bytes=0-1"), ("if-range", had)]), "\"a\"", 10);
         assert_eq!(wanted("\"a\""), Wanted::Part(0..2));
         for other in ["\"b\"", "W/\"a\"", "Wed, 21 Oct 2015 07:28:00 GMT"] {
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_take_no_conditions() {
+    fn conditional_writes_are_rejected() {
         assert!(refuse_conditions(&headers(&[("range", "bytes=0-1")])).is_ok());
         for name in ["if-match", "if-none-match", "if-unmodified-since"] {
             assert!(refuse_conditions(&headers(&[(name, "*")])).is_err());

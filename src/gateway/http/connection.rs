@@ -1,4 +1,4 @@
-//! One connection: its requests one after the other, each within its bounds, until one side has had enough.
+//! An HTTP/1 connection: sequential requests, size limits, timeouts and graceful shutdown.
 
 use super::draining::Draining;
 use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS};
@@ -16,12 +16,12 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// How long a connection is waited for.
+/// Connection timeouts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
-    /// For the next whole head of a request, the time before its first byte counted in.
+    /// Timeout for the next complete request head, including idle time before its first byte.
     head: Duration,
-    /// For the other side to take some byte of an answer.
+    /// Timeout for a response write that makes no progress.
     drain: Duration,
 }
 
@@ -31,7 +31,7 @@ impl Default for Patience {
     }
 }
 
-/// Serves a connection until it ends, or until `stopping` completes and the request under way is answered.
+/// Serves a connection until it closes, or until `stopping` completes and the in-flight request has finished.
 pub(super) async fn serve_connection<S, F>(
     socket: S,
     answer: impl Fn(Request<Incoming>) -> F,
@@ -48,9 +48,9 @@ pub(super) async fn serve_connection<S, F>(
     let mut connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(patience.head)
-        // No connection takes more memory for what it reads than a head may have.
+        // Cap the read buffer at the maximum size of a request head.
         .max_buf_size(HTTP_HEAD_BYTES_MAX)
-        // Somebody who has said all that he has to say may still wait for the answer.
+        // A client may close its sending side and still wait for the response.
         .half_close(true)
         .serve_connection(TokioIo::new(Draining::new(socket, patience.drain)), service);
     let mut stopping = pin!(stopping);
@@ -65,7 +65,7 @@ pub(super) async fn serve_connection<S, F>(
     if let Err(error) = served {
         tracing::debug!(%error, "an HTTP connection ends");
     }
-    // A request whose body was not wanted may still be on its way.
+    // Linger, because the body of a rejected request may still be arriving.
     let mut socket = connection.into_parts().io.into_inner();
     if timeout(patience.drain, socket.shutdown()).await.is_ok() {
         linger(&mut socket).await;
@@ -81,7 +81,7 @@ mod tests {
 
     const QUICK: Patience = Patience { head: Duration::from_millis(50), drain: Duration::from_millis(50) };
 
-    /// Serves one side of a pipe that holds so many bytes, with an answer of so many bytes; ends when the connection does.
+    /// Serves responses of `answer_bytes` over a pipe with capacity `held`, until the connection closes.
     async fn served(held: usize, answer_bytes: usize, client: impl AsyncFnOnce(DuplexStream) -> String) -> String {
         let (ours, theirs) = duplex(held);
         let answer = async |_: Request<Incoming>| Response::new(Body::from("x".repeat(answer_bytes)));
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_head_that_does_not_come_to_an_end_is_not_waited_for() {
+    async fn incomplete_request_head_times_out() {
         let said = served(1 << 16, 3, async |mut socket: DuplexStream| {
             for line in ["GET / HTTP/1.1\r\n", "Host: x\r\n"] {
                 socket.write_all(line.as_bytes()).await.unwrap();
@@ -117,10 +117,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn somebody_who_does_not_take_his_answer_is_hung_up_on() {
+    async fn client_that_stops_reading_is_disconnected() {
         let said = served(1_024, 1 << 20, async |mut socket: DuplexStream| {
             socket.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-            // The other side gives up by itself: what it had written before is all there is.
+            // Let the server time out; only the bytes already buffered can then be read.
             tokio::time::sleep(Duration::from_millis(300)).await;
             rest(socket).await
         });
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_stops_answers_what_was_asked_and_no_more() {
+    async fn shutdown_finishes_the_in_flight_request_and_closes() {
         let (ours, mut theirs) = duplex(1 << 16);
         theirs.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
         let (asked, wait) = tokio::sync::oneshot::channel::<()>();

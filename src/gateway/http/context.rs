@@ -1,4 +1,4 @@
-//! The causal context, in and out, in one header.
+//! The `Henge-Context` header, which carries the causal context in requests and responses.
 
 use super::problem::{Kind, Problem};
 use crate::limits::HTTP_CONTEXT_CHARS_MAX;
@@ -7,25 +7,24 @@ use axum::http::header::HeaderName;
 use axum::http::{HeaderMap, HeaderValue};
 use bytes::Bytes;
 
-/// The header.
 pub(super) const CONTEXT: HeaderName = HeaderName::from_static("henge-context");
-/// In its place, if the context is too long for a header: how many characters it has.
+/// Sent instead of a context that is too long for a header; gives its length in characters.
 const CONTEXT_LENGTH: HeaderName = HeaderName::from_static("henge-context-length");
 
-/// The context that came with a request; empty if none did. Whether the seal fits, the coordinator says.
+/// The request's causal context, or empty if absent. The coordinator verifies the signature.
 pub(super) fn context_in(headers: &HeaderMap) -> Result<Bytes, Problem> {
     let mut given = headers.get_all(CONTEXT).iter();
     let Some(value) = given.next() else { return Ok(Bytes::new()) };
     if given.next().is_some() {
         return Err(Problem::new(Kind::BadContext, "the header Henge-Context stands there more than once"));
     }
-    // What is empty or no text at all must not pass for no context.
+    // An empty or non-ASCII header must not be treated as an absent context.
     let text = value.to_str().ok().filter(|text| !text.is_empty());
     let text = text.ok_or_else(|| Problem::new(Kind::BadContext, "the header Henge-Context is empty or no text"))?;
     context_of(text)
 }
 
-/// The context of a text.
+/// Decodes a non-empty context from its text form.
 pub(super) fn context_of(text: &str) -> Result<Bytes, Problem> {
     match Sealed::from_text(text) {
         Ok(context) if !context.is_empty() => Ok(context),
@@ -34,7 +33,7 @@ pub(super) fn context_of(text: &str) -> Result<Bytes, Problem> {
     }
 }
 
-/// Puts a context into the headers of an answer.
+/// Adds a context to the response headers.
 pub(super) fn put_context(headers: &mut HeaderMap, context: &[u8]) {
     let text = Sealed::to_text(context);
     if text.len() > HTTP_CONTEXT_CHARS_MAX {
@@ -49,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_context_comes_back_as_it_went_out_unless_it_is_too_long_for_a_header() {
+    fn context_round_trips_unless_too_long_for_a_header() {
         let mut headers = HeaderMap::new();
         assert_eq!(context_in(&headers).unwrap(), Bytes::new());
         put_context(&mut headers, b"\0\xffsome context");
@@ -61,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_context_is_never_taken_for_none() {
+    fn malformed_context_is_rejected_not_ignored() {
         for wrong in ["", "no context", "AAEC=", "A", "é"] {
             let mut headers = HeaderMap::new();
             headers.insert(CONTEXT, HeaderValue::from_bytes(wrong.as_bytes()).unwrap());

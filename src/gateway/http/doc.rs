@@ -1,4 +1,4 @@
-//! `/doc/KEY/PATH`: documents, and what lies in them.
+//! `/doc/KEY/PATH`: documents and their paths.
 
 use super::body::arrived;
 use super::place::{Place, document_place};
@@ -88,12 +88,12 @@ fn update(key: Bytes, patch: PatchBody, terms: &Terms) -> Asked {
     })
 }
 
-/// A merge patch of what lies at a path, as one of the whole document: `{"a":{"b":PATCH}}`.
+/// Wraps a merge patch for `path` into one for the whole document: `{"a":{"b":PATCH}}`.
 fn below(path: &Path, patch: Bytes) -> Result<Bytes, Problem> {
     if path.is_root() {
         return Ok(patch);
     }
-    // What is no JSON by itself must not become some by what stands around it.
+    // Validate first: wrapping could turn a malformed fragment into valid JSON.
     leaves_from_json(&patch, path).map_err(|error| Problem::new(Kind::BadBody, error.to_string()))?;
     let mut wrapped = Vec::with_capacity(patch.len() + 2 * path.as_bytes().len());
     for name in path.segments() {
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_patch_below_a_path_is_one_of_the_whole_document() {
+    fn patch_at_a_path_is_wrapped_into_a_document_patch() {
         let wrapped = |path: &str, patch: &'static str| below(&Path::parse(path).unwrap(), Bytes::from_static(patch.as_bytes()));
         assert_eq!(wrapped("", r#"{"a":1}"#).unwrap(), r#"{"a":1}"#);
         assert_eq!(wrapped(r"a.b\.c", "null").unwrap(), r#"{"a":{"b.c":null}}"#);

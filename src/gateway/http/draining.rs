@@ -1,4 +1,4 @@
-//! A socket on which nobody can be made to wait for ever: whoever takes no byte of his answer for a while is hung up on.
+//! A write timeout, which disconnects clients that stop reading responses.
 
 use std::io;
 use std::pin::Pin;
@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// A socket, and how long its other side may take no byte while there are some for it.
+/// A socket whose writes fail after making no progress for `patience`.
 pub(super) struct Draining<S> {
     socket: S,
     patience: Duration,
-    /// Runs while the other side takes nothing.
+    /// The timer that runs while writes are blocked.
     stuck: Option<Pin<Box<Sleep>>>,
 }
 

@@ -1,4 +1,4 @@
-//! `/healthz` and `/readyz`: for whoever restarts peers, and for whoever sends them requests.
+//! `/healthz` and `/readyz`: liveness and readiness probes.
 
 use super::insight::{ask_ring, ask_status};
 use super::problem::{Kind, Problem};
@@ -13,13 +13,13 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use std::collections::BTreeSet;
 
-/// The process serves: that it answers says so.
+/// Liveness: succeeds whenever the process can respond.
 pub(super) async fn alive(request: Request) -> Answer {
     Query::read(request.uri().query(), &[])?;
     Ok(said("ok\n"))
 }
 
-/// Reads and writes of every key can be expected to find their majority through this peer.
+/// Readiness: succeeds if this peer can reach a majority of every partition's owners.
 pub(super) async fn ready(State(serving): State<Serving>, request: Request) -> Answer {
     Query::read(request.uri().query(), &[])?;
     if serving.is_stopping().await {
@@ -39,7 +39,7 @@ pub(super) async fn ready(State(serving): State<Serving>, request: Request) -> A
 }
 
 /// Counts the partitions without a reachable majority of owners. As for the coordinator, reachable means linked and not declared
-/// dead: gossip alone presumes every member alive after a start.
+/// dead: gossip alone presumes every member alive after a restart.
 fn short_partitions(status: &Status, table: &RingTable) -> usize {
     let is_dead = |state: ViewState| state == ViewState::Dead;
     let dead = status.gossip.others.iter().filter(|view| is_dead(view.state)).map(|view| view.member);

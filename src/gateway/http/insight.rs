@@ -1,4 +1,4 @@
-//! `/status`, `/ring`, `/why/KEY`: how the cluster is, and why a read says what it says.
+//! Diagnostic endpoints: `/status`, `/ring` and `/why/KEY`.
 
 use super::place::key_behind;
 use super::problem::{Kind, Problem};
@@ -13,7 +13,7 @@ use crate::vclock::Path;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 
-/// How long `/why` waits for all peers, unless `deadline` says otherwise (milliseconds): a peer that is down must not keep a person waiting.
+/// Default `deadline` of `/why` in milliseconds. It is short because the request waits for all peers, and one may be down.
 const WHY_DEADLINE_MS: u32 = 2_000;
 
 pub(super) async fn status(State(serving): State<Serving>, request: Request) -> Answer {

@@ -1,4 +1,4 @@
-//! `/keys`: which keys there are, page by page.
+//! `/keys`: paginated key listing.
 
 use super::context::CONTEXT;
 use super::problem::{Kind, Problem};
@@ -16,14 +16,14 @@ use bytes::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde::Serialize;
 
-/// How many keys a page has, unless `limit` says otherwise.
+/// Default page size, in keys.
 const LIMIT_DEFAULT: u64 = 100;
 
 #[derive(Serialize)]
 struct Page {
     keys: Vec<KeyShown>,
     more: bool,
-    /// Where the next page is; none if there is none.
+    /// URL of the next page, if any.
     next: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! `/metrics`: the figures of this peer in the OpenMetrics text format. docs/operations.md says what each of them means.
+//! `/metrics`: this peer's metrics in OpenMetrics text format, documented in docs/operations.md.
 
 use super::problem::{Kind, Problem};
 use super::query::Query;

@@ -1,7 +1,7 @@
-//! The door for everything that speaks HTTP. docs/http.md says what each path does, `openapi.json` the same for machines.
+//! The HTTP frontend. The API is documented in docs/http.md and `openapi.json`.
 //!
-//! [`connection`] serves a connection: deadlines, the bounds of a head, stopping. [`routes`] says which function answers which path, and who is let
-//! in at all. What the functions share is a file each: keys and paths, the query, contexts, conditions, bodies, problems.
+//! [`connection`] handles timeouts, header limits and shutdown; [`routes`] handles routing and authentication. The handlers share
+//! modules for keys and paths, query strings, contexts, preconditions, bodies and errors.
 
 mod array_patch;
 mod batch;
@@ -39,14 +39,14 @@ use routes::Site;
 use serving::Serving;
 use std::rc::Rc;
 
-/// How the door is to be served.
+/// Options of the HTTP frontend.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What clients have to show as a bearer token; anybody is let in if there is none.
+    /// The required bearer token. `None` disables authentication.
     pub token: Option<Token>,
 }
 
-/// The door at this address.
+/// Creates an HTTP frontend for the address `listen`.
 pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
     gateway_with_hosts(listen, insecure, options, Vec::new())
 }
@@ -62,7 +62,7 @@ pub fn gateway_with_hosts(listen: String, insecure: bool, options: Options, allo
         let serving = accept_all(listener, door, connections_max, BUSY, move |stream, _| {
             let (site, door) = (site.clone(), each.clone());
             async move {
-                // Answers are written whole: there is nothing to wait for.
+                // Responses are written whole, so Nagle's algorithm would only add latency.
                 let _ = stream.set_nodelay(true);
                 let is_loopback = stream.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
                 let answer = move |request| site.answer(request, is_loopback);

@@ -1,4 +1,4 @@
-//! `/openapi.json`: all of this for machines.
+//! `/openapi.json`: the OpenAPI description.
 
 use super::query::Query;
 use super::routes::Answer;

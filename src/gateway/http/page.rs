@@ -1,4 +1,4 @@
-//! `/`: one page for people. All that it shows it asks of `/status`, so it holds nothing itself.
+//! `/`: a static status page that fetches all its data from `/status`.
 
 use super::query::Query;
 use super::read::text_value;
@@ -14,7 +14,7 @@ const PAGE: &str = include_str!("page.html");
 
 pub(super) async fn page(request: Request) -> Answer {
     Query::read(request.uri().query(), &[])?;
-    // Only what this very answer brings along may run in it.
+    // The nonce allows only this response's own scripts and styles.
     let nonce = STANDARD.encode(rand::random::<[u8; 16]>());
     let policy = format!(
         "default-src 'none'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; connect-src 'self'; img-src data:; base-uri 'none'; \

@@ -1,11 +1,12 @@
-//! Keys and paths of documents in a URL. Keys are bytes, so the path is taken as it was sent, and not as text.
+//! Parses keys and document paths from URLs. Keys are arbitrary bytes, so they are percent-decoded from the raw path without
+//! requiring UTF-8.
 
 use super::problem::{Kind, Problem};
 use crate::limits::KEY_BYTES_MAX;
 use crate::vclock::Path;
 use bytes::Bytes;
 
-/// A key, and a path in it.
+/// A key and a document path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Place {
     pub(super) key: Bytes,
@@ -13,7 +14,7 @@ pub(super) struct Place {
     pub(super) path: Path,
 }
 
-/// The key that stands behind this beginning of a URL's path: all of it, slashes included.
+/// Parses everything after the prefix `beginning`, including slashes, as a key.
 pub(super) fn key_behind(beginning: &str, url_path: &str) -> Result<Bytes, Problem> {
     key(url_path.strip_prefix(beginning).unwrap_or_default())
 }
@@ -33,7 +34,7 @@ fn key(text: &str) -> Result<Bytes, Problem> {
     Ok(key.into())
 }
 
-/// What is wrong with the length of a key, if something is.
+/// Validates the length of a key.
 pub(super) fn check_key(key: &[u8]) -> Result<(), String> {
     match key.len() {
         0 => Err("the key is empty".to_string()),
@@ -53,7 +54,7 @@ fn name(text: &str) -> Result<String, Problem> {
     String::from_utf8(name).map_err(|_| Problem::new(Kind::BadPath, format!("the name {text:?} is not UTF-8")))
 }
 
-/// What a part of a URL stands for. The error says which code is none.
+/// Percent-decodes a URL component. The error names the invalid escape.
 pub(super) fn percent_decoded(text: &str) -> Result<Vec<u8>, String> {
     for (at, _) in text.match_indices('%') {
         let digits = text.as_bytes().get(at + 1..at + 3);
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_everything_behind_its_beginning_byte_for_byte() {
+    fn key_is_the_percent_decoded_remainder_of_the_path() {
         for (url, wanted) in [
             ("/kv/a", &b"a"[..]),
             ("/kv/a/b//c/", b"a/b//c/"),
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn each_further_segment_of_a_document_is_one_name() {
+    fn segments_after_the_key_are_member_names() {
         let place = |url: &str| document_place(url).map(|place| (place.key, place.path.to_text())).ok();
         let is = |key: &'static str, path: &str| Some((Bytes::from(key), path.to_string()));
         assert_eq!(place("/doc/ada"), is("ada", ""));

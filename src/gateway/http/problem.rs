@@ -1,4 +1,4 @@
-//! What went wrong, as RFC 9457 says it: one body for all errors, with what to do next.
+//! Error responses as RFC 9457 problem details, extended with a suggested next step.
 
 use super::read::json_response;
 use crate::message::{Failure, FailureKind};
@@ -7,7 +7,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
-/// What kind of thing went wrong.
+/// The problem type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     BadKey,
@@ -43,7 +43,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Its status, name, title, and what is to be done, if nothing better is known.
+    /// The status, type name, title and default next step.
     fn facts(self) -> (StatusCode, &'static str, &'static str, &'static str) {
         use Kind::*;
         match self {
@@ -200,7 +200,7 @@ impl Kind {
     }
 }
 
-/// A problem on its way to whoever asked.
+/// An error response.
 #[derive(Debug)]
 pub(super) struct Problem {
     kind: Kind,
@@ -214,13 +214,13 @@ impl Problem {
         Problem { kind, detail: detail.into(), next: None, headers: Vec::new() }
     }
 
-    /// Says what to do in this very case.
+    /// Overrides the default next step.
     pub(super) fn next(mut self, next: impl Into<String>) -> Problem {
         self.next = Some(next.into());
         self
     }
 
-    /// Says in which entry of a batch, counted from 1. Nothing of the batch was done.
+    /// Attributes the rejection of a whole batch to entry `number` (one-based).
     pub(super) fn in_entry(mut self, number: usize) -> Problem {
         self.detail = format!("entry {number}: {}; nothing of the batch was done", self.detail);
         self
@@ -235,7 +235,7 @@ impl Problem {
         self.with(RETRY_AFTER, seconds.into())
     }
 
-    /// The rest of the request is not read: nothing more can come on this connection.
+    /// Closes the connection, which cannot be reused if the rest of the request is unread.
     pub(super) fn closing(self) -> Problem {
         self.with(CONNECTION, HeaderValue::from_static("close"))
     }
@@ -244,7 +244,7 @@ impl Problem {
         self.kind.facts().0
     }
 
-    /// The body.
+    /// The response body.
     pub(super) fn said(&self) -> Said {
         let (status, name, title, next) = self.kind.facts();
         Said {
@@ -257,7 +257,7 @@ impl Problem {
     }
 }
 
-/// The body of a problem: the members of RFC 9457 in its order, and what to do next.
+/// A problem body: the RFC 9457 members, followed by the `next` extension.
 #[derive(Serialize, Debug)]
 pub(super) struct Said {
     #[serde(rename = "type")]
@@ -294,7 +294,7 @@ impl From<Failure> for Problem {
         };
         let problem = Problem::new(kind, failure.message);
         match problem.status() {
-            // The header counts in seconds.
+            // `Retry-After` is in seconds.
             StatusCode::SERVICE_UNAVAILABLE => problem.retry_after(failure.retry_after_ms.div_ceil(1_000).max(1)),
             _ => problem,
         }
@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hint_in_milliseconds_is_rounded_up_to_seconds() {
+    fn retry_after_is_rounded_up_to_seconds() {
         for (ms, seconds) in [(0, "1"), (50, "1"), (1_000, "1"), (1_001, "2")] {
             let failure = Failure { kind: FailureKind::Overloaded, message: "busy".into(), retry_after_ms: ms };
             let response = Problem::from(failure).into_response();

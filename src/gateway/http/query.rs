@@ -1,18 +1,18 @@
-//! What stands behind the question mark.
+//! Query string parsing.
 
 use super::place::percent_decoded;
 use super::problem::{Kind, Problem};
 use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
 use crate::message::Quorum;
 
-/// The query of a request: of each name that is known there, at most one value.
+/// A parsed query string without unknown or duplicate parameters.
 #[derive(Debug)]
 pub(super) struct Query {
     pairs: Vec<(String, Option<Vec<u8>>)>,
 }
 
 impl Query {
-    /// Reads a query in which these names may stand.
+    /// Parses a query string, accepting only the `known` parameters.
     pub(super) fn read(text: Option<&str>, known: &[&str]) -> Result<Query, Problem> {
         let mut pairs: Vec<(String, Option<Vec<u8>>)> = Vec::new();
         for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
@@ -33,12 +33,12 @@ impl Query {
         Ok(Query { pairs })
     }
 
-    /// A value byte for byte; empty if it is not given.
+    /// A parameter's decoded bytes; empty if absent.
     pub(super) fn bytes(&self, name: &str) -> Vec<u8> {
         self.find(name).and_then(|value| value.clone()).unwrap_or_default()
     }
 
-    /// R or W.
+    /// Parses R or W.
     pub(super) fn quorum(&self, name: &str) -> Result<Quorum, Problem> {
         let Some(text) = self.text(name) else { return Ok(Quorum::Default) };
         match (text.as_str(), digits(&text)) {
@@ -50,7 +50,7 @@ impl Query {
         }
     }
 
-    /// True if it is given, alone or as `true`.
+    /// Parses a boolean parameter. A name without a value is true.
     pub(super) fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.find(name) {
             None => Ok(false),
@@ -63,17 +63,17 @@ impl Query {
         }
     }
 
-    /// How long a value lives, given in seconds, in milliseconds; 0 for ever.
+    /// The `ttl` parameter, converted from seconds to milliseconds; 0 for no expiry.
     pub(super) fn ttl_ms(&self) -> Result<u64, Problem> {
         Ok(self.number("ttl", 1, TTL_MS_MAX / 1_000, "a number of seconds")?.map_or(0, |seconds| seconds * 1_000))
     }
 
-    /// Milliseconds until the caller gives up; 0 for the default.
+    /// The request timeout in milliseconds; 0 for the default.
     pub(super) fn deadline_ms(&self) -> Result<u32, Problem> {
         Ok(self.number("deadline", 1, REQUEST_DEADLINE_MS_MAX, "a number of milliseconds")?.unwrap_or(0) as u32)
     }
 
-    /// A number between these two.
+    /// Parses an integer in `least..=most`.
     pub(super) fn number(&self, name: &str, least: u64, most: u64, what: &str) -> Result<Option<u64>, Problem> {
         let Some(text) = self.text(name) else { return Ok(None) };
         match digits(&text) {
@@ -95,12 +95,12 @@ impl Query {
     }
 }
 
-/// Digits and nothing else: no sign, no spaces.
+/// Parses decimal digits, rejecting signs and spaces.
 fn digits(text: &str) -> Option<u64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
 }
 
-/// In a query a plus sign is a space, as forms write it.
+/// Percent-decodes with `+` as a space, as in form encoding.
 fn decoded(text: &str) -> Result<Vec<u8>, Problem> {
     percent_decoded(&text.replace('+', " ")).map_err(wrong)
 }
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_is_read() {
+    fn parameters_are_parsed_or_defaulted() {
         let read = query("r=all&lww&ttl=60&deadline=500&prefix=a%2Fb+%FF").unwrap();
         assert_eq!(read.quorum("r").unwrap(), Quorum::All);
         assert!(read.flag("lww").unwrap());
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_knows_or_what_stands_twice_or_is_no_code_is_refused() {
+    fn unknown_duplicate_and_malformed_parameters_are_rejected() {
         for wrong in ["x=1", "w=2", "r=1&r=2", "prefix=%", "%zz=1", "R=1"] {
             assert!(query(wrong).is_err(), "{wrong}");
         }

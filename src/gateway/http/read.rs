@@ -1,4 +1,4 @@
-//! Answering with what lies at a key, or at a path of it.
+//! Read handling shared by `/kv` and `/doc`.
 
 use super::conditional::{Verdict, Wanted, etag, judge, unsatisfied, wanted_part};
 use super::context::{context_in, put_context};
@@ -17,21 +17,21 @@ use axum::response::Response;
 use bytes::Bytes;
 use serde::Serialize;
 
-/// How many siblings last-writer-wins has hidden.
+/// Number of siblings hidden by last-writer-wins.
 const HIDDEN: HeaderName = HeaderName::from_static("henge-hidden");
-/// How many of those who answered only stood in, so that newer versions may exist.
+/// Number of fallback nodes among the responders. If present, newer versions may exist.
 const STOOD_IN: HeaderName = HeaderName::from_static("henge-stood-in");
 
-/// What of a key is asked for.
+/// The target of a read.
 pub(super) struct Wants {
     pub(super) key: Bytes,
     /// The path in the client's syntax; empty for the whole key.
     pub(super) path: String,
-    /// True: only a document will do.
+    /// True if raw byte values must be rejected.
     pub(super) document: bool,
 }
 
-/// Reads, and answers.
+/// Performs a read and builds the response.
 pub(super) async fn read(serving: &Serving, wants: Wants, method: &Method, query: Option<&str>, headers: &HeaderMap) -> Answer {
     let query = Query::read(query, &["r", "lww", "deadline"])?;
     let lww = query.flag("lww")?;
@@ -84,7 +84,7 @@ fn answer_value(value: Value, etag: &str, method: &Method, headers: &HeaderMap) 
     let (content_type, bytes) = represent(value);
     let length = bytes.len();
     let verdict = judge(headers, Some(etag));
-    // A range is of a GET alone; a HEAD tells of the whole.
+    // `Range` applies only to GET; HEAD describes the whole value.
     let wanted = if *method == Method::GET { wanted_part(headers, etag, length) } else { Wanted::Whole };
     let (status, body) = match (verdict, &wanted) {
         (Verdict::Failed, _) => {
@@ -102,7 +102,7 @@ fn answer_value(value: Value, etag: &str, method: &Method, headers: &HeaderMap) 
     if status != StatusCode::NOT_MODIFIED {
         out.insert(CONTENT_TYPE, content_type);
         out.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-        // Whatever somebody has stored, a browser that shows it must not run it as if it were this peer's own page.
+        // Stored content is untrusted: browsers must not execute it in this peer's origin.
         out.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("default-src 'none'; sandbox"));
     }
     if let (Verdict::Whole, Wanted::Part(part)) = (verdict, wanted) {
@@ -111,7 +111,7 @@ fn answer_value(value: Value, etag: &str, method: &Method, headers: &HeaderMap) 
     Ok(response)
 }
 
-/// Several versions that nobody has reconciled yet.
+/// The response body for unresolved siblings.
 #[derive(Serialize)]
 struct Siblings {
     value: Option<ValueShown>,
@@ -126,14 +126,14 @@ fn answer_siblings(value: Option<&Value>, conflicts: Vec<ConflictShown>) -> Resp
     json_response(StatusCode::MULTIPLE_CHOICES, &siblings)
 }
 
-/// Our own text as a header: it has no line ends.
+/// Converts server-generated text, which has no line breaks, to a header value.
 pub(super) fn text_value(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static("?"))
 }
 
-/// An answer in JSON, with a line end, so that a terminal stays tidy.
+/// A JSON response with a trailing newline for terminal output.
 pub(super) fn json_response(status: StatusCode, body: &impl Serialize) -> Response {
-    // Maps with text as names, numbers and texts: there is nothing in it that JSON cannot say.
+    // Cannot fail: the body holds only string-keyed maps, numbers and strings.
     let mut text = serde_json::to_vec(body).expect("what we answer can be written as JSON");
     text.push(b'\n');
     let mut response = Response::new(Body::from(text));

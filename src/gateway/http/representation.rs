@@ -1,4 +1,4 @@
-//! Which content type a value has: the one place where bodies and values meet.
+//! Content types and conversion between HTTP bodies and stored values.
 
 use super::problem::{Kind, Problem};
 use super::read::text_value;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 const PATCH_TYPES: [&str; 2] = ["application/merge-patch+json", "application/json"];
 
-/// The value that a PUT with these headers stores: a document if it says that it is JSON, else bytes, with the type that it says they are of.
+/// The value that a PUT stores: a document if the content type is JSON, otherwise bytes with their declared type.
 pub(super) fn body_of(headers: &HeaderMap, bytes: Bytes) -> Result<Body, Problem> {
     Body::of_type(content_type(headers)?, bytes).map_err(|error| bad_type(format!("Content-Type: {error}")))
 }
@@ -29,14 +29,14 @@ fn bad_type(detail: String) -> Problem {
     Problem::new(Kind::BadHeader, detail).next("send one Content-Type such as image/png, or none for bytes of no type")
 }
 
-/// The content type and the bytes with which a value is answered.
+/// The response content type and body for a value.
 pub(super) fn represent(value: Value) -> (HeaderValue, Bytes) {
     let json = HeaderValue::from_static("application/json");
     match value {
         Value::Json(text) | Value::Counter(text) => (json, text),
         Value::Set(_) => (json, serde_json::to_vec(&ValueShown::new(&value)).expect("names are JSON").into()),
         Value::Bytes(bytes) => (opaque(), bytes),
-        // What no header could say is never stored.
+        // Stored content types are always valid header values.
         Value::Typed(typed) => (HeaderValue::from_str(typed.content_type()).unwrap_or(opaque()), typed.bytes()),
     }
 }
@@ -45,8 +45,8 @@ fn opaque() -> HeaderValue {
     HeaderValue::from_static("application/octet-stream")
 }
 
-/// The body has to be one of these, as it says itself. It may be left unsaid nowhere: what a browser sends across sites without
-/// asking first is never JSON, so that no page can write here.
+/// Requires an explicit `Content-Type` from `types`. This prevents cross-site writes, because browsers never send a JSON type
+/// across origins without a preflight.
 pub(super) fn require_type(headers: &HeaderMap, types: &[&str]) -> Result<(), Problem> {
     let media_type = content_type(headers)?.split(';').next().unwrap_or_default().trim();
     if types.iter().any(|accepted| media_type.eq_ignore_ascii_case(accepted)) {
@@ -70,7 +70,7 @@ pub(super) fn accept_patch() -> (HeaderName, HeaderValue) {
     (HeaderName::from_static("accept-patch"), text_value(&PATCH_TYPES.join(", ")))
 }
 
-/// What is written is a whole value, as it is: neither a part of one, nor packed in a way that nobody would remember.
+/// Rejects partial and encoded bodies: values are written whole, and content codings are not stored.
 pub(super) fn require_whole(headers: &HeaderMap) -> Result<(), Problem> {
     if headers.contains_key(CONTENT_RANGE) {
         return Err(

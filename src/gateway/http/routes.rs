@@ -1,4 +1,4 @@
-//! Which function answers which path, and who is let in at all.
+//! Routing and access control.
 
 use super::conditional::{apply_if_untagged, judge};
 use super::host::{AllowedHost, check_host, host_of};
@@ -15,13 +15,13 @@ use axum::routing::{MethodRouter, get, post};
 use hyper::body::Incoming;
 use tower_service::Service;
 
-/// What a function answers.
+/// The result of a handler.
 pub(super) type Answer = Result<Response, Problem>;
 
-/// Paths for which no token is asked: they tell nothing of what is stored.
+/// Paths that need no token, because they expose no stored data.
 const OPEN: [&str; 3] = ["/healthz", "/readyz", "/"];
 
-/// All that is served.
+/// The router and its access checks.
 pub(super) struct Site {
     router: Router,
     serving: Serving,
@@ -55,7 +55,7 @@ impl Site {
         Site { router, serving, allowed_hosts }
     }
 
-    /// Answers a request. `is_loopback`: it came in at an address that only this machine has.
+    /// Handles a request. `is_loopback` is true if it arrived on a loopback address.
     pub(super) fn answer(&self, request: Request<Incoming>, is_loopback: bool) -> impl Future<Output = Response> + use<> {
         let admitted = self.admit(&request, is_loopback);
         let mut router = self.router.clone();
@@ -68,7 +68,7 @@ impl Site {
                 Err(problem) => problem.into_response(),
             };
             if let Some(verdict) = verdict {
-                // Caches may reuse a response without this header for as long as they see fit.
+                // Without this header, caches may reuse a response heuristically.
                 response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
                 response = apply_if_untagged(verdict, response);
             }
@@ -121,7 +121,7 @@ async fn no_such_place(request: Request) -> Response {
     Problem::new(Kind::NoSuchPlace, format!("nothing is served at {}", request.uri().path())).into_response()
 }
 
-/// The header Allow is added by the router.
+/// The router adds the `Allow` header.
 async fn method_not_allowed(request: Request) -> Response {
     match *request.method() {
         Method::OPTIONS if request.uri().path().starts_with("/doc/") => (StatusCode::NO_CONTENT, [accept_patch()]).into_response(),

@@ -1,4 +1,4 @@
-//! What all who answer requests share.
+//! State shared by all HTTP handlers.
 
 use super::problem::{Kind, Problem};
 use crate::gateway::Token;
@@ -8,12 +8,12 @@ use crate::server::Door;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The way to the coordinator, and what is bounded for all connections together.
+/// The handle to the coordinator, and limits shared by all connections.
 #[derive(Clone, Debug)]
 pub(super) struct Serving {
     door: Door,
     token: Option<Token>,
-    /// Room for bodies, in steps.
+    /// Memory budget for request bodies, in units of `HTTP_BODY_BYTES_STEP`.
     room: Arc<Semaphore>,
 }
 
@@ -23,7 +23,7 @@ impl Serving {
         Serving { door, token, room: Arc::new(Semaphore::new(steps)) }
     }
 
-    /// Asks the peer. A failure is a problem.
+    /// Sends a request to the peer, converting a failure into a `Problem`.
     pub(super) async fn ask(&self, request: Request) -> Result<Reply, Problem> {
         match self.door.ask(request).await {
             Reply::Failed(failure) => Err(Problem::from(failure)),
@@ -31,12 +31,12 @@ impl Serving {
         }
     }
 
-    /// All figures of the peer, as text.
+    /// The peer's metrics in text format.
     pub(super) async fn figures(&self) -> Option<String> {
         self.door.figures().await
     }
 
-    /// Room for one step more of a body, as long as the permit is kept; a problem if there is none.
+    /// Reserves `HTTP_BODY_BYTES_STEP` bytes until the permit is dropped. Fails with `Overloaded` if the budget is exhausted.
     pub(super) fn room_for_step(&self) -> Result<OwnedSemaphorePermit, Problem> {
         self.room.clone().try_acquire_owned().map_err(|_| {
             Problem::new(Kind::Overloaded, "too many large bodies are under way at this peer; nothing was done").retry_after(1)
@@ -47,7 +47,7 @@ impl Serving {
         self.token.as_ref()
     }
 
-    /// True once the peer has been asked to stop.
+    /// True once shutdown has begun.
     pub(super) async fn is_stopping(&self) -> bool {
         tokio::select! {
             biased;
@@ -57,7 +57,7 @@ impl Serving {
     }
 }
 
-/// The answer to something that was not asked: a bug of ours.
+/// The internal error for a response of the wrong type, which indicates a bug.
 pub(super) fn unexpected() -> Problem {
     Problem::new(Kind::Internal, "the coordinator gave an answer of another kind")
 }

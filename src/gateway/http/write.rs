@@ -1,4 +1,4 @@
-//! What writes have in common: how they are asked for, and what is said of them.
+//! Options and responses shared by all writes.
 
 use super::conditional::refuse_conditions;
 use super::context::{context_in, put_context};
@@ -13,24 +13,24 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 
-/// How a write is to be done.
+/// Write options from the query string and headers.
 pub(super) struct Terms {
     pub(super) context: Bytes,
     pub(super) w: Quorum,
     pub(super) ttl_ms: u64,
     pub(super) strict: bool,
     pub(super) deadline_ms: u32,
-    /// The receipt is wanted as the answer.
+    /// True if the response should contain the write receipt.
     receipt: bool,
 }
 
 impl Terms {
-    /// Of a write of something, which may live for a while.
+    /// Parses the options of a put or patch, which may have a TTL.
     pub(super) fn of_value(query: Option<&str>, headers: &HeaderMap) -> Result<Terms, super::problem::Problem> {
         Terms::read(Query::read(query, &["w", "ttl", "strict", "receipt", "deadline"])?, headers)
     }
 
-    /// Of a removal.
+    /// Parses the options of a delete.
     pub(super) fn of_removal(query: Option<&str>, headers: &HeaderMap) -> Result<Terms, super::problem::Problem> {
         Terms::read(Query::read(query, &["w", "strict", "receipt", "deadline"])?, headers)
     }
@@ -48,11 +48,11 @@ impl Terms {
     }
 }
 
-/// Writes, and answers with this status; with the receipt, if it is wanted.
+/// Performs a write and responds with `status` and, if requested, the receipt.
 pub(super) async fn write(serving: &Serving, key: &[u8], wants_receipt: &Terms, write: Asked, status: StatusCode) -> Answer {
     let Reply::Written(receipt) = serving.ask(write).await? else { return Err(unexpected()) };
     let mut response: Response = if wants_receipt.receipt {
-        // The names are a courtesy: without them the ids will do.
+        // Member names are best-effort; fall back to ids.
         let names = match serving.ask(Asked::Ring).await {
             Ok(Reply::Ring(table)) => Names::of(&table),
             _ => Names::default(),

@@ -1,4 +1,4 @@
-//! Answers as JSON: the shapes that `--json` prints and that the HTTP door serves.
+//! JSON representations shared by `--json` and the HTTP frontend.
 
 mod receipt;
 mod ring;

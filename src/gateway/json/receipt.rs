@@ -1,4 +1,4 @@
-//! What became of a write.
+//! Write receipts as JSON.
 
 use super::{KeyShown, sync_text};
 use crate::message::{Ack, Receipt, RingTable, StoodIn};
@@ -7,23 +7,23 @@ use crate::vclock::Sealed;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// What people call the members.
+/// Member names by id.
 #[derive(Clone, Default, Debug)]
 pub struct Names(BTreeMap<MemberId, String>);
 
 impl Names {
-    /// Those of a ring.
+    /// Collects the names of a ring's members.
     pub fn of(table: &RingTable) -> Names {
         Names(table.members.iter().map(|founder| (founder.member, founder.name.clone())).collect())
     }
 
-    /// A member's name; the beginning of its id if it has none here.
+    /// A member's name, or its abbreviated id if unknown.
     pub fn get(&self, member: MemberId) -> String {
         self.0.get(&member).cloned().unwrap_or_else(|| format!("{member:?}"))
     }
 }
 
-/// The receipt of a write of this key.
+/// Renders the receipt for a write to `key`.
 pub fn receipt_json(key: &[u8], receipt: &Receipt, names: &Names) -> serde_json::Value {
     let ack = |ack: &Ack| json!({ "name": names.get(ack.member), "member": ack.member.to_string(), "sync": sync_text(ack.sync) });
     let stood_in = |stood_in: &StoodIn| {

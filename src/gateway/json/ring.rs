@@ -1,10 +1,10 @@
-//! The members, their shares, and who owns what.
+//! Members and partition ownership as JSON.
 
 use crate::message::RingTable;
 use crate::ring::Founder;
 use serde_json::json;
 
-/// A member as it was formed.
+/// Renders a member as recorded at bootstrap.
 pub fn founder_json(founder: &Founder) -> serde_json::Value {
     json!({
         "name": founder.name, "address": founder.address, "member": founder.member.to_string(),
@@ -12,7 +12,7 @@ pub fn founder_json(founder: &Founder) -> serde_json::Value {
     })
 }
 
-/// For each member the partitions that it owns, and those of which it is the first owner.
+/// For each member, the number of partitions it owns and the number for which it is the first owner.
 pub fn shares(table: &RingTable) -> Vec<(usize, usize)> {
     let mut shares = vec![(0, 0); table.members.len()];
     for owners in &table.owners {
@@ -26,7 +26,7 @@ pub fn shares(table: &RingTable) -> Vec<(usize, usize)> {
     shares
 }
 
-/// The members with their shares, as people count: peer-2 before peer-10.
+/// Renders the members and their partition counts in natural order: peer-2 before peer-10.
 pub fn member_lines(table: &RingTable) -> Vec<serde_json::Value> {
     let mut shares: Vec<_> = table.members.iter().zip(shares(table)).collect();
     shares.sort_by(|(a, _), (b, _)| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));

@@ -1,11 +1,11 @@
-//! How a peer is.
+//! Peer status as JSON.
 
 use crate::message::{ComparisonStatus, DebtStatus, LinkStatus, Status, SyncMode, ViewState};
 use crate::ring::MemberId;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// What is believed of a member, in a word.
+/// The name of a gossip state.
 pub fn state_text(state: ViewState) -> &'static str {
     match state {
         ViewState::Alive => "alive",
@@ -14,7 +14,7 @@ pub fn state_text(state: ViewState) -> &'static str {
     }
 }
 
-/// How a log is synced, as the flag says it.
+/// A WAL sync mode in the syntax of `--sync`.
 pub fn sync_text(sync: SyncMode) -> String {
     match sync {
         SyncMode::Always => "always".to_string(),
@@ -23,7 +23,7 @@ pub fn sync_text(sync: SyncMode) -> String {
     }
 }
 
-/// How the peer is that people call so, and reach there.
+/// Renders a peer's status under the given name and address.
 pub fn status_json(name: &str, address: &str, status: &Status) -> serde_json::Value {
     let Status { member, links, comparisons, gossip } = status;
     let views: BTreeMap<MemberId, _> = gossip.others.iter().map(|view| (view.member, view)).collect();

@@ -1,4 +1,4 @@
-//! Keys and values inside a JSON answer.
+//! Keys and values in JSON responses.
 
 use crate::message::{Conflict, Value};
 use base64::Engine;
@@ -10,17 +10,17 @@ use serde_json::value::RawValue;
 #[derive(Serialize, Clone, PartialEq, Eq, Debug)]
 #[serde(untagged)]
 pub enum KeyShown {
-    /// Text.
+    /// A UTF-8 key.
     Text(String),
-    /// Anything else.
+    /// A binary key.
     Bytes {
-        /// With padding (RFC 4648, section 4).
+        /// Padded base64 (RFC 4648, section 4).
         base64: String,
     },
 }
 
 impl KeyShown {
-    /// The key to be shown.
+    /// Chooses the JSON representation of a key.
     pub fn new(key: &[u8]) -> KeyShown {
         match std::str::from_utf8(key) {
             Ok(text) => KeyShown::Text(text.to_string()),
@@ -29,35 +29,35 @@ impl KeyShown {
     }
 }
 
-/// A value: a document is itself, to the last digit of its numbers; bytes are `{"text": …}` if they are UTF-8, else `{"base64": …}`; beside it
-/// stands their `content_type` if they have one.
+/// A value in JSON. Documents are embedded verbatim, preserving number precision. Bytes become `{"text": …}` if they are UTF-8 and
+/// `{"base64": …}` otherwise, plus any `content_type`.
 #[derive(Serialize, Clone, Debug)]
 #[serde(untagged)]
 pub enum ValueShown {
-    /// JSON.
+    /// A document or counter.
     Json(Box<RawValue>),
     /// The members of a set.
     Set(Vec<KeyShown>),
-    /// Bytes that are UTF-8.
+    /// UTF-8 data.
     Text {
-        /// Their content type.
+        /// The stored content type, if any.
         #[serde(skip_serializing_if = "Option::is_none")]
         content_type: Option<String>,
-        /// Their text.
+        /// The decoded text.
         text: String,
     },
-    /// Other bytes.
+    /// Binary data.
     Bytes {
-        /// Their content type.
+        /// The stored content type, if any.
         #[serde(skip_serializing_if = "Option::is_none")]
         content_type: Option<String>,
-        /// With padding (RFC 4648, section 4).
+        /// Padded base64 (RFC 4648, section 4).
         base64: String,
     },
 }
 
 impl ValueShown {
-    /// The value to be shown.
+    /// Chooses the JSON representation of a value.
     pub fn new(value: &Value) -> ValueShown {
         match value {
             Value::Set(members) => ValueShown::Set(members.iter().map(|member| KeyShown::new(&member)).collect()),
@@ -78,7 +78,7 @@ impl ValueShown {
     }
 }
 
-/// What is in conflict at a path.
+/// The siblings at one path.
 #[derive(Serialize, Clone, Debug)]
 pub struct ConflictShown {
     /// The path in the client's syntax; empty for the whole value.
@@ -88,7 +88,7 @@ pub struct ConflictShown {
 }
 
 impl ConflictShown {
-    /// All of these.
+    /// Converts a list of conflicts.
     pub fn all(conflicts: &[Conflict]) -> Vec<ConflictShown> {
         let shown = |conflict: &Conflict| ConflictShown {
             path: conflict.path.clone(),
@@ -104,7 +104,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn a_document_is_itself_and_bytes_are_told_apart_from_it() {
+    fn documents_are_verbatim_and_bytes_are_wrapped() {
         let shown = |value: Value| serde_json::to_string(&ValueShown::new(&value)).unwrap();
         let json = r#"{"$serde_json::private::Number":"1","n":1.0,"e":1e400}"#;
         assert_eq!(shown(Value::Json(Bytes::from_static(json.as_bytes()))), json);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_its_text_if_it_has_one() {
+    fn keys_are_text_if_utf8_and_base64_otherwise() {
         let shown = |key: &[u8]| serde_json::to_string(&KeyShown::new(key)).unwrap();
         assert_eq!(shown("käse".as_bytes()), r#""käse""#);
         assert_eq!(shown(b"\xff"), r#"{"base64":"/w=="}"#);

@@ -1,4 +1,4 @@
-//! Why a read of a key says what it says.
+//! Read explanations (`henge why`, `/why`) as JSON.
 
 use super::KeyShown;
 use crate::message::{Explained, Fate, Says};
@@ -6,7 +6,7 @@ use crate::ring::MemberId;
 use crate::vclock::Dot;
 use serde_json::json;
 
-/// Why a read of a key says what it says.
+/// Renders a key's replicas and versions, and the result for each read quorum.
 pub fn why_json(explained: &Explained) -> serde_json::Value {
     let all = |members: &[MemberId]| members.iter().map(|member| name_text(explained, *member)).collect::<Vec<_>>();
     let replicas = explained.replicas.iter().map(|replica| {
@@ -53,20 +53,20 @@ pub fn why_json(explained: &Explained) -> serde_json::Value {
     })
 }
 
-/// What people call a member; the beginning of its id if the answer does not say.
+/// A member's name, or its abbreviated id if the response does not list it.
 pub fn name_text(explained: &Explained, member: MemberId) -> String {
     let known = explained.replicas.iter().find(|replica| replica.member == member);
     known.map_or_else(|| member.to_string().chars().take(8).collect(), |replica| replica.name.clone())
 }
 
-/// `peer-2:1763725000.7`: the author, its start, and the count of the dot in it.
+/// Formats a dot as `peer-2:1763725000.7`: author, generation, and sequence number within that generation.
 pub fn dot_text(explained: &Explained, dot: Dot) -> String {
     let author = explained.versions.iter().find(|version| version.dot == dot).and_then(|version| version.author);
     let author = author.map_or_else(|| format!("{:08x}", dot.actor.0 >> 32), |author| name_text(explained, author));
     format!("{author}:{}.{}", dot.start().0, dot.counter - dot.start().base())
 }
 
-/// What the bytes of a version are, in words.
+/// A human-readable name for a version's kind.
 pub fn kind_text(kind: u8) -> &'static str {
     ["bytes", "a scalar", "an array", "an empty object", "an amount", "an element", "a term", "typed bytes"]
         .get(usize::from(kind))

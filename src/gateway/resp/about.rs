@@ -1,4 +1,4 @@
-//! What clients ask about the server when they begin: INFO, COMMAND, CONFIG, TIME.
+//! Server information commands, which clients often send on connect: INFO, COMMAND, CONFIG, TIME.
 
 use super::answer::Answer;
 use super::ask::work;
@@ -169,7 +169,7 @@ fn found(name: &Bytes) -> Option<&'static Command> {
     command::find(name).filter(|command| command.is_supported())
 }
 
-/// As Redis 7 describes a command, without categories, tips and key specifications.
+/// Describes a command in Redis 7 format, without categories, tips or key specifications.
 fn described(command: &'static Command) -> Answer {
     let (first, last, step) = command.key_places();
     let flags = command.flags().iter().map(|flag| Answer::Simple(flag)).collect();

@@ -1,9 +1,9 @@
-//! Answers, and their bytes in RESP 2 and RESP 3.
+//! Responses and their encoding in RESP 2 and RESP 3.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use std::borrow::Cow;
 
-/// Which protocol a client speaks: 2, until it says `HELLO 3`.
+/// A connection's protocol version: 2 until the client sends `HELLO 3`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Protocol {
     /// RESP 2.
@@ -13,51 +13,49 @@ pub(super) enum Protocol {
     Three,
 }
 
-/// The answer to a command.
+/// The response to a command.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Answer {
-    /// A word that says that it is done.
+    /// A simple string.
     Simple(&'static str),
-    /// An error: its code in capitals, a space, and what a person can read.
+    /// An upper-case error code, a space and a message.
     Error(Cow<'static, str>),
-    /// A number.
+    /// An integer.
     Integer(i64),
-    /// Bytes.
+    /// A bulk string.
     Bulk(Bytes),
-    /// Text of several lines for people.
+    /// A verbatim string for multi-line text; a bulk string in RESP 2.
     Text(String),
-    /// Nothing is there.
+    /// A missing value.
     Null,
-    /// Answers in a row.
+    /// An array.
     Array(Vec<Answer>),
-    /// Names and what they stand for, in this order; a plain row in RESP 2.
+    /// An ordered map; a flat array in RESP 2.
     Map(Vec<(Answer, Answer)>),
-    /// Members of a set; a plain row in RESP 2.
+    /// A set; an array in RESP 2.
     Set(Vec<Answer>),
 }
 
 impl Answer {
-    /// Done.
     pub(super) const OK: Answer = Answer::Simple("OK");
 
-    /// Bytes that are a text of the program.
+    /// A bulk string from a literal.
     pub(super) fn bulk(text: &'static str) -> Answer {
         Answer::Bulk(Bytes::from_static(text.as_bytes()))
     }
 
-    /// A count. No count comes near the greatest number that can be told.
+    /// An integer from a count. Real counts never approach `i64::MAX`.
     pub(super) fn count(count: usize) -> Answer {
         Answer::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    /// An error.
     pub(super) fn error(text: impl Into<Cow<'static, str>>) -> Answer {
         Answer::Error(text.into())
     }
 
-    /// About how many bytes it takes.
+    /// Approximate encoded size in bytes.
     pub(super) fn bytes(&self) -> usize {
-        /// What stands around each of them.
+        /// Framing overhead per element.
         const FRAME: usize = 16;
         FRAME
             + match self {
@@ -70,7 +68,7 @@ impl Answer {
             }
     }
 
-    /// Appends the answer as the client understands it.
+    /// Encodes the response in the given protocol version.
     pub(super) fn write(&self, protocol: Protocol, out: &mut BytesMut) {
         match self {
             Answer::Simple(text) => put_line(out, b'+', text.as_bytes()),
@@ -108,7 +106,7 @@ fn put_line(out: &mut BytesMut, mark: u8, text: &[u8]) {
     out.put_slice(b"\r\n");
 }
 
-/// A line end within an error would end it, and what follows would be taken for an answer.
+/// Replaces control characters: text after a line break would be parsed as another response.
 fn put_error(out: &mut BytesMut, text: &str) {
     out.put_u8(b'-');
     out.extend(text.bytes().map(|byte| if byte.is_ascii_control() { b' ' } else { byte }));
@@ -158,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_answer_is_written_as_its_protocol_has_it() {
+    fn every_response_type_encodes_in_resp2_and_resp3() {
         let pair = vec![(Answer::bulk("a"), Answer::Integer(1))];
         for (answer, two, three) in [
             (Answer::OK, "+OK\r\n", "+OK\r\n"),
@@ -178,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_written_with_all_their_digits_and_no_more() {
+    fn integers_encode_exactly() {
         let tens = (0..19).map(|exponent| 10_i64.pow(exponent)).flat_map(|ten| [ten - 1, ten, ten + 1]);
         for number in tens.flat_map(|number| [number, -number]).chain([0, i64::MIN, i64::MAX]) {
             assert_eq!(written(&Answer::Integer(number), Protocol::Two), format!(":{number}\r\n"));

@@ -1,4 +1,4 @@
-//! Asking the coordinator, and saying in the words of Redis what it answered.
+//! Sends requests to the coordinator and translates its responses to RESP.
 
 use super::answer::Answer;
 use super::framing::Words;
@@ -13,10 +13,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
 
-/// How a command that asks the store is begun.
+/// The handler of an asynchronous command.
 pub(super) type Begin = fn(Rc<Gate>, Words) -> Work;
 
-/// A command at work; an error of it is its answer.
+/// Boxes a command's future, turning its error into the response.
 pub(super) fn work(outcome: impl Future<Output = Outcome> + 'static) -> Work {
     Box::pin(async move { outcome.await.unwrap_or_else(|error| error) })
 }
@@ -34,7 +34,7 @@ pub(super) fn read_request(key: &Bytes) -> Request {
     })
 }
 
-/// What a key holds; none if nothing. Of siblings the newest is shown, and the others are counted.
+/// Reads a key; `None` if it is missing. Returns the newest sibling and counts the others as hidden.
 pub(super) async fn get(gate: &Gate, key: &Bytes) -> Result<Option<Found>, Answer> {
     match gate.ask(read_request(key)).await {
         Reply::Found(found) => {
@@ -46,7 +46,7 @@ pub(super) async fn get(gate: &Gate, key: &Bytes) -> Result<Option<Found>, Answe
     }
 }
 
-/// Has something written, and waits for it.
+/// Performs a write and waits for its receipt.
 pub(super) async fn written(gate: &Gate, request: Request) -> Result<Receipt, Answer> {
     match gate.ask(request).await {
         Reply::Written(receipt) => Ok(receipt),
@@ -54,7 +54,7 @@ pub(super) async fn written(gate: &Gate, request: Request) -> Result<Receipt, An
     }
 }
 
-/// What is found as a string: bytes as they are, whatever their content type, a document as its JSON text, a counter in digits.
+/// Converts a value to a Redis string: bytes verbatim regardless of content type, a document as JSON, a counter in decimal.
 pub(super) fn text(found: Found) -> Result<Bytes, Answer> {
     match found.value {
         Some(Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes)) => Ok(bytes),
@@ -66,26 +66,25 @@ pub(super) fn text(found: Found) -> Result<Bytes, Answer> {
     }
 }
 
-/// The error of Redis for a command on a key that holds something else.
 pub(super) fn wrong_type() -> Answer {
     Answer::error("WRONGTYPE Operation against a key holding the wrong kind of value")
 }
 
-/// What a key holds as a string; none if nothing.
+/// Reads a key as a string; `None` if it is missing.
 pub(super) async fn get_text(gate: &Gate, key: &Bytes) -> Result<Option<Bytes>, Answer> {
     get(gate, key).await?.map(text).transpose()
 }
 
-/// The error for a reply that is none of those that were hoped for.
+/// Converts a failure or unexpected response to a RESP error.
 pub(super) fn error(reply: Reply) -> Answer {
     match reply {
         Reply::Failed(failure) => failed(&failure),
-        // The peer that a request was handed on to can answer anything.
+        // For a forwarded request, the remote peer may return any response type.
         _ => Answer::error("UNKNOWN the coordinator gave an answer of another kind; check that all peers run the same version"),
     }
 }
 
-/// A failure in the words of Redis: clients know some of these codes, and all show the text.
+/// Maps a failure to a Redis-style error. Clients recognize some of these codes and display the message for all.
 pub(super) fn failed(failure: &Failure) -> Answer {
     let code = match failure.kind {
         FailureKind::BadRequest | FailureKind::TooLarge | FailureKind::BadContext | FailureKind::TooManySiblings => "ERR",
@@ -103,7 +102,8 @@ pub(super) fn failed(failure: &Failure) -> Answer {
     Answer::error(format!("{code} {}{again}", failure.message))
 }
 
-/// Does all of it, so much at a time as one connection may; hands each result with its number to `take`, as they come. False from `take` ends it.
+/// Runs up to `RESP_KEYS_AT_ONCE` futures concurrently and passes each index and result to `take` in completion order. Stops if
+/// `take` returns false.
 pub(super) async fn each<F: Future>(works: impl Iterator<Item = F>, mut take: impl FnMut(usize, F::Output) -> bool) {
     let mut works = works.enumerate();
     let mut running: Vec<(usize, Pin<Box<F>>)> = Vec::new();
@@ -138,7 +138,7 @@ mod tests {
     use std::cell::Cell;
 
     #[tokio::test]
-    async fn many_are_done_some_at_a_time_and_none_is_left_out() {
+    async fn each_runs_all_futures_with_bounded_concurrency() {
         let (running, most) = (Cell::new(0), Cell::new(0));
         let works = (0..1_000).map(|number| {
             let (running, most) = (&running, &most);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_has_enough_ends_it() {
+    async fn each_stops_when_the_callback_returns_false() {
         let mut taken = 0;
         each((0..1_000).map(std::future::ready), |_, _| {
             taken += 1;
@@ -175,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_to_something_else_is_an_error() {
+    fn unexpected_response_type_is_an_error() {
         let Answer::Error(text) = error(Reply::Formed) else { panic!("no error") };
         assert!(text.starts_with("UNKNOWN ") && text.ends_with("the same version"), "{text}");
     }
 
     #[test]
-    fn every_failure_has_a_code_and_says_when_to_try_again() {
+    fn failures_map_to_error_codes_with_retry_delay() {
         use FailureKind::*;
         for (kind, code) in [
             (BadRequest, "ERR"),

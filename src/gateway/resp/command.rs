@@ -1,4 +1,4 @@
-//! All commands by name: what each takes, which keys it touches, who does it; and those that are refused, with the reason.
+//! Command metadata, lookup and dispatch.
 
 use super::answer::{Answer, Protocol};
 use super::ask::Begin;
@@ -9,64 +9,64 @@ use super::session::{Outcome, Session};
 use super::table::COMMANDS;
 use std::rc::Rc;
 
-/// A command that Redis has.
+/// A Redis command, supported or not.
 pub(super) struct Command {
-    /// Its name, in small letters.
+    /// Lower-case name.
     pub(super) name: &'static str,
-    /// How many words it has, its name counted; below 0: so many at least.
+    /// Argument count, including the name. A negative value `-n` means at least `n`.
     pub(super) arity: i64,
-    /// What it is for.
+    /// Description for `COMMAND DOCS`.
     pub(super) summary: &'static str,
-    /// Which of its words are keys.
+    /// Key positions.
     pub(super) keys: Keys,
-    /// Who does it.
+    /// The handler.
     pub(super) does: Does,
 }
 
-/// Which words of a command are keys.
+/// The arguments of a command that are keys.
 #[derive(Clone, Copy)]
 pub(super) enum Keys {
-    /// None of them.
+    /// No keys.
     None,
-    /// The first behind the name.
+    /// The first argument after the name.
     First,
-    /// All behind the name.
+    /// All arguments after the name.
     All,
-    /// Every second one: values stand between them.
+    /// Alternating keys and values.
     EverySecond,
 }
 
-/// What a command does.
+/// A command's category and handler.
 pub(super) enum Does {
-    /// Is answered at once, by what the connection knows.
+    /// Runs synchronously on connection state.
     Here(fn(&mut Session, &Words) -> Outcome),
-    /// The same, before the token has been shown, too.
+    /// Like `Here`, but also allowed before authentication.
     Stranger(fn(&mut Session, &Words) -> Outcome),
-    /// Ends the connection.
+    /// Closes the connection.
     Quit,
-    /// Asks about the peer.
+    /// Queries the peer's status.
     Peer(Begin),
     /// Reads its keys.
     Read(Begin),
-    /// Changes its keys.
+    /// Writes its keys.
     Write(Begin),
-    /// Looks at all keys.
+    /// Scans the key space.
     Look(Begin),
-    /// Is not done, for this reason.
+    /// Unsupported; holds the error message.
     Refused(&'static str),
 }
 
-/// What becomes of a command.
+/// The result of dispatching a command.
 pub(super) enum Step {
-    /// It is answered.
+    /// An immediate response.
     Answer(Answer, Protocol),
-    /// It has to be done.
+    /// Asynchronous work to queue.
     Work(Work, Touches),
-    /// It is answered, and is the last one.
+    /// A final response, after which the connection closes.
     Close(Answer, Protocol),
 }
 
-/// Begins a command. Requires: it has a word.
+/// Dispatches a command. `words` must not be empty.
 pub(super) fn begin(gate: &Rc<Gate>, session: &mut Session, words: Words) -> Step {
     let found = find(&words[0]);
     let answer = |answer: Outcome, session: &Session| Step::Answer(answer.unwrap_or_else(|error| error), session.protocol);
@@ -107,7 +107,7 @@ pub(super) fn is_http(words: &Words) -> bool {
 const BEHIND_MULTI: &str = "ERR not done: it stands behind a MULTI, which was refused; EXEC or DISCARD ends that";
 
 fn unknown(words: &Words) -> Answer {
-    /// So much of a word is shown.
+    /// Maximum bytes echoed per argument.
     const SHOWN: usize = 64;
     let shown = |word: &bytes::Bytes| word[..word.len().min(SHOWN)].escape_ascii().to_string();
     let mut arguments = String::new();
@@ -117,7 +117,7 @@ fn unknown(words: &Words) -> Answer {
     Answer::error(format!("ERR unknown command '{}', with args beginning with: {arguments}", shown(&words[0])))
 }
 
-/// The command of this name, in letters of any size.
+/// Looks up a command by name, ignoring case.
 pub(super) fn find(name: &[u8]) -> Option<&'static Command> {
     /// Longer than any name.
     const BYTES_MAX: usize = 32;
@@ -128,18 +128,16 @@ pub(super) fn find(name: &[u8]) -> Option<&'static Command> {
     COMMANDS.binary_search_by(|command| command.name.as_bytes().cmp(small)).ok().map(|index| &COMMANDS[index])
 }
 
-/// The commands that work.
 pub(super) fn supported() -> impl Iterator<Item = &'static Command> {
     COMMANDS.iter().filter(|command| command.is_supported())
 }
 
 impl Command {
-    /// True if it works.
     pub(super) fn is_supported(&self) -> bool {
         !matches!(self.does, Does::Refused(_))
     }
 
-    /// Where its keys stand: the first, the last (below 0: from the end), and how far one is from the next.
+    /// Key positions as `(first, last, step)`. A negative `last` counts from the end.
     pub(super) fn key_places(&self) -> (i64, i64, i64) {
         match self.keys {
             Keys::None => (0, 0, 0),
@@ -149,7 +147,7 @@ impl Command {
         }
     }
 
-    /// What Redis would say of it.
+    /// The flags reported by `COMMAND INFO`.
     pub(super) fn flags(&self) -> &'static [&'static str] {
         match self.does {
             Does::Write(_) => &["write"],
@@ -159,7 +157,7 @@ impl Command {
         }
     }
 
-    /// Which group of commands it belongs to.
+    /// The group reported by `COMMAND DOCS`.
     pub(super) fn group(&self) -> &'static str {
         match (&self.does, self.keys) {
             (Does::Stranger(_) | Does::Quit, _) => "connection",
@@ -188,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_stand_in_the_order_of_their_names_and_are_found_in_any_case() {
+    fn table_is_sorted_and_lookup_ignores_case() {
         assert!(COMMANDS.is_sorted_by(|a, b| a.name < b.name));
         assert_eq!(find(b"GeT").map(|command| command.name), Some("get"));
         assert!(COMMANDS.iter().all(|command| find(command.name.as_bytes()).is_some()));
@@ -198,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn every_refusal_is_an_error_with_a_way_out() {
+    fn unsupported_commands_have_explanatory_errors() {
         let refused: Vec<&Command> = COMMANDS.iter().filter(|command| !command.is_supported()).collect();
         assert!(refused.len() > 50);
         for command in refused {

@@ -1,5 +1,5 @@
-//! One client's connection: what it sends is cut into commands, they run in its queue, their answers go out in order, as many as there are with
-//! one write. Everything happens in one task.
+//! A client connection. One task parses commands, runs them through the queue and writes the responses in order, batching those
+//! that are ready.
 //!
 //! Many clients write a whole pipeline before they read a reply, so plain backpressure would deadlock with them. While replies are
 //! blocked, the connection reads ahead within the buffer budget. If that is not enough, it rejects the rest of the pipeline.
@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep_until};
 /// The reply to each command of a pipeline that did not fit the buffer budget.
 const REJECTED: &str =
     "ERR not executed: the pipeline exceeds this peer's client buffers; send smaller pipelines or raise --memory";
-/// Who has to wait for memory that others hold looks again this often.
+/// Polling interval while waiting for the shared buffer budget.
 const MEMORY_PAUSE: Duration = Duration::from_millis(20);
 
 struct Connection {
@@ -39,30 +39,30 @@ struct Connection {
     out: ChunkedBuffer,
     /// Set while commands are rejected: the number of [`REJECTED`] replies that follow those in `queue`.
     rejected: Option<u64>,
-    /// Of the gate's bytes, those that this connection holds.
+    /// Bytes that this connection has charged to the shared buffer budget.
     held: usize,
-    /// No more commands are taken: it ends when all answers are out.
+    /// Accept no more commands, and close once all responses are sent.
     closing: bool,
-    /// Since when a command has been unfinished, and since when the client takes no answer.
+    /// Timer starts: `unfinished` for a partial command, `stuck` for blocked responses.
     unfinished: Option<Instant>,
     stuck: Option<Instant>,
 }
 
-/// What a connection waits for.
+/// An event that wakes the connection loop.
 enum Event {
-    /// The oldest command has its answer.
+    /// The oldest command has completed.
     Answered,
     Readable,
     Writable,
-    /// The peer is asked to stop.
+    /// Shutdown has begun.
     Stopping,
-    /// A deadline is over.
+    /// A timer has expired.
     Late,
 }
 
-/// Serves one client until he goes, or has to.
+/// Serves one client until either side closes the connection.
 pub(super) async fn serve(gate: Rc<Gate>, stream: TcpStream, address: SocketAddr) {
-    // Without it answers wait for acknowledgements of earlier ones; a socket that refuses it still works.
+    // Best-effort: Nagle's algorithm would delay responses until earlier ones are acknowledged.
     let _ = stream.set_nodelay(true);
     add(&gate.counts.connections, 1);
     let connection = Connection {
@@ -102,12 +102,12 @@ impl Connection {
             }
             let room = self.has_room();
             if (!starved && room) || (is_drained && self.rejected.is_some()) {
-                // Others have their turn between two batches.
+                // Let other tasks run between batches.
                 tokio::task::yield_now().await;
                 continue;
             }
             if !room {
-                // While we do not read for his answers' sake, it is not the client who is late.
+                // Do not time out a partial command while our own backpressure pauses reading.
                 self.unfinished = None;
             }
             let takes = self.takes_answers();
@@ -149,7 +149,7 @@ impl Connection {
         }
     }
 
-    /// Ends the connection behind the last answer, which the client gets to read though he may still be sending.
+    /// Closes with a linger, so that a client that is still sending can read the last response.
     async fn part(mut self) -> Result<()> {
         self.input = Input::default();
         self.count();
@@ -158,7 +158,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Begins what has arrived in whole, as far as there is room. True if it is for the client to go on.
+    /// Dispatches buffered commands while there is capacity. Returns true if more input is needed or the connection is closing.
     fn take_commands(&mut self) -> bool {
         let mut taken = 0;
         while !self.closing {
@@ -245,10 +245,10 @@ impl Connection {
         self.gate.held() < self.gate.budget() / 8 * 7
     }
 
-    /// True while there is room for another answer behind those that are to be sent.
+    /// True while the output buffer can take another response.
     ///
-    /// A blocked pipeline must be buffered as commands or as replies, and either may be far smaller. Letting the replies grow with the
-    /// backlog takes at most twice the smaller size.
+    /// A blocked pipeline must be buffered as commands or as replies, and either may be far smaller. Letting the replies grow with
+    /// the backlog takes at most twice the smaller size.
     fn takes_answers(&self) -> bool {
         self.out.len() < limits::CLIENT_PAUSE_BYTES || (self.out.len() < self.input.backlog_len() && self.may_read_ahead())
     }
@@ -264,7 +264,7 @@ impl Connection {
         }
     }
 
-    /// Moves the answers whose turn it is behind those that are to be sent.
+    /// Encodes ready responses into the output buffer, in command order.
     fn collect(&mut self) {
         while self.takes_answers()
             && let Some((answer, protocol)) = self.next_answer()
@@ -278,7 +278,7 @@ impl Connection {
         }
     }
 
-    /// Sends what the socket takes.
+    /// Writes buffered output until the socket would block.
     fn write(&mut self) -> Result<()> {
         while !self.out.is_empty() {
             match self.stream.try_write(self.out.front()) {
@@ -296,14 +296,14 @@ impl Connection {
         Ok(())
     }
 
-    /// Keeps our part of the gate's total up to date.
+    /// Updates this connection's charge against the shared buffer budget.
     fn count(&mut self) {
         let now = self.input.len() + self.queue.bytes() + self.out.len();
         self.gate.hold(self.held, now);
         self.held = now;
     }
 
-    /// Since when what may have no end has been going on, how long it may (milliseconds), and what it is.
+    /// The connection's timers as `(start, timeout in milliseconds, close reason)`.
     fn patience(&self) -> [(Option<Instant>, u64, &'static str); 3] {
         [
             (self.unfinished, limits::FRAME_DEADLINE_MS, "a command was not finished in time"),
@@ -312,13 +312,13 @@ impl Connection {
         ]
     }
 
-    /// When something has to have happened, or is to be looked at again.
+    /// The time of the next timeout or memory budget poll.
     fn deadline(&self, lacks_memory: bool) -> Option<Instant> {
         let ends = self.patience().into_iter().filter_map(|(since, ms, _)| Some(since? + Duration::from_millis(ms)));
         ends.chain(lacks_memory.then(|| Instant::now() + MEMORY_PAUSE)).min()
     }
 
-    /// Why the connection has to end, if it has to.
+    /// The close reason, if a timeout has expired.
     fn overdue(&self) -> Option<&'static str> {
         self.patience().into_iter().find_map(|(since, ms, what)| is_over(since, ms).then_some(what))
     }
@@ -335,8 +335,8 @@ fn is_over(since: Option<Instant>, ms: u64) -> bool {
     since.is_some_and(|since| since.elapsed() >= Duration::from_millis(ms))
 }
 
-/// Goes on with the commands; ready when there is an answer, and room for it. Without room there is nothing to be done with one before the client
-/// has taken others: whoever was ready then would be so for ever, and nobody else on this thread would have a turn.
+/// Polls the queued commands. Ready only if a response is available and the output buffer can take it; otherwise the connection
+/// loop would spin and starve every other task on this thread.
 fn answered(queue: &mut Queue, takes: bool, context: &mut Context<'_>) -> Poll<()> {
     match queue.poll(context) {
         Poll::Ready(()) if takes => Poll::Ready(()),

@@ -1,6 +1,6 @@
-//! Counters: INCR and its kin. Every increment is a fact of its own, so none is lost, whatever peer takes it and whoever is cut off.
+//! INCR and related commands. Each increment is a separate version, so none is lost across peers or network partitions.
 //!
-//! The answer is what a majority of the replicas held before, and this increment: increments that others make at the same time may be missing in it.
+//! The response is a preceding majority read plus this increment, so it may omit concurrent increments.
 
 use super::answer::Answer;
 use super::ask::{get, work, written, wrong_type};

@@ -1,17 +1,16 @@
-//! The cursors of SCAN: 64-bit numbers that stand for the last key that was looked at.
+//! SCAN cursors: 64-bit handles for the last key visited.
 
 use crate::limits;
 use bytes::Bytes;
 use lru::LruCache;
 use std::num::NonZeroUsize;
 
-/// A number that a client may hand back.
 pub(super) type Cursor = u64;
 
 /// Cursors stay below 2^53, so that languages without integers keep them exact.
 const CURSOR_MAX: Cursor = (1 << 53) - 1;
 
-/// Where scans are. A scan has two of them: the one that was handed out last, and the one before it, by which a page can be had again.
+/// An LRU table of scan positions. Each scan keeps its last two cursors, so that a page can be retried.
 pub(super) struct Cursors {
     /// The last cursor issued. It starts at random, so cursors of other peers and earlier runs are almost surely unknown here.
     last: Cursor,
@@ -24,27 +23,27 @@ struct Place {
 }
 
 impl Cursors {
-    /// None yet. `random` tells this peer's from others.
+    /// Creates an empty table. `random` makes its cursors distinct from those of other peers.
     pub(super) fn new(random: u64) -> Cursors {
         let most = NonZeroUsize::new(limits::RESP_CURSORS_MAX).unwrap_or(NonZeroUsize::MIN);
         Cursors { last: random, places: LruCache::new(most) }
     }
 
-    /// The key behind which the scan goes on. None if this peer has not handed out that cursor, or has forgotten it.
+    /// The key to resume after. `None` if this peer never issued the cursor or has evicted it.
     pub(super) fn place(&mut self, cursor: Cursor) -> Option<Bytes> {
         self.places.get(&cursor).map(|place| place.after.clone())
     }
 
-    /// The cursor by which the scan that had `from` (0: it has just begun) goes on behind this key.
+    /// Issues the successor of cursor `from` (0 for a new scan), which resumes after the key `after`.
     pub(super) fn advance(&mut self, from: Cursor, after: Bytes) -> Cursor {
         let previous = self.places.get_mut(&from).map(|place| (from, place.previous.take()));
         if let Some((_, Some(last_but_one))) = previous {
             self.places.pop(&last_but_one);
         }
-        // Never 0: that begins a scan.
+        // Cursor 0 is reserved for starting a scan.
         let cursor = self.last % CURSOR_MAX + 1;
         self.last = cursor;
-        // A key may lie in a large page: it must not keep all of it.
+        // Copy the key, so that it does not keep a large page buffer alive.
         let after = Bytes::copy_from_slice(&after);
         self.places.put(cursor, Place { after, previous: previous.map(|(from, _)| from) });
         cursor
@@ -58,7 +57,6 @@ impl Cursors {
         self.places.demote(&cursor);
     }
 
-    /// How many are remembered.
     pub(super) fn len(&self) -> usize {
         self.places.len()
     }
@@ -82,13 +80,13 @@ mod tests {
         assert_eq!(cursors.place(all[99]), Some("99".into()));
         assert_eq!(cursors.place(all[98]), Some("98".into()));
         assert_eq!(cursors.place(all[97]), None);
-        // A page that is asked for again does not harm.
+        // Retrying a page leaves the newer cursor valid.
         let again = cursors.advance(all[98], "99".into());
         assert_eq!((cursors.place(again), cursors.place(all[99])), (Some("99".into()), Some("99".into())));
     }
 
     #[test]
-    fn of_too_many_those_that_rest_longest_are_forgotten() {
+    fn least_recently_used_cursors_are_evicted() {
         let mut cursors = Cursors::new(0);
         let first = cursors.advance(0, "first".into());
         let second = cursors.advance(0, "second".into());

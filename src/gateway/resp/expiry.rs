@@ -1,4 +1,4 @@
-//! How long keys live: the times of SET, and the commands that change and tell them.
+//! Key expiry: SET's time options and the EXPIRE and TTL commands.
 
 use super::answer::Answer;
 use super::ask::{error, get, work};
@@ -13,21 +13,21 @@ use crate::message::{Expire, FailureKind, Reply, Request, TTL_ABSOLUTE};
 use bytes::Bytes;
 use std::rc::Rc;
 
-/// When a value is to expire.
+/// The requested expiry of a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Expiry {
-    /// Never.
+    /// No expiry.
     Never,
-    /// After so many milliseconds.
+    /// A TTL in milliseconds.
     In(u64),
-    /// At this time, in milliseconds since 1970.
+    /// A Unix time in milliseconds.
     At(u64),
-    /// When what was there before would have.
+    /// Keep the previous value's expiry (`KEEPTTL`).
     Keep,
 }
 
 impl Expiry {
-    /// The time that stands behind `EX`, `PX`, `EXAT` or `PXAT`: above 0, as Redis has it.
+    /// Parses the argument of `EX`, `PX`, `EXAT` or `PXAT`, which must be positive, as in Redis.
     pub(super) fn parse(unit: &[u8], time: &[u8], command: &str) -> Result<Expiry, Answer> {
         let time = u64::try_from(integer(time)?).ok().filter(|time| *time > 0);
         let factor = if unit.starts_with(b"P") { 1 } else { 1_000 };
@@ -47,7 +47,8 @@ fn invalid(command: &str) -> Answer {
 /// Performs a write that expires exactly at `expiry_ms` (Unix milliseconds; 0: never). `request` builds it from a `ttl_ms`.
 pub(super) async fn write_until(gate: &Gate, expiry_ms: u64, request: impl Fn(u64) -> Request) -> Result<(), Answer> {
     let mut reply = gate.ask(request(if expiry_ms == 0 { 0 } else { TTL_ABSOLUTE | expiry_ms })).await;
-    // The coordinator predates absolute times, or the time is past the limit. It wrote nothing; the nearest duration will do.
+    // The coordinator predates absolute times, or the time exceeds the limit. Nothing was written, so retry with the nearest
+    // relative TTL.
     if expiry_ms != 0 && matches!(&reply, Reply::Failed(failure) if failure.kind == FailureKind::BadRequest) {
         reply = gate.ask(request(rest_ms(expiry_ms))).await;
     }
@@ -57,7 +58,7 @@ pub(super) async fn write_until(gate: &Gate, expiry_ms: u64, request: impl Fn(u6
     }
 }
 
-/// How long it is until then (0: never; milliseconds). What is over already lives for a moment: it must not live for ever.
+/// Converts an expiry time to a TTL in milliseconds. A past time gives 1, because 0 means no expiry.
 fn rest_ms(expiry_ms: u64) -> u64 {
     if expiry_ms == 0 { 0 } else { expiry_ms.saturating_sub(wall_ms()).clamp(1, TTL_MS_MAX) }
 }
@@ -92,14 +93,14 @@ fn set(gate: Rc<Gate>, words: Words, factor: i64, from_now: bool, command: &'sta
         let begin = if from_now { i64::try_from(wall_ms()).unwrap_or(i64::MAX) } else { 0 };
         let at =
             integer(&words[2])?.checked_mul(factor).and_then(|time| time.checked_add(begin)).ok_or_else(|| invalid(command))?;
-        // A time of 0 or less is over by every peer's clock, so the key is removed, as in Redis.
+        // A non-positive time has passed on every peer's clock, so delete the key, as Redis does.
         let existed =
             if at <= begin { remove(&gate, &words[1]).await? } else { expire_at(&gate, &words[1], at.unsigned_abs()).await? };
         Ok(Answer::Integer(existed.into()))
     })
 }
 
-/// Sets when a key expires (milliseconds since 1970; 0: never). True if it holds something.
+/// Sets a key's expiry (Unix milliseconds; 0: never). Returns true if the key exists.
 async fn expire_at(gate: &Gate, key: &Bytes, expiry_ms: u64) -> Result<bool, Answer> {
     match gate.ask(Request::Expire(Expire::of(key.clone(), expiry_ms))).await {
         Reply::Written(_) => Ok(true),
@@ -108,7 +109,7 @@ async fn expire_at(gate: &Gate, key: &Bytes, expiry_ms: u64) -> Result<bool, Ans
     }
 }
 
-/// `PERSIST key`: 1 if it would have expired.
+/// `PERSIST key`: returns 1 if an expiry was cleared.
 pub(super) fn persist(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
         let expires = get(&gate, &words[1]).await?.is_some_and(|found| found.expiry_ms != 0);
@@ -141,7 +142,7 @@ fn to_seconds(ms: u64) -> u64 {
     ms.saturating_add(500) / 1_000
 }
 
-/// -2: there is no such key; -1: it never expires.
+/// Reports a key's expiry converted by `shown`, or -2 if the key is missing and -1 if it has no expiry.
 fn tell(gate: Rc<Gate>, words: Words, shown: fn(u64) -> u64) -> Work {
     work(async move {
         Ok(Answer::Integer(match get(&gate, &words[1]).await?.map(|found| found.expiry_ms) {
@@ -157,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_above_0_and_not_beyond_all_measure() {
+    fn expiry_times_must_be_positive_and_in_range() {
         assert_eq!(Expiry::parse(b"EX", b"2", "set"), Ok(Expiry::In(2_000)));
         assert_eq!(Expiry::parse(b"PXAT", b"2", "set"), Ok(Expiry::At(2)));
         for (unit, time) in [(&b"EX"[..], "0"), (b"PX", "-1"), (b"EX", "9223372036854775807"), (b"EX", "3153600001"), (b"PX", "x")]
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_over_lives_for_a_moment_and_what_never_ends_for_ever() {
+    fn remaining_ttl_is_clamped_and_zero_means_no_expiry() {
         assert_eq!((rest_ms(0), rest_ms(1), rest_ms(u64::MAX)), (0, 1, TTL_MS_MAX));
         let rest = rest_ms(wall_ms() + 10_000);
         assert!(rest <= 10_000 && rest > 1, "{rest}");

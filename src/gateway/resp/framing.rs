@@ -1,7 +1,7 @@
-//! Where a command begins and ends: arrays of bulk strings, and lines typed by hand.
+//! Incremental parser for RESP commands: arrays of bulk strings, and inline commands.
 //!
-//! Nothing is believed before it is there: a length is held against its bound when it is read, and nothing is allocated for it. What has been
-//! looked at is not looked at again when more arrives, however small the pieces.
+//! Declared lengths are untrusted: they are checked against the limits immediately and never drive an allocation. Parsing resumes
+//! where it stopped, however the input is fragmented.
 
 use super::inline;
 use crate::limits;
@@ -9,10 +9,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use smallvec::SmallVec;
 use std::ops::Range;
 
-/// The words of a command, its name first.
+/// A command's arguments, starting with its name.
 pub type Words = SmallVec<[Bytes; 4]>;
 
-/// What a command may have.
+/// Size limits for one command.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     words: usize,
@@ -23,14 +23,14 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Of a client that has been let in.
+    /// Limits for a client that has authenticated or needs no token.
     pub const CLIENT: Bounds = Bounds {
         words: limits::RESP_WORDS_MAX,
         word_bytes: limits::VALUE_BYTES_MAX,
         command_bytes: limits::RESP_COMMAND_BYTES_MAX,
         discards: true,
     };
-    /// Of a stranger, who has still to show the token.
+    /// Limits before authentication.
     pub const STRANGER: Bounds = Bounds {
         words: limits::RESP_WORDS_BEFORE_AUTH_MAX,
         word_bytes: limits::RESP_WORD_BYTES_BEFORE_AUTH_MAX,
@@ -39,40 +39,40 @@ impl Bounds {
     };
 }
 
-/// What a client sent is no command. Nothing sound can follow: the connection ends.
+/// A malformed or oversized command. When returned as an error, the stream cannot be resynchronized and the connection must close.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FramingError {
-    /// The length of an array is no number, or above the bound.
+    /// The array length is malformed or over the limit.
     #[error("invalid multibulk length: a command has at most {most} words")]
     Words {
-        /// How many are taken.
+        /// Maximum number of arguments.
         most: usize,
     },
-    /// The length of a word is no number, or above the bound.
+    /// A bulk string length is malformed or over the limit.
     #[error("invalid bulk length: at most {most} bytes are taken; split a large value over several keys")]
     WordBytes {
-        /// How many are taken.
+        /// Maximum argument size in bytes.
         most: usize,
     },
-    /// All words together are too long.
+    /// The whole command is too large.
     #[error("the command has more than {most} bytes: split it into several")]
     CommandBytes {
-        /// How many are taken.
+        /// Maximum command size in bytes.
         most: usize,
     },
-    /// Something else stands where a word should begin.
+    /// An array element is not a bulk string.
     #[error("expected '$', got '{}'", .found.escape_ascii())]
     NoWord {
         /// The byte that was found.
         found: u8,
     },
-    /// A word does not end where it should.
+    /// A bulk string lacks its CRLF terminator.
     #[error("a bulk string does not end with \\r\\n where its length says")]
     NoEnd,
-    /// A line has no end.
+    /// An inline command is too long.
     #[error("too big inline request")]
     Line,
-    /// A line ends within quotes.
+    /// An inline command has unbalanced quotes.
     #[error("unbalanced quotes in request")]
     Quotes,
 }
@@ -86,21 +86,21 @@ pub enum Frame {
     Oversized(FramingError),
 }
 
-/// Takes commands from what has arrived, and remembers how far an unfinished one has been looked at.
+/// Parser state, kept across reads of a partial command.
 #[derive(Default, Debug)]
 pub struct Framing {
-    /// So many bytes of the inbox have been looked at.
+    /// Bytes of the input buffer parsed so far.
     at: usize,
-    /// Words that are still to come; 0: no array has begun.
+    /// Arguments remaining; 0 outside an array.
     left: usize,
-    /// The length of the word that comes now, if it has been read.
+    /// The current argument's length, once its header is parsed.
     word: Option<usize>,
     words: SmallVec<[Range<usize>; 4]>,
     /// The limit that the command being skipped has exceeded.
     exceeded: Option<FramingError>,
 }
 
-/// Longest line that holds a length: a mark and an `i64`.
+/// Maximum size of a length header: a type byte and an `i64`.
 const LENGTH_LINE_BYTES_MAX: usize = 32;
 
 impl Framing {
@@ -145,7 +145,7 @@ impl Framing {
         Ok(())
     }
 
-    /// Drops one word as it arrives. False until it is complete.
+    /// Discards one argument as it arrives. Returns false until it is complete.
     fn discard_word(&mut self, inbox: &mut BytesMut, bounds: Bounds) -> Result<bool, FramingError> {
         let Some(remaining) = self.word else {
             let Some((bytes, next)) = word_header(inbox, limits::RESP_DISCARD_WORD_BYTES_MAX, bounds)? else { return Ok(false) };
@@ -166,14 +166,14 @@ impl Framing {
         Ok(true)
     }
 
-    /// The next command, and how many bytes it had; none until more has arrived. Empty ones are passed over.
+    /// The next command and its encoded size in bytes, or `None` if more input is needed. Skips empty commands.
     pub fn take(&mut self, inbox: &mut BytesMut, bounds: Bounds) -> Result<Option<(Words, usize)>, FramingError> {
         loop {
             if self.left == 0 && !self.begin(inbox, bounds)? {
                 return Ok(None);
             }
             if self.left == 0 {
-                // A typed line, or nothing at all.
+                // An inline command or an empty array.
                 let line = inbox.split_to(std::mem::take(&mut self.at)).freeze();
                 let words = if line.starts_with(b"*") { Words::new() } else { inline::words(&line)? };
                 if words.is_empty() {
@@ -192,11 +192,11 @@ impl Framing {
         }
     }
 
-    /// Looks at the first line of a command. False until it is complete.
+    /// Parses a command's first line. Returns false until it is complete.
     fn begin(&mut self, inbox: &[u8], bounds: Bounds) -> Result<bool, FramingError> {
         let Some(first) = inbox.first() else { return Ok(false) };
         if *first != b'*' {
-            // Up to `at` there is no end.
+            // The bytes before `at` are known to contain no newline.
             let most = limits::RESP_LINE_BYTES_MAX.min(bounds.command_bytes);
             return match inbox.iter().take(most).skip(self.at).position(|byte| *byte == b'\n') {
                 Some(end) => {
@@ -213,12 +213,12 @@ impl Framing {
         let wrong = FramingError::Words { most: bounds.words };
         let Some((length, next)) = length(inbox, &wrong)? else { return Ok(false) };
         self.at = next;
-        // None at all is passed over, as is the null array.
+        // Empty and null arrays are skipped.
         self.left = usize::try_from(length.max(0)).ok().filter(|left| *left <= bounds.words).ok_or(wrong)?;
         Ok(true)
     }
 
-    /// Looks at one word. False until it is complete.
+    /// Parses one argument. Returns false until it is complete.
     fn next_word(&mut self, inbox: &[u8], bounds: Bounds) -> Result<bool, FramingError> {
         let Some(bytes) = self.word else {
             let Some((bytes, next)) = word_header(&inbox[self.at..], bounds.word_bytes, bounds)? else { return Ok(false) };
@@ -257,13 +257,13 @@ fn word_header(bytes: &[u8], length_max: usize, bounds: Bounds) -> Result<Option
 }
 
 enum Line {
-    /// Its bytes without the end, and where the next one begins.
+    /// The length without the terminator, and the offset of the next line.
     Ends(usize, usize),
     Unfinished,
     TooLong,
 }
 
-/// The line that `bytes` begin with; `\r` before the end is no part of it.
+/// Finds the first line, which ends in `\n` or `\r\n`.
 fn find_line(bytes: &[u8], bytes_max: usize) -> Line {
     match bytes.iter().take(bytes_max).position(|byte| *byte == b'\n') {
         Some(end) if end > 0 && bytes[end - 1] == b'\r' => Line::Ends(end - 1, end + 1),
@@ -273,7 +273,7 @@ fn find_line(bytes: &[u8], bytes_max: usize) -> Line {
     }
 }
 
-/// The number behind the mark of a line, and where the next line begins; none until the line is complete.
+/// Parses the number after the type byte and returns it with the next line's offset. `None` until the line is complete.
 fn length(bytes: &[u8], wrong: &FramingError) -> Result<Option<(i64, usize)>, FramingError> {
     match find_line(bytes, LENGTH_LINE_BYTES_MAX) {
         Line::Unfinished => Ok(None),
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_come_out_as_they_went_in_however_they_are_cut() {
+    fn commands_round_trip_under_any_fragmentation() {
         let config = Config { cases: 300, failure_persistence: None, ..Config::default() };
         let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(Default::default()));
         let word = proptest::collection::vec(any::<u8>(), 0..40);
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn an_oversized_command_is_skipped_exactly_however_it_is_cut() {
+    fn oversized_command_is_skipped_under_any_fragmentation() {
         let bounds = Bounds { words: 3, word_bytes: 20, command_bytes: 60, discards: true };
         let word = |lines| b"DEL k\r\n".repeat(lines);
         for (command, limit) in [
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_make_it_panic() {
+    fn arbitrary_input_does_not_panic() {
         let config = Config { cases: 2_000, failure_persistence: None, ..Config::default() };
         let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(Default::default()));
         let pieces = proptest::sample::select(vec![
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_typed_by_hand_work_and_nothing_is_passed_over() {
+    fn inline_commands_parse_and_empty_commands_are_skipped() {
         let words = |texts: &[&str]| texts.iter().map(|text| text.as_bytes().to_vec()).collect::<Vec<_>>();
         assert_eq!(taken(b"PING\r\n\r\n*0\r\n*-1\r\nset a \"b c\"\n"), Ok(vec![words(&["PING"]), words(&["set", "a", "b c"])]));
         assert_eq!(taken(b"PIN"), Ok(vec![]));
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn lying_lengths_are_refused_when_they_are_read_and_nothing_is_allocated_for_them() {
+    fn declared_lengths_are_validated_without_allocating() {
         let most = limits::RESP_WORDS_MAX;
         for lie in ["*2147483647\r\n", "*131073\r\n", "*x\r\n", "*9999999999999999999999999999999\r\n", "*\r\n"] {
             assert_eq!(taken(lie.as_bytes()), Err(FramingError::Words { most }), "{lie}");
@@ -411,14 +411,14 @@ mod tests {
         }
         assert_eq!(taken(b"*1\r\n*1\r\n"), Err(FramingError::NoWord { found: b'*' }));
         assert_eq!(taken(b"*1\r\n$1\r\nabc"), Err(FramingError::NoEnd));
-        // An array that announces as much as it may, and brings nothing.
+        // Maximum declared lengths without any payload.
         let (mut inbox, mut framing) = (BytesMut::from(&b"*131072\r\n$1048576\r\n"[..]), Framing::default());
         assert_eq!(framing.take(&mut inbox, Bounds::CLIENT), Ok(None));
         assert!(inbox.capacity() < 64 && !framing.words.spilled());
     }
 
     #[test]
-    fn a_command_is_bounded_as_a_whole_and_a_strangers_more_so() {
+    fn command_size_is_limited_more_strictly_before_authentication() {
         let word = encoded(&[vec![b'x'; limits::VALUE_BYTES_MAX]]).split_off(4);
         let mut bytes = b"*17\r\n".to_vec();
         (0..17).for_each(|_| bytes.extend(&word));

@@ -1,4 +1,4 @@
-//! What all connections of the door share.
+//! State shared by all RESP connections.
 
 use super::Options;
 use super::cursors::Cursors;
@@ -13,20 +13,20 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
 
-/// The door, and what is known of those who came through it. One thread owns it.
+/// The frontend's shared state, owned by one thread.
 pub(super) struct Gate {
     pub(super) door: Door,
     pub(super) options: Options,
     pub(super) cursors: RefCell<Cursors>,
-    /// Who is here, by number.
+    /// Connected clients by id.
     pub(super) visitors: RefCell<BTreeMap<i64, Rc<Visitor>>>,
     pub(super) counts: Counts,
     pub(super) connections_max: usize,
-    /// `HOST:PORT` of the door.
+    /// The listener's `HOST:PORT`.
     pub(super) address: String,
-    /// Hashes keys: nobody outside may know which ones meet.
+    /// Randomly seeded, so that clients cannot construct colliding keys.
     pub(super) hasher: RandomState,
-    /// Bytes that all connections hold: commands that are not complete, or under way, and answers that are not sent.
+    /// Bytes buffered by all connections: partial and in-flight commands, and unsent responses.
     held: Cell<usize>,
     /// The one connection that may exceed the buffer budget to complete its current command.
     overdraft: Cell<Option<i64>>,
@@ -35,19 +35,18 @@ pub(super) struct Gate {
     room: Semaphore,
 }
 
-/// What has happened since the door was opened.
+/// Counters since the frontend started.
 #[derive(Default)]
 pub(super) struct Counts {
     pub(super) connections: Cell<u64>,
     pub(super) commands: Cell<u64>,
     pub(super) errors: Cell<u64>,
-    /// Answers that show one of several siblings.
+    /// Reads resolved by last-writer-wins.
     pub(super) resolved: Cell<u64>,
-    /// Siblings that these answers do not show.
+    /// Siblings hidden by those reads.
     pub(super) hidden: Cell<u64>,
 }
 
-/// Counts one more.
 pub(super) fn add(count: &Cell<u64>, more: u64) {
     count.set(count.get().saturating_add(more));
 }
@@ -71,25 +70,25 @@ impl Gate {
         })
     }
 
-    /// Asks the coordinator, when it is our turn.
+    /// Sends a request to the coordinator, waiting while `RESP_REQUESTS_MAX` are in flight.
     pub(super) async fn ask(&self, request: Request) -> Reply {
-        // It is never closed; and without a place it could still be asked.
+        // The semaphore is never closed, and proceeding without a permit would be harmless.
         let _place = self.room.acquire().await;
         self.door.ask(request).await
     }
 
-    /// The number of the next connection.
+    /// Allocates a client id.
     pub(super) fn next_visitor(&self) -> i64 {
         self.last_visitor.set(self.last_visitor.get() + 1);
         self.last_visitor.get()
     }
 
-    /// Bytes that all connections hold.
+    /// Bytes buffered by all connections.
     pub(super) fn held(&self) -> usize {
         self.held.get()
     }
 
-    /// A connection that held so many bytes holds so many now.
+    /// Records that a connection's buffers changed from `before` to `now` bytes.
     pub(super) fn hold(&self, before: usize, now: usize) {
         self.held.set(self.held.get() - before + now);
     }
@@ -118,7 +117,7 @@ impl Gate {
         }
     }
 
-    /// Notes that an answer does not show so many siblings.
+    /// Records the siblings hidden by one read.
     pub(super) fn hide(&self, hidden: u32) {
         if hidden > 0 {
             add(&self.counts.resolved, 1);
@@ -127,7 +126,7 @@ impl Gate {
     }
 }
 
-/// Milliseconds since 1970 by this machine's clock.
+/// The local Unix time in milliseconds.
 pub(super) fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)

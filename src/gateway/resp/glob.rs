@@ -1,9 +1,9 @@
-//! The patterns of KEYS and SCAN MATCH: `*`, `?`, `[abc]`, `[^a-c]`, `\` before what is meant as it is.
+//! Glob patterns for KEYS and SCAN MATCH: `*`, `?`, `[abc]`, `[^a-c]`, and `\` as the escape character.
 
-/// True if the whole text is as the pattern says. Takes at most pattern × text steps: a pattern is a stranger's.
+/// True if the pattern matches the whole text. Patterns are untrusted, so this takes at most pattern × text steps.
 pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut p, mut t) = (0, 0);
-    // The last star, and where what it stands for ends.
+    // Backtracking point: the last `*` and the end of the text it has consumed.
     let mut star: Option<(usize, usize)> = None;
     loop {
         if p < pattern.len() && pattern[p] == b'*' {
@@ -32,13 +32,13 @@ pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// What every text that matches begins with.
+/// A literal prefix shared by all matches.
 pub(super) fn literal_prefix(pattern: &[u8]) -> &[u8] {
     let end = pattern.iter().position(|byte| b"*?[\\".contains(byte));
     &pattern[..end.unwrap_or(pattern.len())]
 }
 
-/// How long the element is that the pattern begins with, if it takes this byte.
+/// The length of the pattern's first element, if it matches `byte`.
 fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [b'?', ..] => Some(1),
@@ -49,7 +49,7 @@ fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// The same behind a `[`. A class without an end reaches to the end of the pattern.
+/// Like `one`, for the character class after a `[`. An unclosed class extends to the end of the pattern.
 fn class_takes(class: &[u8], byte: u8) -> Option<usize> {
     let negated = class.first() == Some(&b'^');
     let mut at = usize::from(negated);
@@ -105,13 +105,13 @@ mod tests {
     }
 
     #[test]
-    fn a_wicked_pattern_is_answered_at_once() {
+    fn pathological_pattern_does_not_backtrack_exponentially() {
         let pattern = "*a".repeat(200);
         assert!(!matches(format!("{pattern}b").as_bytes(), "a".repeat(4_096).as_bytes()));
     }
 
     #[test]
-    fn the_prefix_ends_where_the_pattern_begins_to_mean_something_else() {
+    fn literal_prefix_ends_at_the_first_metacharacter() {
         for (pattern, prefix) in [("user:*", "user:"), ("*", ""), ("abc", "abc"), ("a?", "a"), ("a[b]", "a"), (r"a\*", "a")] {
             assert_eq!(literal_prefix(pattern.as_bytes()), prefix.as_bytes());
         }

@@ -1,10 +1,10 @@
-//! The words of a line that somebody typed: `SET name "Ada Lovelace"`.
+//! Inline commands, such as `SET name "Ada Lovelace"`.
 
 use super::framing::{FramingError, Words};
 use bytes::Bytes;
 
-/// The words of a line. Quotes keep spaces together; within `"` there are the escapes `\n \r \t \b \a \xHH`, and `\` before anything else is that;
-/// within `'` only `\'`. A closing quote ends its word.
+/// Splits a line at unquoted whitespace. Double quotes support `\n \r \t \b \a \xHH`, and any other escaped byte is literal; single
+/// quotes support only `\'`. A closing quote must end its argument.
 pub(super) fn words(line: &[u8]) -> Result<Words, FramingError> {
     let mut words = Words::new();
     let mut rest = line.trim_ascii();
@@ -16,7 +16,7 @@ pub(super) fn words(line: &[u8]) -> Result<Words, FramingError> {
     Ok(words)
 }
 
-/// The first word, and what follows it.
+/// Returns the first argument and the remaining input.
 fn word(mut rest: &[u8]) -> Result<(Bytes, &[u8]), FramingError> {
     let mut word = Vec::new();
     while let Some((first, behind)) = rest.split_first() {
@@ -39,7 +39,7 @@ fn word(mut rest: &[u8]) -> Result<(Bytes, &[u8]), FramingError> {
     Ok((word.into(), rest))
 }
 
-/// Appends what stands before the closing quote; returns what stands behind it.
+/// Appends the unescaped text to `word` and returns the input after the closing quote.
 fn quoted<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], FramingError> {
     loop {
         let (byte, behind) = rest.split_first().ok_or(FramingError::Quotes)?;
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_cut_into_words_as_people_expect() {
+    fn line_is_split_with_quotes_and_escapes() {
         for (line, expected) in [
             (&b"get  key \r\n"[..], &[&b"get"[..], b"key"][..]),
             (br#"set "a b" 'c"d' e"#, &[b"set", b"a b", b"c\"d", b"e"]),

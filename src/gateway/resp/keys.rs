@@ -1,4 +1,4 @@
-//! Keys, whatever they hold: DEL, EXISTS, TYPE and their kin.
+//! Commands for keys of any type, such as DEL, EXISTS and TYPE.
 
 use super::answer::Answer;
 use super::ask::{each, get, read_request, work, written};
@@ -20,7 +20,7 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Answer> {
     }
 }
 
-/// `DEL key …` and `UNLINK key …`: how many of them held something.
+/// `DEL key …` and `UNLINK key …`: returns the number of keys that existed.
 pub(super) fn del(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
         words[1..].iter().try_for_each(|key| check_key(key))?;
@@ -32,9 +32,10 @@ pub(super) fn del(gate: Rc<Gate>, words: Words) -> Work {
     })
 }
 
-/// Removes a key. True if it held something.
+/// Deletes a key. Returns true if it existed.
 pub(super) async fn remove(gate: &Gate, key: &Bytes) -> Result<bool, Answer> {
-    // The receipt also lists expired versions that are not yet reclaimed. A key that cannot be read must remain removable.
+    // Read first, because the receipt also lists expired versions that are not yet reclaimed. A failed read must not prevent the
+    // delete.
     let was_missing = matches!(gate.ask(read_request(key)).await, Reply::Missing(_));
     let remove = Remove {
         key: key.clone(),
@@ -48,7 +49,7 @@ pub(super) async fn remove(gate: &Gate, key: &Bytes) -> Result<bool, Answer> {
     Ok(!written(gate, Request::Remove(remove)).await?.covered.is_empty() && !was_missing)
 }
 
-/// `EXISTS key …` and `TOUCH key …`: how many of them hold something; one that is named twice counts twice.
+/// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.
 pub(super) fn exists(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
         let (mut there, mut failed) = (0, Failed::default());
@@ -65,7 +66,7 @@ pub(super) fn kind(gate: Rc<Gate>, words: Words) -> Work {
     work(async move { Ok(Answer::Simple(kind_of(&gate, &words[1]).await?)) })
 }
 
-/// What Redis would call what the key holds.
+/// The Redis type name of a key's value.
 pub(super) async fn kind_of(gate: &Gate, key: &Bytes) -> Result<&'static str, Answer> {
     Ok(match get(gate, key).await?.map(|found| found.value) {
         None => "none",

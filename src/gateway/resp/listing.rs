@@ -1,4 +1,4 @@
-//! Looking at all keys: SCAN, KEYS, DBSIZE. They list keys in order, from as many owners of each partition as a read asks.
+//! SCAN, KEYS and DBSIZE. They list keys in order from a read quorum of each partition.
 
 use super::answer::Answer;
 use super::ask::{each, error, work};
@@ -14,10 +14,10 @@ use crate::message::{List, Listed, Quorum, Reply, Request};
 use bytes::Bytes;
 use std::rc::Rc;
 
-/// Keys of a page of SCAN that does not say how many: a page asks all partitions, so small ones cost the most.
+/// Default SCAN page size. Every page queries all partitions, so small pages are inefficient.
 const COUNT_DEFAULT: usize = 100;
 
-/// What SCAN was asked for.
+/// SCAN options.
 struct Scan {
     pattern: Option<Bytes>,
     count: usize,
@@ -87,7 +87,7 @@ pub(super) fn scan(gate: Rc<Gate>, words: Words) -> Work {
     })
 }
 
-/// Those of the keys that hold a value of this type.
+/// Filters keys by value type.
 async fn of_kind(gate: &Gate, keys: Vec<Bytes>, kind: &[u8]) -> Result<Vec<Bytes>, Answer> {
     let (mut takes, mut wrong) = (vec![false; keys.len()], None);
     each(keys.iter().map(|key| kind_of(gate, key)), |number, found| {
@@ -113,7 +113,7 @@ pub(super) fn keys(gate: Rc<Gate>, words: Words) -> Work {
         loop {
             let page = page(&gate, scan.prefix(), after, scan.count).await?;
             for key in page.keys.into_iter().filter(|key| scan.takes(key)) {
-                // In memory a key costs more than its bytes.
+                // Include the per-element memory overhead.
                 bytes += key.len() + size_of::<Answer>();
                 keys.push(Answer::Bulk(key));
             }
@@ -128,7 +128,7 @@ pub(super) fn keys(gate: Rc<Gate>, words: Words) -> Work {
     })
 }
 
-/// `DBSIZE`: counted, as long as there are few; else estimated from what this peer holds.
+/// `DBSIZE`: counts up to `RESP_COUNTED_KEYS_MAX` keys, and beyond that estimates from this peer's key count.
 pub(super) fn dbsize(gate: Rc<Gate>, _: Words) -> Work {
     work(async move {
         let (mut count, mut after) = (0, Bytes::new());
@@ -152,7 +152,7 @@ pub(super) fn dbsize(gate: Rc<Gate>, _: Words) -> Work {
     })
 }
 
-/// How many keys there are, if those of these partitions are so many: keys are spread evenly.
+/// Extrapolates the local key count to all partitions, assuming a uniform distribution.
 fn estimate(keys: u64, own_partitions: u32, partitions: usize) -> usize {
     let all = u128::from(keys) * partitions as u128 / u128::from(own_partitions.max(1));
     usize::try_from(all).unwrap_or(usize::MAX)
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn an_estimate_is_what_a_peer_holds_times_what_it_does_not_own() {
+    fn estimate_scales_local_keys_to_all_partitions() {
         assert_eq!(estimate(20_000, 256, 256), 20_000);
         assert_eq!(estimate(12_000, 154, 256), 19_948);
         assert_eq!(estimate(u64::MAX, 0, 4_096), usize::MAX);

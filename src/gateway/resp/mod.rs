@@ -1,8 +1,10 @@
-//! The door for Redis clients: RESP 2 and 3. docs/redis.md says which commands work, and how they differ.
+//! The Redis frontend (RESP 2 and 3). docs/redis.md lists the supported commands and how they differ from Redis.
 //!
-//! [`framing`] cuts what arrives into commands, [`command`] knows them all by name, [`queue`] runs those of a connection in the order that their keys
-//! ask for, [`answer`] writes what comes out. The protocol is read and written here, and not by a crate: the one that is kept up, `redis-protocol`,
-//! recurses as deep as a client nests arrays, and ends some integers with a byte too many; `tests/resp.rs` reads our answers with it.
+//! [`framing`] parses commands, [`command`] dispatches them, [`queue`] orders a connection's commands by key dependencies, and
+//! [`answer`] encodes responses.
+//!
+//! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
+//! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
 
 mod about;
 mod answer;
@@ -33,14 +35,14 @@ use crate::server::{Door, Gateway};
 use gate::Gate;
 use tokio::net::TcpListener;
 
-/// How the door is to be served.
+/// Options of the RESP frontend.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What clients have to show with `AUTH` or `HELLO`; anybody is let in if there is none.
+    /// The token required in `AUTH` or `HELLO`. `None` disables authentication.
     pub token: Option<Token>,
 }
 
-/// The door at this address.
+/// Creates a RESP frontend for the address `listen`.
 pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
     const BUSY: &[u8] = b"-ERR max number of clients reached\r\n";
     let serve = move |listener: TcpListener, door: Door, connections_max| {

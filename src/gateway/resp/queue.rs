@@ -1,7 +1,7 @@
-//! The commands of one connection that are under way: answered in their order, begun as early as that order allows.
+//! A connection's in-flight commands, which run concurrently but respond in order.
 //!
-//! Commands on different keys run at the same time. A command waits for those before it that touch one of its keys, if either of them writes;
-//! one that looks at many keys waits for all, and all behind it wait for it. So whoever pipelines sees his own writes, key by key.
+//! A command waits for earlier commands that share a key with it, if either one writes. A command on many keys is a barrier for all
+//! commands that access keys. Pipelining clients therefore read their own writes on each key.
 
 use super::answer::{Answer, Protocol};
 use smallvec::SmallVec;
@@ -10,22 +10,22 @@ use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// A command at work. It does nothing before it is polled.
+/// A command's future. It does nothing until polled.
 pub(super) type Work = Pin<Box<dyn Future<Output = Answer>>>;
 
-/// What a command touches.
+/// The keys that a command accesses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Touches {
-    /// Nothing that others could change.
+    /// No stored data.
     Nothing,
-    /// These keys, by their hashes.
+    /// Specific keys.
     Keys {
-        /// Their hashes.
+        /// Key hashes.
         hashes: SmallVec<[u64; 2]>,
-        /// True if it may change them.
+        /// True if the command may write them.
         writes: bool,
     },
-    /// All keys, or so many that it is all the same.
+    /// All keys, or more than `KEYS_MAX`.
     All,
 }
 
@@ -33,7 +33,6 @@ pub(super) enum Touches {
 const KEYS_MAX: usize = 32;
 
 impl Touches {
-    /// Of a command on these keys.
     pub(super) fn keys<'a>(keys: impl ExactSizeIterator<Item = &'a [u8]>, writes: bool, hasher: &RandomState) -> Touches {
         if keys.len() > KEYS_MAX {
             return Touches::All;
@@ -49,7 +48,7 @@ impl Touches {
         }
     }
 
-    /// True if the order of the two matters.
+    /// True if the two commands conflict and must run in order.
     fn meets(&self, other: &Touches) -> bool {
         match (self, other) {
             (Touches::Nothing, _) | (_, Touches::Nothing) => false,
@@ -69,7 +68,7 @@ struct Slot {
 }
 
 enum State {
-    /// It has not begun: something before it has to end first.
+    /// Blocked by an earlier command.
     Waiting(Work),
     Running(Work),
     Done(Answer),
@@ -81,20 +80,20 @@ impl Slot {
     }
 }
 
-/// The commands under way, the oldest first.
+/// In-flight commands, oldest first.
 #[derive(Default)]
 pub(super) struct Queue {
     slots: VecDeque<Slot>,
     weight: usize,
     waiting: usize,
-    /// Bytes of commands and of answers.
+    /// Total size of queued commands and responses.
     bytes: usize,
-    /// How large answers have been lately.
+    /// A decaying maximum of recent response sizes, in bytes.
     typical: usize,
 }
 
 impl Queue {
-    /// How many keys its commands have, answered ones too; a command without any counts as one.
+    /// The number of keys in queued commands, including completed ones. A command without keys counts as one.
     pub(super) fn weight(&self) -> usize {
         self.weight
     }
@@ -103,17 +102,16 @@ impl Queue {
         self.slots.is_empty()
     }
 
-    /// Bytes that they hold.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Bytes that they will hold if answers stay as large as they have been.
+    /// Projected memory use in bytes, based on recent response sizes.
     pub(super) fn foreseen_bytes(&self) -> usize {
         self.bytes + self.slots.len() * self.typical
     }
 
-    /// Appends a command that is answered already.
+    /// Queues an immediate response.
     pub(super) fn answer(&mut self, answer: Answer, protocol: Protocol) {
         let bytes = answer.bytes();
         self.bytes += bytes;
@@ -121,7 +119,7 @@ impl Queue {
         self.slots.push_back(Slot { touches: Touches::Nothing, state: State::Done(answer), protocol, bytes });
     }
 
-    /// Appends a command of so many bytes. It begins with the next poll after which nothing holds it up.
+    /// Queues a command of size `bytes`. It starts on the first poll at which no earlier command blocks it.
     pub(super) fn push(&mut self, work: Work, touches: Touches, protocol: Protocol, bytes: usize) {
         let waits = self.slots.iter().any(|slot| slot.holds_up(&touches));
         let state = if waits { State::Waiting(work) } else { State::Running(work) };
@@ -131,7 +129,7 @@ impl Queue {
         self.slots.push_back(Slot { touches, state, protocol, bytes });
     }
 
-    /// Takes the answer of the oldest command, if it is there.
+    /// Removes and returns the oldest command's response, if it is ready.
     pub(super) fn take(&mut self) -> Option<(Answer, Protocol)> {
         if !self.slots.front().is_some_and(|slot| matches!(slot.state, State::Done(_))) {
             return None;
@@ -145,7 +143,7 @@ impl Queue {
         }
     }
 
-    /// Goes on with what runs. Ready when the oldest command is answered.
+    /// Polls the running commands. Ready when the oldest has completed.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         while self.poll_each(context) && self.begin_waiting() {}
         match self.slots.front() {
@@ -154,7 +152,7 @@ impl Queue {
         }
     }
 
-    /// True if one of them has come to its end.
+    /// Returns true if any command completed.
     fn poll_each(&mut self, context: &mut Context<'_>) -> bool {
         let mut ended = false;
         for slot in &mut self.slots {
@@ -172,7 +170,7 @@ impl Queue {
         ended
     }
 
-    /// Lets those begin that nothing holds up any more. True if there was one.
+    /// Starts the commands that are no longer blocked. Returns true if there were any.
     fn begin_waiting(&mut self) -> bool {
         if self.waiting == 0 {
             return false;
@@ -185,7 +183,7 @@ impl Queue {
                 continue;
             }
             let slot = &mut self.slots[index];
-            // For a moment it is done, with an answer that nobody sees.
+            // `Done` is only a placeholder while the future is moved out.
             if let State::Waiting(work) = std::mem::replace(&mut slot.state, State::Done(Answer::Null)) {
                 slot.state = State::Running(work);
                 self.waiting -= 1;
@@ -203,7 +201,7 @@ mod tests {
     use std::task::Waker;
     use tokio::sync::oneshot;
 
-    /// Commands that begin when they are polled and end when they are told to.
+    /// A test harness whose commands start when polled and finish on demand.
     #[derive(Default)]
     struct Desk {
         queue: Queue,
@@ -230,7 +228,7 @@ mod tests {
             self.push(touches);
         }
 
-        /// Ends this one; returns who has begun, in order.
+        /// Finishes command `number` and returns the newly started commands, in order.
         fn end(&mut self, number: usize) -> Vec<i64> {
             let _ = self.ends[number].take().map(|end| end.send(()));
             self.begun()
@@ -247,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_on_one_key_follow_each_other_and_reads_need_not() {
+    fn writes_to_a_key_are_serialized_and_reads_overlap() {
         let mut desk = Desk::default();
         desk.keys(&["a"], true);
         desk.keys(&["a"], false);
@@ -261,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_in_the_order_of_the_commands() {
+    fn responses_follow_command_order() {
         let mut desk = Desk::default();
         ["a", "b", "c"].iter().for_each(|key| desk.keys(&[key], true));
         desk.queue.answer(Answer::OK, Protocol::Three);
@@ -277,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_looks_at_all_keys_waits_for_all_and_all_wait_for_it() {
+    fn command_on_all_keys_is_a_barrier() {
         let mut desk = Desk::default();
         desk.keys(&["a", "b"], true);
         desk.push(Touches::All);
@@ -291,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_waits_holds_up_those_behind_it() {
+    fn waiting_command_blocks_later_conflicting_commands() {
         let mut desk = Desk::default();
         desk.keys(&["a"], true);
         desk.keys(&["a", "b"], true);
@@ -302,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn large_answers_are_foreseen_once_there_has_been_one() {
+    fn large_response_raises_projected_memory_use() {
         let mut desk = Desk::default();
         desk.push(Touches::Nothing);
         assert_eq!(desk.queue.foreseen_bytes(), 10);

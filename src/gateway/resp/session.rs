@@ -1,4 +1,4 @@
-//! What a connection is: who speaks, which protocol, let in or not. HELLO, AUTH, CLIENT and what else concerns the connection alone.
+//! Connection state (client details, protocol version, authentication) and its commands, such as HELLO, AUTH and CLIENT.
 
 use super::answer::{Answer, Protocol};
 use super::framing::Words;
@@ -12,10 +12,10 @@ use std::rc::Rc;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-/// A connection, as others see it in CLIENT LIST.
+/// A connection's entry in CLIENT LIST.
 pub(super) struct Visitor {
     pub(super) id: i64,
-    /// `HOST:PORT` of the client, and of the door.
+    /// The client's `HOST:PORT`; `local` is the server's.
     pub(super) address: String,
     local: String,
     since: Instant,
@@ -33,16 +33,16 @@ pub(super) struct Session {
     pub(super) visitor: Rc<Visitor>,
     pub(super) protocol: Protocol,
     has_shown_token: bool,
-    /// It has sent a MULTI, which was refused, and neither EXEC nor DISCARD yet.
+    /// True between a rejected MULTI and the next EXEC or DISCARD.
     in_refused_transaction: bool,
-    /// When it came, or was reset.
+    /// The time of the connect or last RESET.
     since: Instant,
 }
 
-/// Longest name of a client, of its library, and of that one's version (bytes): they are kept for all to see.
+/// Maximum bytes in a client name, library name or library version, which are retained for CLIENT LIST.
 const NAME_BYTES_MAX: usize = 256;
 
-/// An answer, or an error in its place.
+/// A success or error response.
 pub(super) type Outcome = Result<Answer, Answer>;
 
 impl Session {
@@ -71,29 +71,29 @@ impl Session {
         }
     }
 
-    /// The door.
+    /// The frontend's shared state.
     pub(super) fn gate(&self) -> &Gate {
         &self.gate
     }
 
-    /// True if it may do what it likes: it has shown the token, or needs none.
+    /// True if the client has authenticated or no token is required.
     pub(super) fn is_welcome(&self) -> bool {
         self.has_shown_token || self.gate.options.token.is_none()
     }
 
-    /// Since when it has been expected to show the token.
+    /// The start of the authentication timeout, if the client has yet to authenticate.
     pub(super) fn stranger_since(&self) -> Option<Instant> {
         (!self.is_welcome()).then_some(self.since)
     }
 
-    /// Notes what it does.
+    /// Records the latest command for CLIENT LIST.
     pub(super) fn note(&self, command: &'static str) {
         self.visitor.last_command.set(command);
         self.visitor.last_at.set(Instant::now());
     }
 
-    /// Refuses a command that is not supported. Libraries send MULTI, the commands of a transaction and EXEC all at once: when the first is refused,
-    /// those behind it must not be done.
+    /// Rejects a command and tracks transaction boundaries. Libraries pipeline MULTI, the transaction and EXEC, so the commands
+    /// after a rejected MULTI must not run.
     pub(super) fn refuse(&mut self, command: &str, reason: &'static str) -> Answer {
         match command {
             "multi" => self.in_refused_transaction = true,
@@ -103,7 +103,7 @@ impl Session {
         Answer::error(reason)
     }
 
-    /// True if this command stands behind a MULTI that was refused.
+    /// True if this command belongs to a transaction whose MULTI was rejected.
     pub(super) fn is_in_refused_transaction(&self, command: &str) -> bool {
         self.in_refused_transaction && !["multi", "exec", "discard", "reset", "quit"].contains(&command)
     }
@@ -191,7 +191,7 @@ impl Session {
         self.visitor.protocol.set(protocol);
     }
 
-    /// `RESET`: as it was when it came.
+    /// `RESET`: restores the initial connection state.
     pub(super) fn reset(&mut self, _: &Words) -> Outcome {
         self.speak(Protocol::Two);
         self.has_shown_token = false;
@@ -294,7 +294,7 @@ impl Visitor {
     }
 }
 
-/// The version of Redis whose commands are spoken, where they are: clients ask for it to know what they may use.
+/// The advertised Redis version, which clients use for feature detection.
 pub(super) const SPOKEN_VERSION: &str = "7.0.0";
 
 fn is_switch(word: &[u8]) -> bool {
@@ -310,7 +310,7 @@ fn checked_name(name: &[u8]) -> Result<String, Answer> {
     }
 }
 
-/// The error of Redis for options that do not fit together.
+/// Redis's error for invalid or conflicting options.
 pub(super) fn syntax() -> Answer {
     Answer::error("ERR syntax error")
 }

@@ -1,4 +1,5 @@
-//! Sets: every member is a fact of its own, so what two clients add at two peers is all there. Whoever adds a member while another removes it wins.
+//! Add-wins sets. Each member is a separate version, so concurrent adds on different peers all survive, and an add beats a
+//! concurrent remove.
 
 use super::answer::Answer;
 use super::ask::{get, work, wrong_type};
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// What a key holds as a set, and its expiry (Unix milliseconds; 0: never).
+/// Reads a set's members and expiry (Unix milliseconds; 0: never).
 async fn members(gate: &Gate, key: &Bytes) -> Result<(BTreeSet<Bytes>, u64), Answer> {
     let Some(found) = get(gate, key).await? else { return Ok((BTreeSet::new(), 0)) };
     match found.value {
@@ -29,19 +30,19 @@ async fn change(gate: &Gate, key: &Bytes, add: Vec<Bytes>, remove: Vec<Bytes>, e
     write_until(gate, expiry_ms, update).await
 }
 
-/// `SADD key member …`: how many of them were not in it. Those that were are added again: that holds against whoever removes them meanwhile.
+/// `SADD key member …`: returns the number of new members. Existing members are rewritten so that they survive a concurrent remove.
 pub(super) fn sadd(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
         let (there, expiry_ms) = members(&gate, &words[1]).await?;
         let added: BTreeSet<Bytes> = words[2..].iter().cloned().collect();
         let new = added.difference(&there).count();
-        // A set that expires does so with all its members.
+        // Added members inherit the set's expiry.
         change(&gate, &words[1], added.into_iter().collect(), Vec::new(), expiry_ms).await?;
         Ok(Answer::count(new))
     })
 }
 
-/// `SREM key member …`: how many of them were in it.
+/// `SREM key member …`: returns the number of members removed.
 pub(super) fn srem(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
         let (there, _) = members(&gate, &words[1]).await?;

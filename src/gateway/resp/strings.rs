@@ -1,4 +1,4 @@
-//! Strings: GET, SET and their kin.
+//! String commands, such as GET and SET.
 
 use super::answer::Answer;
 use super::ask::{each, get_text, work, written};
@@ -19,7 +19,7 @@ pub(super) fn get(gate: Rc<Gate>, words: Words) -> Work {
     work(async move { Ok(get_text(&gate, &words[1]).await?.map_or(Answer::Null, Answer::Bulk)) })
 }
 
-/// `GETEX key`, with nothing behind it.
+/// `GETEX key`, without options.
 pub(super) fn getex(gate: Rc<Gate>, words: Words) -> Work {
     match words.len() {
         2 => get(gate, words),
@@ -27,7 +27,7 @@ pub(super) fn getex(gate: Rc<Gate>, words: Words) -> Work {
     }
 }
 
-/// `MGET key …`. What is no string is nothing, as Redis has it.
+/// `MGET key …`. Non-string values are returned as null, as in Redis.
 pub(super) fn mget(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
         let keys = &words[1..];
@@ -54,7 +54,7 @@ pub(super) fn mget(gate: Rc<Gate>, words: Words) -> Work {
     })
 }
 
-/// The error for an answer that is too long to be kept in memory.
+/// The error for a response that is too large to buffer.
 pub(super) fn too_long(instead: &str) -> Answer {
     Answer::error(format!("ERR the answer has more than {} bytes: {instead}", limits::RESP_ANSWER_BYTES_MAX))
 }
@@ -110,7 +110,7 @@ fn set_for(gate: Rc<Gate>, words: Words, unit: &'static [u8], command: &'static 
     })
 }
 
-/// `MSET key value …`. Each key for itself; of a key that is named twice, the last value.
+/// `MSET key value …`. Not atomic; for a duplicate key, the last value wins.
 pub(super) fn mset(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
         let pairs = &words[1..];
@@ -125,7 +125,7 @@ pub(super) fn mset(gate: Rc<Gate>, words: Words) -> Work {
     })
 }
 
-/// What has gone wrong with some of several keys.
+/// The failures of a multi-key command.
 #[derive(Default)]
 pub(super) struct Failed {
     count: usize,
@@ -133,7 +133,7 @@ pub(super) struct Failed {
 }
 
 impl Failed {
-    /// Notes one result. True, always: the others go on.
+    /// Records one result. Always returns true, so that `each` continues.
     pub(super) fn note(&mut self, done: Result<(), Answer>) -> bool {
         if let Err(error) = done {
             self.count += 1;
@@ -142,7 +142,7 @@ impl Failed {
         true
     }
 
-    /// The answer if nothing has gone wrong; else what has, and with how many.
+    /// Returns `answer` if no key failed, otherwise the first error and the failure count.
     pub(super) fn outcome(self, keys: usize, answer: Answer) -> Outcome {
         match self.first {
             None => Ok(answer),
@@ -154,7 +154,7 @@ impl Failed {
     }
 }
 
-/// Writes a value, over whatever the key holds.
+/// Writes a value, superseding the key's current contents.
 async fn put(gate: &Gate, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<(), Answer> {
     let request = |ttl_ms| {
         Request::Put(Put {
@@ -192,7 +192,7 @@ pub(super) fn getrange(gate: Rc<Gate>, words: Words) -> Work {
     })
 }
 
-/// From `start` to and with `end`; negative ones count from the end, -1 being the last byte.
+/// The inclusive range from `start` to `end`. Negative offsets count from the end; -1 is the last byte.
 fn range(text: &Bytes, start: i64, end: i64) -> Bytes {
     if start < 0 && start > end {
         return Bytes::new();
@@ -203,7 +203,7 @@ fn range(text: &Bytes, start: i64, end: i64) -> Bytes {
     if start > end {
         return Bytes::new();
     }
-    // Both lie within the text.
+    // Both offsets are now in bounds.
     text.slice(start as usize..=end as usize)
 }
 
@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_cut_as_redis_cuts_them() {
+    fn getrange_offsets_match_redis() {
         let text = Bytes::from_static(b"This is a string");
         for (start, end, cut) in [
             (0, 3, "This"),
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_set_are_taken_in_any_case_and_refused_with_the_reason() {
+    fn set_options_ignore_case_and_errors_give_a_reason() {
         let options =
             |text: &str| set_options(&text.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect::<Vec<_>>());
         assert_eq!(options("ex 10"), Ok(Expiry::In(10_000)));
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_are_whole_and_have_no_plus() {
+    fn integers_reject_fractions_plus_signs_and_overflow() {
         assert_eq!((integer(b"-5"), integer(b"9223372036854775807")), (Ok(-5), Ok(i64::MAX)));
         for wrong in [&b""[..], b"+5", b"1.0", b"9223372036854775808", b" 1", b"x"] {
             assert!(integer(wrong).is_err(), "{}", wrong.escape_ascii());

@@ -14,7 +14,7 @@ const fn refuse(name: &'static str, reason: &'static str) -> Command {
     Command { name, arity: -1, keys: Keys::None, does: Does::Refused(reason), summary: "not supported" }
 }
 
-/// In the order of their names.
+/// Sorted by name for binary search.
 pub(super) static COMMANDS: &[Command] = &[
     refuse("acl", refused::SERVER),
     refuse("append", refused::READ_AND_WRITE),
