@@ -1,24 +1,26 @@
 //! Limits of the HTTP frontend.
 
-/// Longest head of an HTTP request, in bytes: a key with every byte written as a percent code, a context, and what browsers add.
+/// Maximum size of a request head, in bytes. Fits a fully percent-encoded key, a causal context and browser headers.
 pub const HTTP_HEAD_BYTES_MAX: usize = 128 << 10;
-/// Longest context in a header of an answer, in characters: common clients refuse lines from 64 KiB on. A longer one is handed out by `/batch/get`.
+/// Maximum causal context length in a response header, in characters. Common clients reject lines of 64 KiB or more. Longer
+/// contexts are available from `/batch/get`.
 pub const HTTP_CONTEXT_CHARS_MAX: usize = 48 << 10;
-/// An HTTP connection that has sent no whole head of a request for this long is closed (milliseconds). Pools of clients keep theirs about as long,
-/// and one that sends its head slowly costs no more than one that is idle.
+/// Timeout for the next complete request head, in milliseconds. Client pools keep idle connections about this long, and a slow
+/// sender costs no more than an idle one.
 pub const HTTP_HEAD_DEADLINE_MS: u64 = 60_000;
-/// The body of an HTTP request has to be complete this long after its head (milliseconds): unfinished ones hold memory.
+/// Timeout for a request body, in milliseconds from the end of the head. Partial bodies hold memory.
 pub const HTTP_BODY_DEADLINE_MS: u64 = 30_000;
-/// A body of an HTTP request takes room in steps of so many bytes, as they arrive: who only announces a large one takes none. The first step is free, so
-/// that small requests pass whatever others do.
+/// Granularity of memory reservations for request bodies, in bytes. Memory is reserved as data arrives, not for the declared
+/// length. The first step is free, so small requests are never starved.
 pub const HTTP_BODY_BYTES_STEP: usize = 64 << 10;
-/// Room for all bodies of HTTP requests beyond their first steps, in bytes; when it is taken, larger ones are `Overloaded`.
+/// Memory budget for all request bodies beyond their first step, in bytes. When it is exhausted, larger bodies fail with
+/// `Overloaded`.
 pub const HTTP_BODIES_BYTES_MAX: usize = 128 << 20;
-/// Most entries of one batch.
+/// Maximum entries per batch.
 pub const BATCH_ENTRIES_MAX: usize = 1_000;
-/// Largest body of a batch, in bytes: some of the largest values.
+/// Maximum size of a batch request body, in bytes. Fits several maximum-size values.
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
-/// Largest answer to a batch of reads, in bytes, about; what does not fit is to be asked for again.
+/// Approximate size limit of a `/batch/get` response, in bytes. Keys that do not fit must be requested again.
 pub const BATCH_ANSWER_BYTES_MAX: usize = 16 << 20;
-/// Entries of one batch that are asked for at once: enough to keep a peer busy, too few to fill its queues.
+/// Concurrent requests per batch: enough to keep a peer busy without filling its queues.
 pub const BATCH_IN_FLIGHT_MAX: usize = 64;

@@ -1,35 +1,35 @@
 //! Limits of the Redis (RESP) frontend.
 
-/// Largest command of a Redis client, in bytes: an MSET of a dozen of the largest values fits, and it is in memory as a whole.
+/// Maximum command size in bytes. Commands are buffered whole; this fits an MSET of a dozen maximum-size values.
 pub const RESP_COMMAND_BYTES_MAX: usize = 16 << 20;
-/// Most words of one command: each costs some 100 bytes while the command is under way, whatever it holds.
+/// Maximum arguments per command. Each has about 100 bytes of overhead while the command is in flight.
 pub const RESP_WORDS_MAX: usize = 131_072;
-/// Longest line of a command that is typed by hand, and of nothing else, in bytes.
+/// Maximum length of an inline command, in bytes. Also the size limit of any command before authentication.
 pub const RESP_LINE_BYTES_MAX: usize = 64 << 10;
-/// Words of a command before `AUTH` has succeeded: what `HELLO` may have, and some more.
+/// Maximum arguments per command before authentication: enough for `HELLO`, with some margin.
 pub const RESP_WORDS_BEFORE_AUTH_MAX: usize = 10;
-/// Longest word before `AUTH` has succeeded, in bytes: a stranger gets no more of our memory.
+/// Maximum argument size before authentication, in bytes, to bound the memory of unauthenticated clients.
 pub const RESP_WORD_BYTES_BEFORE_AUTH_MAX: usize = 16 << 10;
-/// A Redis client that has to show a token and has not done so after this long is closed (milliseconds): strangers must not fill the door.
-/// People who type it have time enough.
+/// Authentication timeout in milliseconds. Keeps unauthenticated clients from exhausting connection slots, but leaves time to type
+/// a token.
 pub const RESP_AUTH_DEADLINE_MS: u64 = 60_000;
-/// Commands of one Redis connection that may be under way, or wait behind others on the same key: deep pipelines fit. One with several keys counts as
-/// so many.
+/// Maximum running or waiting commands per connection, sized for deep pipelines. A multi-key command is weighted by its key count.
 pub const RESP_IN_FLIGHT_MAX: usize = 128;
-/// Requests of all Redis connections of a peer that its coordinator has at a time; others wait at the door. Many more at once are no faster, and
-/// on a busy machine some would not be done within their deadline, which counts from when the coordinator has them.
+/// Maximum requests in the coordinator from all of a peer's RESP connections; the rest wait in the frontend. More concurrency adds
+/// no throughput, and on a busy machine some requests would miss their deadline, which starts when the coordinator receives them.
 pub const RESP_REQUESTS_MAX: usize = 2_048;
-/// Bytes of a Redis connection's commands under way, and of their answers, as far as they can be foreseen; at least one command always fits.
+/// Limit on a connection's in-flight commands and projected responses, in bytes. One command is always admitted.
 pub const RESP_IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
-/// Keys of one command (MGET, MSET, DEL …) that are asked for at the same time: enough to keep three disks busy, and the door open for others.
+/// Concurrent requests per multi-key command (MGET, MSET, DEL …): enough to keep three disks busy without starving other clients.
 pub const RESP_KEYS_AT_ONCE: usize = 64;
-/// Largest answer to a Redis client, in bytes (MGET, KEYS, SMEMBERS): it is in memory as a whole.
+/// Maximum size of an MGET or KEYS response, in bytes. Responses are buffered whole.
 pub const RESP_ANSWER_BYTES_MAX: usize = 64 << 20;
-/// Cursors of SCAN that one peer remembers; of more, those that rest longest are forgotten. Each may hold a key.
+/// Maximum SCAN cursors per peer; the least recently used are evicted. Each holds a key.
 pub const RESP_CURSORS_MAX: usize = 4_096;
-/// Keys that DBSIZE counts one by one; beyond it, it estimates: some ten pages of a scan are soon read.
+/// DBSIZE counts up to this many keys, which takes only about ten scan pages, and estimates beyond that.
 pub const RESP_COUNTED_KEYS_MAX: usize = 10_000;
-/// Longest oversized word that is skipped and answered with an error (bytes). Redis accepts no more, so a larger length is a protocol error.
+/// Largest oversized argument that is skipped with an error response, in bytes. Redis accepts no more, so a larger length is a
+/// protocol error.
 pub const RESP_DISCARD_WORD_BYTES_MAX: usize = 512 << 20;
-/// Most words of an oversized command that is skipped and answered with an error. A larger count is a protocol error.
+/// Maximum arguments in an oversized command that is skipped with an error response. A larger count is a protocol error.
 pub const RESP_DISCARD_WORDS_MAX: usize = 16 << 20;
