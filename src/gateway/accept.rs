@@ -1,4 +1,4 @@
-//! Letting callers in at a door, as many as it has room for.
+//! The frontends' accept loop and connection limit.
 
 use crate::server::Door;
 use socket2::{SockRef, TcpKeepalive};
@@ -8,17 +8,17 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// After a failed accept (no more file handles, mostly) it is tried again after this long.
+/// Retry delay after a failed accept, usually caused by running out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Frees the slot of a client that vanished without closing, 90 s after its last packet.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(10)).with_retries(3);
 
-/// Serves each caller in a task of his own until the peer is asked to stop, then waits for those who are still being served: `serve` is to
-/// watch [`Door::stopping`] too, and to end when the request under way is answered. When the peer hangs up, all connections are dropped.
+/// Serves each connection in its own task until shutdown begins, then waits for those tasks. `serve` must also watch
+/// [`Door::stopping`] and return after its in-flight request. All connections are dropped when `Door::hung_up` completes.
 ///
-/// Above `connections_max`, who calls is told `busy`, if his socket takes it at once, and turned away.
+/// Connections beyond `connections_max` get a best-effort `busy` response and are closed.
 pub(super) async fn accept_all<F>(
     listener: TcpListener,
     door: Door,
@@ -39,7 +39,7 @@ pub(super) async fn accept_all<F>(
                     let _ = stream.try_write(busy);
                 }
                 Ok((stream, address)) => {
-                    // The connection works without it.
+                    // Keepalive is best-effort.
                     let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
                     let (hung_up, seat, serving) = (door.hung_up(), door.sit_down(), serve(stream, address));
                     served.spawn_local(async move {
@@ -55,7 +55,7 @@ pub(super) async fn accept_all<F>(
                     sleep(PAUSE).await;
                 }
             },
-            // One that has panicked has ended, too.
+            // Reap finished tasks, including those that panicked.
             Some(_) = served.join_next() => {}
             () = &mut stopping => break,
         }
