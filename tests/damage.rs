@@ -189,8 +189,8 @@ async fn a_fresh_folder_takes_a_place_also_where_the_secret_stands_in_a_file_of_
     peers[0].arguments.extend(["--replace", "peer-1", "--from", &other].map(String::from));
     peers[0].launch();
     let at_both = format!("{lost},{other}");
-    let status = ["status", "--peer", &at_both, "--secret-file", &secret];
-    let in_step = |said: String| said.matches("in step with all partners").count() == 2;
+    let status = ["status", "--wide", "--peer", &at_both, "--secret-file", &secret];
+    let in_step = |said: String| said.matches("in sync with all replicas").count() == 2;
     until("both are there, and in step", async || in_step(henge(&status).await.said).then_some(())).await;
 }
 

@@ -51,7 +51,7 @@ async fn with_two_of_five_killed_writes_go_on_and_reach_them_when_they_are_back(
     assert_eq!(receipt.code, Some(0), "{receipt:?}");
     says(&receipt.said, &["stood_in"]);
     let status = henge(&["--peer", &addresses[0], "status"]).await;
-    says(&status.said, &["keeps", "for peer-2, the oldest for", "for peer-4, the oldest for"]);
+    says(&status.said, &["pending hint", "for peer-2, oldest", "for peer-4, oldest"]);
 
     // A stand-in keeps what it owes over a restart.
     cluster.peers[0].kill().await;

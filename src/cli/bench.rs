@@ -23,58 +23,60 @@ use wire::{Shape, Wire};
 
 /// The flags of `henge bench`.
 #[derive(clap::Args, Clone, Debug)]
-#[command(
-    after_help = "By default each connection targets one peer and uses keys whose first owner is that peer, like a \
+#[command(after_help = "By default each connection targets one peer and uses keys whose first owner is that peer, like a \
                   ring-aware client. With --route any it uses all keys, so peers forward requests. With --route client each \
                   connection is a full client that routes each key and may hedge. Keys are named bench:0000000000 and so on; \
                   they are populated before reads are measured and are not deleted afterwards. With --rate the benchmark is \
-                  open-loop: latency is measured from each operation's scheduled send time."
-)]
+                  open-loop: latency is measured from each operation's scheduled send time.")]
 pub struct Args {
     /// Workload: put, get, or percentages such as put:50,get:50
-    #[arg(long, default_value = "put:50,get:50", value_name = "MIX", value_parser = parse_mix)]
+    #[arg(long, default_value = "put:50,get:50", value_name = "MIX", value_parser = parse_mix, help_heading = "Workload")]
     mix: Mix,
     /// Number of connections
-    #[arg(short, long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=4_096))]
+    #[arg(short, long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=4_096), help_heading = "Load")]
     connections: u16,
     /// Operations in flight per connection
     #[arg(short = 'P', long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=CLIENT_IN_FLIGHT_MAX as i64))]
+    #[arg(help_heading = "Load")]
     pipeline: u16,
     /// Value size
     #[arg(short = 's', long, default_value_t = 100, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX as i64))]
+    #[arg(help_heading = "Workload")]
     value_size: u32,
     /// Number of distinct keys
     #[arg(short, long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
+    #[arg(help_heading = "Workload")]
     keys: u32,
     /// Replicas that must respond to a read: one, quorum, all, or a number
-    #[arg(short, default_value = "quorum", value_parser = parse_quorum)]
+    #[arg(short, default_value = "quorum", value_parser = parse_quorum, help_heading = "Request")]
     r: Quorum,
     /// Replicas that must acknowledge a write: one, quorum, all, or a number
-    #[arg(short, default_value = "quorum", value_parser = parse_quorum)]
+    #[arg(short, default_value = "quorum", value_parser = parse_quorum, help_heading = "Request")]
     w: Quorum,
     /// Duration of the measurement
-    #[arg(long, default_value_t = 10.0, value_parser = parse_seconds)]
+    #[arg(long, default_value_t = 10.0, value_parser = parse_seconds, help_heading = "Load")]
     seconds: f64,
     /// Warm-up time before the measurement
-    #[arg(long, default_value_t = 1.0, value_name = "SECONDS", value_parser = parse_warm_up)]
+    #[arg(long, default_value_t = 1.0, value_name = "SECONDS", value_parser = parse_warm_up, help_heading = "Load")]
     warm_up: f64,
     /// Run open-loop at this total rate across all connections
-    #[arg(long, value_name = "PER_SECOND", value_parser = parse_rate)]
+    #[arg(long, value_name = "PER_SECOND", value_parser = parse_rate, help_heading = "Load")]
     rate: Option<f64>,
     /// How connections choose keys and peers (see below)
     #[arg(long, default_value = "owner", value_name = "owner|any|client", value_parser = ["owner", "any", "client"])]
+    #[arg(help_heading = "Request")]
     route: String,
     /// With --route client: disable hedged requests
-    #[arg(long)]
+    #[arg(long, help_heading = "Request")]
     no_hedge: bool,
     /// Do not populate the keys before measuring reads
-    #[arg(long)]
+    #[arg(long, help_heading = "Workload")]
     no_fill: bool,
     /// Benchmark this Redis server instead
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", help_heading = "Redis")]
     redis: Option<String>,
     /// With --redis: send `WAIT N 0` after each batch of SETs and count them as complete when it returns
-    #[arg(long, value_name = "N", requires = "redis")]
+    #[arg(long, value_name = "N", requires = "redis", help_heading = "Redis")]
     wait: Option<u8>,
 }
 

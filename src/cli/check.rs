@@ -10,10 +10,8 @@ use std::time::SystemTime;
 
 /// The flags of `henge check`.
 #[derive(clap::Args, Clone, Debug)]
-#[command(
-    after_help = "Verifies the checksum of every log record and checkpoint file. Changes nothing unless --repair is given. \
-                  The peer must be stopped. Exit code 6: corruption was found."
-)]
+#[command(after_help = "Verifies the checksum of every log record and checkpoint file. Changes nothing unless --repair is given. \
+                  The peer must be stopped. Exit code 6: corruption was found.")]
 pub struct Args {
     /// The peer's data directory
     dir: PathBuf,

@@ -10,9 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The flags of `henge expire`.
 #[derive(clap::Args, Clone, Debug)]
-#[command(
-    after_help = "The key keeps its value and its original write timestamp. Exit code 1: the key does not exist."
-)]
+#[command(after_help = "The key keeps its value and its original write timestamp. Exit code 1: the key does not exist.")]
 pub struct Args {
     /// The key
     key: String,

@@ -29,15 +29,17 @@ pub struct Args {
     pub lines: u64,
     /// Maximum nesting depth below the record; 0 for flat records
     #[arg(short = 'd', long, value_name = "MAX_DEPTH", default_value_t = 2, value_parser = depth_in_range)]
+    #[arg(help_heading = "Record shape")]
     pub depth: usize,
     /// Maximum fields in the record and in each nested map
-    #[arg(short = 'm', long, value_name = "MAX_KEYS", default_value_t = 5)]
+    #[arg(short = 'm', long, value_name = "MAX_KEYS", default_value_t = 5, help_heading = "Record shape")]
     pub members: usize,
     /// Maximum length of the alphanumeric strings; the minimum is 1
     #[arg(short = 'l', long, value_name = "MAX_STRING", default_value_t = 12, value_parser = string_in_range)]
+    #[arg(help_heading = "Record shape")]
     pub string: usize,
     /// File of field names and types (string, int, float), one pair per line; replaces the built-in list
-    #[arg(short = 'k', long, value_name = "KEYFILE")]
+    #[arg(short = 'k', long, value_name = "KEYFILE", help_heading = "Record shape")]
     pub keys: Option<PathBuf>,
     /// RNG seed; the same seed and options produce the same output. Random if omitted
     #[arg(long, value_name = "NUMBER")]

@@ -15,16 +15,14 @@ use std::path::PathBuf;
 
 /// The flags of `henge get`.
 #[derive(clap::Args, Clone, Debug)]
-#[command(
-    after_help = "Documents are printed as JSON (indented on a terminal, one line in a pipe), strings unquoted and bytes \
+#[command(after_help = "Documents are printed as JSON (indented on a terminal, one line in a pipe), strings unquoted and bytes \
                   verbatim. Exit code 1: the key does not exist. Exit code 5: the key has siblings; each is printed in its \
-                  own block."
-)]
+                  own block.")]
 pub struct Args {
     /// The key, taken literally
     key: String,
     /// Write only the value to this file
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, long, value_name = "FILE", help_heading = "Output")]
     output: Option<PathBuf>,
     #[command(flatten)]
     flags: ReadFlags,

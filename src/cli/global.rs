@@ -10,12 +10,13 @@ use std::path::{Path, PathBuf};
 pub struct Global {
     /// Contact points, HOST:PORT[,HOST:PORT…]; one reachable peer is enough
     #[arg(long, global = true, env = "HENGE_PEER", value_delimiter = ',', default_value = "127.0.0.1:7401", value_name = "ADDR")]
+    #[arg(help_heading = "Global options")]
     pub peer: Vec<String>,
     /// File containing the cluster's shared secret
-    #[arg(long, global = true, env = "HENGE_SECRET_FILE", value_name = "FILE")]
+    #[arg(long, global = true, env = "HENGE_SECRET_FILE", value_name = "FILE", help_heading = "Global options")]
     pub secret_file: Option<PathBuf>,
     /// Print one JSON object per line
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = "Global options")]
     pub json: bool,
 }
 

@@ -32,19 +32,19 @@ pub struct Args {
     #[arg(long, default_value_t = 256, value_name = "REQUESTS", value_parser = clap::value_parser!(u16).range(1..=8_192))]
     in_flight: u16,
     /// Replicas that must acknowledge each write: one, quorum, all, or a number
-    #[arg(short, default_value = "quorum", value_parser = parse_quorum)]
+    #[arg(short, default_value = "quorum", value_parser = parse_quorum, help_heading = "Writing")]
     w: Quorum,
     /// With --verify, replicas that must respond: one, quorum, all, or a number
-    #[arg(short, default_value = "quorum", value_parser = parse_quorum)]
+    #[arg(short, default_value = "quorum", value_parser = parse_quorum, help_heading = "Verification")]
     r: Quorum,
     /// Give up when nothing has been acknowledged for this long
-    #[arg(long, default_value_t = 120, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 120, value_name = "SECONDS", help_heading = "Writing")]
     patience: u32,
     /// Compare the stored records with the file instead of writing
-    #[arg(long)]
+    #[arg(long, help_heading = "Verification")]
     verify: bool,
     /// With --verify, also check this many randomly sampled document paths
-    #[arg(long, default_value_t = 0, value_name = "PATHS", requires = "verify")]
+    #[arg(long, default_value_t = 0, value_name = "PATHS", requires = "verify", help_heading = "Verification")]
     paths: u32,
 }
 

@@ -13,9 +13,11 @@ mod form;
 mod r#gen;
 mod get;
 mod global;
+mod help;
 mod incr;
 mod indent;
 mod key_path;
+mod layout;
 mod load;
 pub mod load_lines;
 mod options;
@@ -106,8 +108,7 @@ pub fn main() -> u8 {
     let (cli, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
-            // clap also returns help and version output as errors. Ignore a closed pipe while printing.
-            let _ = error.print();
+            help::print(&error);
             return if error.use_stderr() { Exit::USAGE } else { 0 };
         }
     };

@@ -18,72 +18,76 @@ use std::path::{Path, PathBuf};
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Told {
     /// Data directory; created if missing
-    #[arg(long, env = "HENGE_DIR", value_name = "FOLDER")]
+    #[arg(long, env = "HENGE_DIR", value_name = "DIR", help_heading = "Storage")]
     pub dir: Option<PathBuf>,
     /// Listen address; non-loopback addresses require --secret-file [default: 127.0.0.1:7401]
-    #[arg(long, env = "HENGE_LISTEN", value_name = "HOST:PORT")]
+    #[arg(long, env = "HENGE_LISTEN", value_name = "HOST:PORT", help_heading = "Network")]
     pub listen: Option<String>,
     /// Address advertised to peers and clients [default: the listen address]
-    #[arg(long, env = "HENGE_ADVERTISE", value_name = "HOST:PORT")]
+    #[arg(long, env = "HENGE_ADVERTISE", value_name = "HOST:PORT", help_heading = "Network")]
     pub advertise: Option<String>,
     /// Extra addresses to dial while a member is unreachable, for example after all peers have moved
-    #[arg(long, env = "HENGE_SEEDS", value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[arg(long, env = "HENGE_SEEDS", value_name = "HOST:PORT,...", value_delimiter = ',', help_heading = "Network")]
     pub seeds: Option<Vec<String>>,
     /// Display name [default: the name of the data directory]
-    #[arg(long, env = "HENGE_NAME")]
+    #[arg(long, env = "HENGE_NAME", help_heading = "Membership")]
     pub name: Option<String>,
     /// Fallback for --name; the shipped systemd unit and container image pass the host name
-    #[arg(long, env = "HENGE_DEFAULT_NAME", value_name = "NAME")]
+    #[arg(long, env = "HENGE_DEFAULT_NAME", value_name = "NAME", help_heading = "Membership")]
     pub default_name: Option<String>,
     /// Failure zone; peers in one zone are expected to fail together [default: default]
-    #[arg(long, env = "HENGE_ZONE")]
+    #[arg(long, env = "HENGE_ZONE", help_heading = "Membership")]
     pub zone: Option<String>,
     /// Share of the data, relative to other peers [default: 1]
     #[arg(long, env = "HENGE_WEIGHT", value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::WEIGHT_MAX)))]
+    #[arg(help_heading = "Membership")]
     #[serde(deserialize_with = "weight")]
     pub weight: Option<u16>,
     /// Bootstrap a single-peer cluster, unless this peer already belongs to a cluster
-    #[arg(long, env = "HENGE_FOUND", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(long, env = "HENGE_FOUND", num_args = 0..=1, default_missing_value = "true", help_heading = "Membership")]
     pub found: Option<bool>,
     /// When to sync the write-ahead log: always, interval:MS, never [default: always]
-    #[arg(long, env = "HENGE_SYNC", value_name = "MODE", value_parser = parse_sync)]
+    #[arg(long, env = "HENGE_SYNC", value_name = "MODE", value_parser = parse_sync, help_heading = "Storage")]
     #[serde(serialize_with = "put_sync", deserialize_with = "take_sync")]
     pub sync: Option<SyncMode>,
     /// Memory limit for the whole process, including the key index and value cache, for example 4GiB [default: 1GiB, less under a
     /// cgroup limit]
-    #[arg(long, env = "HENGE_MEMORY", value_name = "SIZE", value_parser = parse_memory)]
+    #[arg(long, env = "HENGE_MEMORY", value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
     #[serde(serialize_with = "put_memory", deserialize_with = "take_memory")]
     pub memory: Option<u64>,
     /// Evict a partition's keys from memory after it has been idle this long [default: 600]
     #[arg(long, env = "HENGE_UNLOAD_AFTER", value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(help_heading = "Storage")]
     #[serde(deserialize_with = "take_seconds")]
     pub unload_after: Option<u32>,
     /// Address of the HTTP listener
-    #[arg(long, env = "HENGE_HTTP", value_name = "HOST:PORT")]
+    #[arg(long, env = "HENGE_HTTP", value_name = "HOST:PORT", help_heading = "HTTP and Redis frontends")]
     pub http: Option<String>,
     /// Host names that the HTTP listener accepts besides localhost and IP addresses, such as a reverse proxy's; * accepts any
     #[arg(long, env = "HENGE_HTTP_ALLOWED_HOSTS", value_name = "NAME,...", value_delimiter = ',')]
+    #[arg(help_heading = "HTTP and Redis frontends")]
     pub http_allowed_hosts: Option<Vec<String>>,
     /// Address of the Redis (RESP) listener
-    #[arg(long, env = "HENGE_RESP", value_name = "HOST:PORT")]
+    #[arg(long, env = "HENGE_RESP", value_name = "HOST:PORT", help_heading = "HTTP and Redis frontends")]
     pub resp: Option<String>,
     /// File containing the token that clients must present (HTTP bearer token, Redis `AUTH`)
-    #[arg(long, env = "HENGE_CLIENT_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, env = "HENGE_CLIENT_TOKEN_FILE", value_name = "FILE", help_heading = "HTTP and Redis frontends")]
     pub client_token_file: Option<PathBuf>,
     /// Allow HTTP and RESP listeners on non-loopback addresses, although their traffic is unencrypted
     #[arg(long, env = "HENGE_INSECURE", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(help_heading = "HTTP and Redis frontends")]
     pub insecure: Option<bool>,
     /// Disable hedged reads, to measure their effect
-    #[arg(long, env = "HENGE_NO_HEDGE", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(long, env = "HENGE_NO_HEDGE", num_args = 0..=1, default_missing_value = "true", help_heading = "Network")]
     pub no_hedge: Option<bool>,
     /// Format of the log on stderr [default: text]
-    #[arg(long, env = "HENGE_LOG_FORMAT", value_enum)]
+    #[arg(long, env = "HENGE_LOG_FORMAT", value_enum, help_heading = "Logging")]
     pub log: Option<LogFormat>,
     /// Log level: error, warn, info, debug, or a `tracing` filter [default: info]
-    #[arg(long, env = "HENGE_LOG", value_name = "FILTER")]
+    #[arg(long, env = "HENGE_LOG", value_name = "FILTER", help_heading = "Logging")]
     pub log_filter: Option<String>,
     /// Log requests slower than this many milliseconds [default: 1000]
-    #[arg(long, env = "HENGE_SLOW_MS", value_name = "MS")]
+    #[arg(long, env = "HENGE_SLOW_MS", value_name = "MS", help_heading = "Logging")]
     pub slow_ms: Option<u64>,
     /// The configuration file's equivalent of the global `--secret-file` flag.
     #[arg(skip)]

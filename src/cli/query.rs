@@ -10,11 +10,9 @@ use std::path::PathBuf;
 
 /// The flags of `henge query`.
 #[derive(clap::Args, Clone, Debug)]
-#[command(
-    after_help = "In KEY.path the key ends at the first dot; write \\. for a literal dot in a key or name, \\\\ for a \
+#[command(after_help = "In KEY.path the key ends at the first dot; write \\. for a literal dot in a key or name, \\\\ for a \
                   backslash and \\e for an empty name. If PATH is a separate argument, KEY is taken literally. Within an \
-                  array, a path segment is a zero-based index: ada.tags.0."
-)]
+                  array, a path segment is a zero-based index: ada.tags.0.")]
 pub struct Args {
     /// KEY.path.to.leaf, or KEY
     #[arg(value_name = "KEY.path")]
@@ -22,7 +20,7 @@ pub struct Args {
     /// Document path, if not given as KEY.path
     path: Option<String>,
     /// Write only the value to this file
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, long, value_name = "FILE", help_heading = "Output")]
     output: Option<PathBuf>,
     #[command(flatten)]
     flags: ReadFlags,

@@ -10,19 +10,19 @@ use bytes::Bytes;
 #[derive(clap::Args, Clone, Debug, Default)]
 pub(super) struct ReadFlags {
     /// Replicas that must respond: one, quorum, all, or a number
-    #[arg(short, long, value_name = "R", default_value = "quorum", value_parser = parse_quorum)]
+    #[arg(short, long, value_name = "R", default_value = "quorum", value_parser = parse_quorum, help_heading = "Request")]
     pub(super) r: Quorum,
     /// Require a result at least as recent as this causal context (from --print-context or --json)
-    #[arg(long, value_name = "CONTEXT")]
+    #[arg(long, value_name = "CONTEXT", help_heading = "Request")]
     context: Option<String>,
     /// Print the causal context, for use in a later write
-    #[arg(long)]
+    #[arg(long, help_heading = "Output")]
     pub(super) print_context: bool,
     /// Show only the newest sibling (last writer wins)
-    #[arg(long)]
+    #[arg(long, help_heading = "Output")]
     pub(super) lww: bool,
     /// Request timeout in milliseconds
-    #[arg(long, value_name = "MS", value_parser = parse_deadline)]
+    #[arg(long, value_name = "MS", value_parser = parse_deadline, help_heading = "Request")]
     deadline: Option<u32>,
 }
 
@@ -30,22 +30,22 @@ pub(super) struct ReadFlags {
 #[derive(clap::Args, Clone, Debug, Default)]
 pub(super) struct WriteFlags {
     /// Replicas that must acknowledge the write: one, quorum, all, or a number
-    #[arg(short, long, value_name = "W", default_value = "quorum", value_parser = parse_quorum)]
+    #[arg(short, long, value_name = "W", default_value = "quorum", value_parser = parse_quorum, help_heading = "Request")]
     pub(super) w: Quorum,
     /// Supersede only the versions in this causal context (from --print-context or --json)
-    #[arg(long, value_name = "CONTEXT")]
+    #[arg(long, value_name = "CONTEXT", help_heading = "Request")]
     context: Option<String>,
     /// Print the key's causal context after the write
-    #[arg(long)]
+    #[arg(long, help_heading = "Output")]
     pub(super) print_context: bool,
     /// Use a strict quorum: count only the key's owners, never fallback nodes
-    #[arg(long)]
+    #[arg(long, help_heading = "Request")]
     pub(super) strict: bool,
     /// List the acknowledging replicas and their sync modes
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = "Output")]
     pub(super) verbose: bool,
     /// Request timeout in milliseconds
-    #[arg(long, value_name = "MS", value_parser = parse_deadline)]
+    #[arg(long, value_name = "MS", value_parser = parse_deadline, help_heading = "Request")]
     deadline: Option<u32>,
 }
 

@@ -25,7 +25,7 @@ pub struct Args {
     #[arg(long, value_name = "KEY", default_value = "")]
     after: String,
     /// Also print each value, after a tab (multi-line text as a JSON string)
-    #[arg(long)]
+    #[arg(long, help_heading = "Output")]
     values: bool,
     #[command(flatten)]
     flags: ReadFlags,

@@ -30,13 +30,13 @@ pub struct Args {
     config: Option<PathBuf>,
     /// On this startup, move a log that is corrupt, or that other peers rejected as stale, to quarantine/ and continue with the
     /// readable data
-    #[arg(long)]
+    #[arg(long, help_heading = "Recovery")]
     quarantine: bool,
     /// Replace this member (name, address or id) after its data was lost; --dir must be a new data directory
-    #[arg(long, value_name = "MEMBER", requires = "from", conflicts_with_all = ["found", "quarantine"])]
+    #[arg(long, value_name = "MEMBER", requires = "from", conflicts_with_all = ["found", "quarantine"], help_heading = "Recovery")]
     replace: Option<String>,
     /// With --replace: a running peer to fetch the member list from
-    #[arg(long, value_name = "HOST:PORT", requires = "replace")]
+    #[arg(long, value_name = "HOST:PORT", requires = "replace", help_heading = "Recovery")]
     from: Option<String>,
     /// Stop gracefully at the end of standard input
     #[arg(long, hide = true)]

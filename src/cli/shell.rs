@@ -2,7 +2,7 @@
 
 mod words;
 
-use super::{Exit, Global, del, expire, get, incr, output, patch, put, query, scan, status, why};
+use super::{Exit, Global, del, expire, get, help, incr, output, patch, put, query, scan, status, why};
 use crate::client::Client;
 use clap::{Parser, Subcommand};
 use rustyline::DefaultEditor;
@@ -134,8 +134,7 @@ async fn perform(line: &str, client: &Client, json: bool) -> Result<bool, Exit> 
     let line = match ShellLine::try_parse_from(&words) {
         Ok(line) => line,
         Err(error) => {
-            // clap also returns help output as an error.
-            let _ = error.print();
+            help::print(&error);
             return Ok(true);
         }
     };

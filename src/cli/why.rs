@@ -13,10 +13,8 @@ use comfy_table::presets::UTF8_FULL_CONDENSED;
 
 /// The flags of `henge why`.
 #[derive(clap::Args, Clone, Debug)]
-#[command(
-    after_help = "Queries every reachable peer for its versions of the key and waits for all responses or the deadline. In \
-                  KEY.path the key ends at the first dot, as with `query`. Exit code 1: no responding peer holds the key."
-)]
+#[command(after_help = "Queries every reachable peer for its versions of the key and waits for all responses or the deadline. In \
+                  KEY.path the key ends at the first dot, as with `query`. Exit code 1: no responding peer holds the key.")]
 pub struct Args {
     /// KEY.path.to.leaf, or KEY
     #[arg(value_name = "KEY.path")]

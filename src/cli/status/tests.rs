@@ -1,0 +1,151 @@
+use super::Report;
+use super::render::render;
+use crate::cli::layout::WIDTH;
+use crate::limits::{HINT_AGE_WARNING_MS, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
+use crate::message::{ComparisonStatus, DebtStatus, Failure, FailureKind, LinkStatus, MemberStatus, MemberView, Status, ViewState};
+use crate::ring::{ClusterId, MemberId};
+use crate::vclock::Start;
+
+/// Five healthy peers, named `{prefix}-1` to `{prefix}-5`.
+fn cluster(prefix: &str, host: &str) -> Vec<Report> {
+    let link =
+        |id| LinkStatus { member: MemberId(id), name: format!("{prefix}-{id}"), address: format!("{host}:740{id}"), up: true };
+    let report = |id| {
+        let LinkStatus { member, name, address, .. } = link(id);
+        let member = MemberStatus {
+            member,
+            name: name.clone(),
+            address: address.clone(),
+            cluster: Some(ClusterId(1)),
+            start: Start(1),
+            version: String::new(),
+            sync: Default::default(),
+            uptime_ms: 3_599_000,
+            partitions: 150,
+            keys: 123_456_789,
+            contexts: 0,
+            log_bytes: 5 << 30,
+            trie_bytes: 1 << 20,
+            memory_bytes_max: 1 << 30,
+            memory_held_bytes: 1 << 20,
+            memory_cache_bytes: 2 << 20,
+            in_flight: 0,
+            requests: Default::default(),
+            repairs: 0,
+            debts: Vec::new(),
+            hints_full: false,
+            shared: 150,
+            in_step: 149,
+            hedges: 0,
+            stood_in: 0,
+            incomplete_partitions: 0,
+            comparisons_done: 0,
+            comparisons_needed: 0,
+            open_gaps: 0,
+            alarms: Vec::new(),
+            scrub_rounds: 0,
+            scrubbed_bytes: 1 << 30,
+            scrub_damage: 0,
+        };
+        let links = (1..=5).filter(|other| *other != id).map(link).collect();
+        Report { name, address, response: Ok(Status { member, links, comparisons: Vec::new(), gossip: Default::default() }) }
+    };
+    (1..=5).map(report).collect()
+}
+
+fn first(reports: &mut [Report]) -> &mut Status {
+    reports[0].response.as_mut().unwrap()
+}
+
+/// Asserts that the text contains `part`, wherever its lines are wrapped.
+#[track_caller]
+fn assert_contains(text: &str, part: &str) {
+    assert!(text.split_whitespace().collect::<Vec<_>>().join(" ").contains(part), "{part:?} is missing from:\n{text}");
+}
+
+#[test]
+fn a_healthy_cluster_is_one_line_and_a_table() {
+    let text = render(&cluster("peer", "127.0.0.1"), false);
+    assert_eq!(text.lines().next(), Some("Health: OK (5 peers up)"));
+    assert_contains(&text, "│ peer-1 ┆ 127.0.0.1:7401 ┆ up ┆ 59 min 59 s ┆ 4/4 ┆ 149/150 ┆ 123456789 │");
+    assert!(text.ends_with('┘'), "{text}");
+}
+
+#[test]
+fn wide_adds_sizes_counters_and_anti_entropy() {
+    let reports = cluster("peer", "127.0.0.1");
+    for part in ["5.0 GiB", "3.0 MiB of 1.0 GiB", "read repairs", "always", "peer-5: 149 of 150 partitions in sync"] {
+        assert_contains(&render(&reports, true), part);
+        assert!(!render(&reports, false).contains(part), "{part}");
+    }
+}
+
+#[test]
+fn repair_progress_sums_over_replicas_and_omits_an_empty_fetch() {
+    let mut reports = cluster("peer", "127.0.0.1");
+    first(&mut reports).member.incomplete_partitions = 40;
+    assert_contains(&render(&reports, false), "peer-1: repair 0% done (0 of 0 exchanges); 40 of 150");
+
+    let status = first(&mut reports);
+    (status.member.comparisons_done, status.member.comparisons_needed) = (20, 80);
+    status.comparisons.extend([2, 3].map(|id| ComparisonStatus {
+        member: MemberId(id),
+        partitions: 75,
+        in_step: 0,
+        all_within_ms: None,
+        pulls: 10,
+        keys: 600,
+        sent_bytes: 1,
+        received_bytes: 1 << 20,
+    }));
+    let text = render(&reports, false);
+    assert_eq!(text.lines().next(), Some("Health: DEGRADED (1 peer repairing)"));
+    assert_contains(&text, "peer-1: repair 25% done (20 of 80 exchanges), 1200 keys (2.0 MiB) fetched; 40 of 150 partitions");
+}
+
+#[test]
+fn a_broken_link_or_an_unformed_peer_is_not_healthy() {
+    let mut reports = cluster("peer", "127.0.0.1");
+    first(&mut reports).links[0].up = false;
+    first(&mut reports).member.cluster = None;
+    for part in ["Health: DEGRADED (2 warnings)", "peer-1: no link to peer-2", "peer-1: not in a cluster yet"] {
+        assert_contains(&render(&reports, false), part);
+    }
+}
+
+#[test]
+fn problems_fit_the_width_with_any_names_and_the_peer_count_comes_last() {
+    let (long_name, long_host) = ("n".repeat(MEMBER_NAME_BYTES_MAX - 2), "h".repeat(MEMBER_ADDRESS_BYTES_MAX - 5));
+    for mut reports in [cluster("peer", "127.0.0.1"), cluster(&long_name, "127.0.0.1"), cluster(&long_name, &long_host)] {
+        let (member, name) = (MemberId(4), reports[3].name.clone());
+        let message = format!("{}: connection refused", reports[3].address);
+        reports[3].response = Err(Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0 });
+        let status = first(&mut reports);
+        status.links[2].up = false;
+        status.member.alarms.push(["the disk is full"; 12].join(", "));
+        (status.member.incomplete_partitions, status.member.scrub_damage, status.member.hints_full) = (40, 1, true);
+        let hints = DebtStatus { member, name, hints: 7, bytes: 700, oldest_ms: HINT_AGE_WARNING_MS, paid: 0, in_flight: 0 };
+        status.member.debts = vec![DebtStatus { hints: 0, ..hints.clone() }, hints];
+        status.gossip.others.push(MemberView {
+            member,
+            state: ViewState::Dead,
+            since_ms: 9_000,
+            start: Start(1),
+            incarnation: 0,
+            incomplete: 0,
+            wall_offset_ms: None,
+        });
+
+        let text = render(&reports, false);
+        assert!(text.lines().all(|line| line.chars().count() <= WIDTH), "{text}");
+        for text in [text, render(&reports, true)] {
+            assert_eq!(text.lines().next(), Some("Health: ALARM (1 alarm, 1 peer down, 1 peer repairing, 4 warnings)"));
+            assert_eq!(text.lines().last(), Some("4 of 5 peers are up"));
+            for part in ["ALARM: the disk", "-4 is down", "1 corrupt range", "7 pending hints", "long outage", "-4 is marked dead"]
+            {
+                assert_contains(&text, part);
+            }
+            assert!(!text.contains("delivered"), "{text}");
+        }
+    }
+}
