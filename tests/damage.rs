@@ -97,7 +97,7 @@ async fn a_log_file_that_was_cut_off_or_has_a_flipped_bit_is_refused_and_not_tou
     std::fs::write(&path, &sound).expect("written");
     let looked = check(dir).await;
     assert_eq!(looked.code, Some(0), "{}", looked.said);
-    says(&looked.said, &["holds ", " keys in ", "nothing is damaged", "the peer was stopped"]);
+    says(&looked.said, &["holds ", " keys in ", "no corruption found", "last shutdown: clean"]);
     let looked = check(cluster.peers[1].dir.clone()).await;
     assert_eq!(looked.code, Some(3), "{}", looked.said);
     says(&looked.complained, &["is using the folder"]);
@@ -157,7 +157,7 @@ async fn a_fresh_folder_takes_the_place_of_a_lost_one_and_is_filled_by_the_other
     cluster.peers[0].arguments = ["--replace", "nobody", "--from", &from].map(String::from).into();
     let (code, said) = cluster.peers[0].refuse().await;
     assert_eq!(code, Some(2), "{said}");
-    says(&said, &["nobody names 0 members", "peer-1", "peer-2"]);
+    says(&said, &["nobody matches 0 members", "peer-1", "peer-2"]);
 
     cluster.peers[0].arguments = ["--replace", "peer-1", "--from", &from].map(String::from).into();
     cluster.peers[0].start().await;

@@ -118,20 +118,20 @@ async fn a_cluster_is_formed_of_peers_that_answer_and_belong_to_no_other() {
 
     let both = henge(&["form", &a, &b]).await;
     assert_eq!(both.code, Some(4), "{both:?}");
-    says(&both.complained, &[&a, &of_a, &b, &of_b, "name the peers of one of them only"]);
+    says(&both.complained, &[&a, &of_a, &b, &of_b, "list peers of only one cluster"]);
     let again = henge(&["form", &a]).await;
     assert_eq!(again.code, Some(0), "{again:?}");
     says(&again.said, &[&of_a, "nothing to do"]);
     let later = henge(&["form", &a, &c]).await;
     assert_eq!(later.code, Some(4), "{later:?}");
-    says(&later.complained, &[&c, "is no founder of cluster", &of_a]);
+    says(&later.complained, &[&c, "is not a member of the existing cluster", &of_a]);
     let twice = henge(&["form", &c, &c]).await;
     assert_eq!(twice.code, Some(2), "{twice:?}");
-    says(&twice.complained, &["are the same peer", "name each peer once"]);
+    says(&twice.complained, &["are the same peer", "list each peer once"]);
     let away = format!("127.0.0.1:{}", free_ports(1));
     let missing = henge(&["form", &c, &away]).await;
     assert_eq!(missing.code, Some(3), "{missing:?}");
-    says(&missing.complained, &[&away, "nothing has been formed"]);
+    says(&missing.complained, &[&away, "no cluster was formed"]);
     let nobody = henge(&["form", &away]).await;
     assert_eq!(nobody.code, Some(3), "{nobody:?}");
     says(&nobody.complained, &["no peer can be reached", &away, "check the address"]);
@@ -165,11 +165,11 @@ async fn a_cluster_is_started_again_only_as_it_was_formed_and_by_one_at_a_time()
     let fewer = henge(&["up", "--peers", "2", "--base-port", &base_port, "--dir", &dir]).await;
     for refused in [elsewhere, fewer] {
         assert_eq!(refused.code, Some(4), "{refused:?}");
-        says(&refused.complained, &["was formed with 3 peers from 127.0.0.1:", "--peers and the --base-port"]);
+        says(&refused.complained, &["was formed with 3 peers starting at 127.0.0.1:", "--peers and --base-port"]);
     }
     let more = henge(&["up", "--peers", "4", "--base-port", &base_port, "--dir", &dir]).await;
     assert_eq!(more.code, Some(4), "{more:?}");
-    says(&more.complained, &["is no founder of cluster", "name its founders only"]);
+    says(&more.complained, &["is not a member of the existing cluster", "list only its members"]);
 
     let mut up = Process::start(folder.path(), "up", &arguments.map(String::from));
     until("the cluster again", async || {

@@ -66,7 +66,7 @@ async fn all_that_was_acknowledged_is_there_after_a_clean_stop_and_after_killing
     }
     until("five lines that bring the peers back", async || {
         let lines = up.complained();
-        let told = (1..=PEERS).all(|peer| lines.contains(&format!("peer-{peer} has ended (killed by signal 9)")));
+        let told = (1..=PEERS).all(|peer| lines.contains(&format!("peer-{peer} exited (killed by signal 9)")));
         (told && lines.matches(" serve --dir ").count() == usize::from(PEERS)).then_some(())
     })
     .await;

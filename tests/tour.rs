@@ -73,7 +73,8 @@ fn without_chance(text: &str) -> String {
         lines.sort_unstable();
         return lines.join("\n");
     }
-    let text = [" issued again", " retried"].iter().fold(text.to_string(), |text, of| without_count_before(&text, of));
+    let text =
+        [" resent after an unknown outcome", " retried"].iter().fold(text.to_string(), |text, of| without_count_before(&text, of));
     let is_number = |word: &str| word.trim_end_matches("/s").parse::<f64>().is_ok();
     let masked = text.split_inclusive([' ', '\n']).map(|word| {
         let (bare, end) = word.split_at(word.trim_end().len());
@@ -85,7 +86,7 @@ fn without_chance(text: &str) -> String {
 
 fn without_count_before(text: &str, of: &str) -> String {
     match text.split_once(of) {
-        Some((before, after)) => format!("{}#{of}{after}", before.trim_end_matches(|c: char| c.is_ascii_digit())),
+        Some((before, after)) => format!("{}{after}", before.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches(", ")),
         None => text.to_string(),
     }
 }
@@ -120,7 +121,7 @@ async fn every_command_of_the_tour_says_what_the_readme_prints() {
 #[test]
 fn only_what_chance_decides_is_left_out_of_the_comparison() {
     assert_eq!(without_chance("20 lines: 2 refused; 2.0 s, 9767/s\nnext"), "20 lines: 2 refused; # s, #\nnext");
-    assert_eq!(without_chance("9 acknowledged, 12 issued again, 3 retried"), "9 acknowledged, # issued again, # retried");
+    assert_eq!(without_chance("9 acknowledged, 12 resent after an unknown outcome, 3 retried"), "9 acknowledged");
     assert_eq!(without_chance("--- a: sibling 1 of 2\nx\ny\n"), without_chance("--- a: sibling 1 of 2\ny\nx\n"));
     assert_ne!(without_chance("--- a: sibling 1 of 2\nx\ny\n"), without_chance("--- a: sibling 1 of 2\nx\nz\n"));
     assert_ne!(without_chance("{\"born\":1815}"), without_chance("{\"born\":1816}"));

@@ -87,7 +87,7 @@ struct Mix {
 }
 
 fn parse_mix(text: &str) -> Result<Mix, String> {
-    let wrong = || "write put, get, mixed, or shares that make 100, such as put:50,get:50".to_string();
+    let wrong = || "expected put, get, mixed, or percentages that sum to 100, such as put:50,get:50".to_string();
     let put_percent = match text {
         "put" => 100,
         "get" => 0,
@@ -126,7 +126,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 
 fn number_in(text: &str, min: f64, max: f64) -> Result<f64, String> {
     let number = text.parse().ok().filter(|number: &f64| (min..=max).contains(number));
-    number.ok_or_else(|| format!("write a number from {min} to {max}"))
+    number.ok_or_else(|| format!("expected a number from {min} to {max}"))
 }
 
 /// Connects, populates the keys, runs the benchmark and prints the results.
@@ -150,8 +150,9 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     }
     let done = tally.puts.count() + tally.gets.count();
     match (tally.lost.first(), done) {
-        (Some(why), 0) => Err(Exit::new(Exit::UNAVAILABLE, format!("nothing could be measured: {why}"))),
-        (None, 0) => Err(Exit::new(Exit::UNAVAILABLE, format!("nothing was done; {} operations failed", tally.failed()))),
+        (Some(why), 0) => Err(Exit::new(Exit::UNAVAILABLE, format!("no operation completed: {why}"))),
+        (None, 0) if tally.failed() == 0 => Err(Exit::new(Exit::UNAVAILABLE, "no operation completed")),
+        (None, 0) => Err(Exit::new(Exit::UNAVAILABLE, format!("no operation succeeded; {} failed", tally.failed()))),
         _ => Ok(()),
     }
 }
@@ -188,7 +189,7 @@ async fn connect(args: &Args, global: &Global, keys: Keys) -> Result<Vec<Connect
     for founder in &ring.members {
         let opens = Connection::open(&founder.address, &options).await.is_ok();
         if !opens {
-            output::remark(format!("{} at {} cannot be reached and gets no load", founder.name, founder.address));
+            output::remark(format!("{} at {} is unreachable; skipping it", founder.name, founder.address));
         }
         is_up.push(opens);
     }
@@ -208,7 +209,7 @@ async fn connect(args: &Args, global: &Global, keys: Keys) -> Result<Vec<Connect
     }
     if args.connections < members.len() as u16 && args.route != "any" {
         output::remark_at_terminal(format!(
-            "{} connections to {} peers: some peers get no load of their own",
+            "{} connections to {} peers: some peers receive no client requests",
             args.connections,
             members.len()
         ));
@@ -237,7 +238,7 @@ async fn fill_all(args: &Args, keys: Keys, wires: Vec<Connected>) -> Result<Vec<
     let mut wires = Vec::new();
     for filled in filling {
         let filled = filled.await.map_err(|error| error.to_string()).and_then(|filled| filled);
-        wires.push(filled.map_err(|reason| Exit::new(Exit::UNAVAILABLE, format!("the keys could not be written: {reason}")))?);
+        wires.push(filled.map_err(|reason| Exit::new(Exit::UNAVAILABLE, format!("cannot populate the keys: {reason}")))?);
     }
     Ok(wires)
 }

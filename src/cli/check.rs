@@ -1,5 +1,6 @@
 //! `henge check`: verifies a stopped peer's data directory and reports its contents and any corruption.
 
+use super::layout::plural;
 use super::{Exit, Global, output};
 use crate::server::file_disk::FileDisk;
 use crate::server::refusal;
@@ -24,7 +25,7 @@ pub struct Args {
 /// Checks a data directory and, with `--repair`, repairs it.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     if !args.dir.is_dir() {
-        return Err(Exit::new(Exit::USAGE, format!("there is no folder {:?}", args.dir)));
+        return Err(Exit::new(Exit::USAGE, format!("{:?} is not a directory", args.dir)));
     }
     if !["NODE.0", "NODE.1"].iter().any(|slot| args.dir.join(slot).exists()) {
         return Err(Exit::new(Exit::USAGE, no_peer(&args.dir)));
@@ -39,7 +40,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
         refusal::discard_if_stale(&disk).map_err(|error| Exit::new(Exit::REFUSED, error.to_string()))?;
         let wall_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
         repair(&disk, &OpenOptions::new(wall_ms, rand::random()))
-            .map_err(|error| Exit::new(Exit::REFUSED, format!("the folder cannot be repaired: {error}")))?
+            .map_err(|error| Exit::new(Exit::REFUSED, format!("cannot repair the data directory: {error}")))?
     };
     if is_repaired {
         checked = look(&disk)?;
@@ -48,7 +49,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
         output::print_line(checked_json(&args.dir, &checked, is_repaired))?;
     } else {
         if is_repaired {
-            output::print_line("\nrepaired: the damaged log lies in quarantine/ now\n".to_string())?;
+            output::print_line("\nrepaired: moved the corrupt log to quarantine/\n".to_string())?;
         }
         print(&args.dir, &checked)?;
     }
@@ -65,40 +66,45 @@ fn no_peer(dir: &Path) -> String {
     let mut peers: Vec<PathBuf> = entries.filter(|path| path.join("NODE.0").exists()).collect();
     peers.sort();
     match peers.first() {
-        Some(peer) => format!("{dir:?} is no folder of a peer, but has {} in it: check each of them, as {peer:?}", peers.len()),
-        None => format!("{dir:?} is no folder of a peer: there is neither NODE.0 nor NODE.1"),
+        Some(peer) => format!("{dir:?} is not a data directory but contains {}; check each, such as {peer:?}", peers.len()),
+        None => format!("{dir:?} is not a data directory: it has neither NODE.0 nor NODE.1"),
     }
 }
 
 fn print(dir: &Path, checked: &Checked) -> Result<(), Exit> {
     let identity = &checked.identity;
-    let mut lines = vec![format!("{}: member {}, start {}", dir.display(), identity.member, identity.start.0)];
+    let mut lines = vec![format!("{}: member {}, generation {}", dir.display(), identity.member, identity.start.0)];
     let (records, bytes) = totals(checked);
-    lines.push(format!("log: {} segments, {bytes} bytes, {records} records", checked.segments.len()));
+    lines.push(format!("log: {}, {bytes} bytes, {}", plural(checked.segments.len(), "segment"), plural(records, "record")));
     let image_bytes: u64 = checked.images.iter().map(|(_, bytes, _)| bytes).sum();
     lines.push(match checked.images.len() {
         0 => "checkpoint: none yet".to_string(),
-        files => format!("checkpoint: {files} files, {image_bytes} bytes"),
+        files => format!("checkpoint: {}, {image_bytes} bytes", plural(files, "file")),
     });
     if let Some(holds) = &checked.holds {
-        let ended = if holds.was_clean { "was stopped" } else { "was not stopped, but ended" };
-        let from = if holds.has_images { "behind the checkpoint" } else { "in all" };
-        lines.push(format!("a start reads {} records {from}; the peer {ended}", holds.replayed));
+        lines.push(format!("last shutdown: {}", if holds.was_clean { "clean" } else { "unclean" }));
+        if holds.replayed > 0 {
+            let from = if holds.has_images { " after the checkpoint" } else { "" };
+            lines.push(format!("startup replays {}{from}", plural(holds.replayed, "record")));
+        }
         if holds.torn_bytes > 0 {
-            lines.push(format!(
-                "{} bytes behind the end of the log were torn by a power cut: nobody was told that they were safe, and they are passed over",
-                holds.torn_bytes
-            ));
+            lines.push(format!("torn write: ignoring {} unsynced bytes after the end of the log", holds.torn_bytes));
         }
         lines.push(match holds.members {
-            0 => "it is in no cluster yet".to_string(),
+            0 => "not in a cluster yet".to_string(),
             members => format!(
-                "holds {} keys in {} partitions, {} bytes of records, and {} keys for others of the {members} members",
-                holds.keys, holds.partitions, holds.bytes, holds.hints
+                "holds {} in {} ({} bytes of records); the cluster has {}",
+                plural(holds.keys, "key"),
+                plural(holds.partitions, "partition"),
+                holds.bytes,
+                plural(members, "member")
             ),
         });
+        if holds.hints > 0 {
+            lines.push(plural(holds.hints, "pending hint"));
+        }
         if holds.incomplete > 0 {
-            lines.push(format!("{} partitions are incomplete until the other owners have made them whole", holds.incomplete));
+            lines.push(format!("{} awaiting repair from other replicas", plural(holds.incomplete, "incomplete partition")));
         }
     }
     lines.extend(checked.notes.iter().cloned());
@@ -106,7 +112,7 @@ fn print(dir: &Path, checked: &Checked) -> Result<(), Exit> {
         lines.push(format!("DAMAGED {}: {}", finding.file, finding.what));
     }
     if checked.findings.is_empty() {
-        lines.push("nothing is damaged".to_string());
+        lines.push("no corruption found".to_string());
     }
     lines.into_iter().try_for_each(output::print_line)
 }

@@ -1,5 +1,6 @@
 //! `henge config`: shows the effective options and their sources, or validates a configuration file.
 
+use super::layout::plural;
 use super::options::{InForce, Source, Told};
 use super::serve::{code, prepare};
 use super::{Exit, Global, output};
@@ -60,7 +61,7 @@ fn show(in_force: &InForce, file: Option<&Path>, json: bool) -> Result<(), Exit>
         return Ok(());
     }
     let mut table = Table::new();
-    table.load_preset(UTF8_FULL_CONDENSED).set_header(["option", "value", "from"]);
+    table.load_preset(UTF8_FULL_CONDENSED).set_header(["option", "value", "source"]);
     for (name, value, source) in rows {
         let from = from(&name, source);
         table.add_row([name, value.unwrap_or_else(|| "-".to_string()), from]);
@@ -75,12 +76,12 @@ async fn check_file(in_force: &InForce, file: &Path, global: &Global) -> Result<
     let (config, _, gateways) = prepare(&in_force.told)?;
     check(&config, &gateways)
         .await
-        .map_err(|error| Exit::new(code(&error), format!("the configuration {}: {error}", file.display())))?;
+        .map_err(|error| Exit::new(code(&error), format!("configuration file {}: {error}", file.display())))?;
     let set = Told::from_file(file)?.count()?;
     if global.json {
         output::print_line(serde_json::json!({ "file": file.display().to_string(), "sound": true, "options": set }))?;
     } else {
-        output::print_line(format!("{} is sound: it sets {set} options, and the defaults do for the others.", file.display()))?;
+        output::print_line(format!("{} is valid ({} set)", file.display(), plural(set, "option")))?;
     }
     Ok(())
 }

@@ -44,9 +44,9 @@ async fn write(remove: Remove, args: &Args, client: &Client, json: bool) -> Resu
     let done = client.remove(remove).await?;
     // `del a b` removes two keys in Redis.
     if let Some(path) = args.path.as_ref().filter(|path| !path.is_empty() && done.covered.is_empty()) {
-        output::remark(format!("warning: nothing was removed at path {path} of key {}; del takes one key at a time", args.key));
+        output::remark(format!("warning: nothing was deleted at path {path} of key {}; del takes one key at a time", args.key));
     }
-    receipt::show("removed", &key, &done, &args.flags, client, json)
+    receipt::show("deleted", &key, &done, &args.flags, client, json)
 }
 
 fn request(args: &Args) -> Result<Remove, Exit> {

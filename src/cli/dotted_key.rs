@@ -41,7 +41,7 @@ pub(super) async fn check(argument: &str, access: Access, client: &Client) -> Re
                 );
                 return Err(Exit::new(Exit::USAGE, message));
             }
-            output::remark(format!("warning: using {meaning}; the key {key} also exists, and is named by {spelling}"));
+            output::remark(format!("warning: using {meaning}; the key {key} also exists (select it with {spelling})"));
         }
         Err(_) => {
             output::remark(format!("warning: using {}; could not check whether {argument} is a key itself", describe(&parsed)))
@@ -56,7 +56,7 @@ pub(super) async fn warn_if_path(argument: &str, client: &Client) {
         && exists(&parsed.key, &parsed.path, client).await == Ok(true)
     {
         output::remark(format!(
-            "warning: using {argument} as a whole key; {} also exists, and is changed with `patch KEY.path VALUE`",
+            "warning: using {argument} as a whole key; {} also exists (update it with `patch KEY.path VALUE`)",
             describe(&parsed)
         ));
     }

@@ -58,7 +58,7 @@ async fn ask(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<(),
     };
     match client.expire(expire).await? {
         Some(done) => {
-            let did = if args.term.0.is_none() { "set never to expire:" } else { "set to expire:" };
+            let did = if args.term.0.is_none() { "cleared the TTL of" } else { "set the TTL of" };
             receipt::show(did, &key, &done, flags, client, json)
         }
         None if json => {
@@ -68,7 +68,7 @@ async fn ask(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<(),
         None => {
             let hint =
                 if key.contains(&b'.') { " (expire takes a whole key; `patch --ttl` sets the expiry of a path)" } else { "" };
-            Err(Exit::new(Exit::NOT_FOUND, format!("{} is not there{hint}", output::key_text(&key))))
+            Err(Exit::new(Exit::NOT_FOUND, format!("{} not found{hint}", output::key_text(&key))))
         }
     }
 }

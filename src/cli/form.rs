@@ -1,5 +1,6 @@
 //! `henge form`: bootstraps a cluster from running peers.
 
+use super::layout::plural;
 use super::{Exit, Global, output};
 use crate::client::{Client, Options};
 use crate::limits;
@@ -48,13 +49,16 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
         return Ok(());
     }
     match (formed.new, formed.taken_in.len()) {
-        (true, count) => {
-            output::print_line(format!("cluster {cluster} formed: {count} peers, {replicas} replicas, {partitions} partitions"))?
-        }
-        (false, 0) if is_split => output::print_line(format!("cluster {cluster} had been formed already"))?,
-        (false, 0) => output::print_line(format!("cluster {cluster} had been formed already; nothing to do"))?,
+        (true, count) => output::print_line(format!(
+            "cluster {cluster} formed: {}, {}, {}",
+            plural(count, "peer"),
+            plural(replicas, "replica"),
+            plural(partitions, "partition")
+        ))?,
+        (false, 0) if is_split => output::print_line(format!("cluster {cluster} already exists"))?,
+        (false, 0) => output::print_line(format!("cluster {cluster} already exists; nothing to do"))?,
         (false, _) => output::print_line(format!(
-            "cluster {cluster} had been formed already; now also known at {}",
+            "cluster {cluster} already exists; completed the bootstrap on {}",
             formed.taken_in.join(", ")
         ))?,
     }
@@ -94,7 +98,7 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, op
         let description = client
             .describe_at(address)
             .await
-            .map_err(|failure| Exit::new(Exit::UNAVAILABLE, format!("{address}: {}; nothing has been formed", failure.message)))?;
+            .map_err(|failure| Exit::new(Exit::UNAVAILABLE, format!("{address}: {}; no cluster was formed", failure.message)))?;
         described.push((address.clone(), description));
     }
     check_distinct(&described)?;
@@ -114,11 +118,8 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, op
 }
 
 fn broken_off(address: &str, taken_in: &[String], message: &str) -> Exit {
-    let so_far = if taken_in.is_empty() { "no peer has".to_string() } else { format!("{} have", taken_in.join(", ")) };
-    Exit::new(
-        Exit::UNAVAILABLE,
-        format!("{address} has not taken the founding in: {message}; {so_far} taken it in; run the same command again"),
-    )
+    let so_far = if taken_in.is_empty() { String::new() } else { format!("; it succeeded on {}", taken_in.join(", ")) };
+    Exit::new(Exit::UNAVAILABLE, format!("bootstrap failed on {address}: {message}{so_far}; run the same command again"))
 }
 
 /// Rejects duplicate member ids and advertised addresses.
@@ -126,14 +127,12 @@ fn check_distinct(described: &[(String, Description)]) -> Result<(), Exit> {
     let (mut members, mut addresses) = (BTreeMap::new(), BTreeMap::new());
     for (address, Description { founder, .. }) in described {
         if let Some(first) = members.insert(founder.member, address) {
-            let message = format!("{first} and {address} are the same peer (member {}); name each peer once", founder.member);
+            let message = format!("{first} and {address} are the same peer (member {}); list each peer once", founder.member);
             return Err(Exit::new(Exit::USAGE, message));
         }
         if let Some(first) = addresses.insert(&founder.address, address) {
-            let message = format!(
-                "{first} and {address} both say that they are reached at {}; start each with an --advertise of its own",
-                founder.address
-            );
+            let message =
+                format!("{first} and {address} both advertise {}; give each a distinct --advertise address", founder.address);
             return Err(Exit::new(Exit::REFUSED, message));
         }
     }
@@ -149,8 +148,8 @@ fn existing(described: &[(String, Description)]) -> Result<Option<Change>, Exit>
             None => found = Some((address, change)),
             Some((first, known)) if cluster(known) != cluster(change) => {
                 let message = format!(
-                    "{first} belongs to cluster {} and {address} to cluster {}; a peer belongs to one cluster for ever: \
-                     name the peers of one of them only",
+                    "{first} belongs to cluster {} and {address} to cluster {}; a peer cannot change clusters, so \
+                     list peers of only one cluster",
                     cluster(known),
                     cluster(change)
                 );
@@ -158,7 +157,7 @@ fn existing(described: &[(String, Description)]) -> Result<Option<Change>, Exit>
             }
             Some((first, known)) if known != change => {
                 let message = format!(
-                    "{first} and {address} have different foundings of cluster {}: one of their folders has been changed; look into both",
+                    "{first} and {address} have different bootstrap records for cluster {}; check both data directories for changes",
                     cluster(known)
                 );
                 return Err(Exit::new(Exit::REFUSED, message));
@@ -175,16 +174,16 @@ fn check_founders(described: &[(String, Description)], change: &Change) -> Resul
     for (address, Description { founder, changes, .. }) in described {
         if !founders.iter().any(|known| known.member == founder.member) {
             let message = format!(
-                "{address} (member {}) is no founder of cluster {cluster}, which has been formed already; \
-                 joining later is not possible yet: name its founders only, or form a new cluster of fresh peers",
+                "{address} (member {}) is not a member of the existing cluster {cluster}; \
+                 adding peers is not supported yet: list only its members, or form a new cluster from empty peers",
                 founder.member
             );
             return Err(Exit::new(Exit::REFUSED, message));
         }
         if changes.is_empty() && *secret == [0; 16] {
             let message = format!(
-                "cluster {cluster} does not show its founding to this machine without proof, so {address} cannot be given it; \
-                 use --secret-file, or run this on the machine of a peer"
+                "cannot bootstrap {address}: cluster {cluster} requires authentication to share its bootstrap record; \
+                 use --secret-file, or run this on a member's host"
             );
             return Err(Exit::new(Exit::REFUSED, message));
         }
@@ -213,6 +212,6 @@ fn new_change(described: &[(String, Description)], replicas: u8, partitions: u16
 pub(super) fn parse_partitions(text: &str) -> Result<u16, String> {
     match text.parse() {
         Ok(count @ 1..=limits::PARTITIONS_MAX) if u16::is_power_of_two(count) => Ok(count),
-        _ => Err(format!("the number of partitions is a power of two from 1 to {}", limits::PARTITIONS_MAX)),
+        _ => Err(format!("expected a power of two from 1 to {}", limits::PARTITIONS_MAX)),
     }
 }

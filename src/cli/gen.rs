@@ -90,7 +90,7 @@ pub enum GenError {
         error: io::Error,
     },
     /// The system RNG failed; nothing was written.
-    #[error("the system gave no random seed ({0}); name one with --seed")]
+    #[error("cannot get a random seed ({0}); pass --seed")]
     Seed(rand::rngs::SysError),
 }
 
@@ -147,17 +147,15 @@ pub fn parse_keys(text: &str) -> Result<Vec<(String, Type)>, KeysError> {
             "string" => Type::String,
             "int" => Type::Int,
             "float" => Type::Float,
-            other => return Err(failed(format!("the type {other:?} is not known; write string, int or float"))),
+            other => return Err(failed(format!("unknown type {other:?}; expected string, int or float"))),
         };
         if !names.insert(name) {
-            return Err(failed(format!("the name {name:?} was listed before")));
+            return Err(failed(format!("duplicate name {name:?}")));
         }
         keys.push((name.to_string(), kind));
     }
     match keys.is_empty() {
-        true => {
-            Err(KeysError { line: 1, reason: "no names are listed; write one name and type a line, such as \"age int\"".into() })
-        }
+        true => Err(KeysError { line: 1, reason: "no fields; expected one name and type per line, such as \"age int\"".into() }),
         false => Ok(keys),
     }
 }

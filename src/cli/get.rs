@@ -1,6 +1,7 @@
 //! `henge get`: reads a whole value.
 
 use super::key_path::whole_key;
+use super::layout::plural;
 use super::request_flags::ReadFlags;
 use super::{Exit, Global, output};
 use crate::client::{Client, Read};
@@ -75,7 +76,7 @@ pub(super) async fn read(reading: Reading<'_>, client: &Client, json: bool) -> R
 
 fn show_found(reading: &Reading, found: &Found, json: bool) -> Result<(), Exit> {
     if let (Some(file), Some(value), true) = (&reading.output, &found.value, found.conflicts.is_empty()) {
-        let refused = |error| Exit::new(Exit::REFUSED, format!("{} cannot be written: {error}", file.display()));
+        let refused = |error| Exit::new(Exit::REFUSED, format!("cannot write {}: {error}", file.display()));
         std::fs::write(file, output::value_bytes(value, false)).map_err(refused)?;
     }
     if json {
@@ -91,11 +92,11 @@ fn show_found(reading: &Reading, found: &Found, json: bool) -> Result<(), Exit> 
         output::print_line(Sealed::to_text(&found.context))?;
     }
     if found.hidden > 0 {
-        output::remark_at_terminal(format!("{} older versions in conflict are not shown", found.hidden));
+        output::remark_at_terminal(format!("{} not shown", plural(found.hidden, "older sibling")));
     }
     if found.stood_in > 0 {
         output::remark_at_terminal(format!(
-            "{} of the {} peers that answered only stood in for owners; newer versions may exist",
+            "{} of {} responses came from fallback nodes or incomplete replicas; newer versions may exist",
             found.stood_in, found.answered
         ));
     }
@@ -125,14 +126,13 @@ fn show_conflicts(found: &Found) -> Result<(), Exit> {
 fn in_conflict(reading: &Reading, found: &Found) -> Exit {
     let key = output::key_text(&reading.key);
     let paths = found.conflicts.len();
-    let context = if reading.flags.print_context { "that context" } else { "the context that --print-context shows" };
+    let context = if reading.flags.print_context { "printed above" } else { "from --print-context" };
     let file = reading.output.as_ref().map_or(String::new(), |file| format!("{} was not written; ", file.display()));
-    let what = match found.conflicts.first() {
-        Some(conflict) if conflict.path.is_empty() => "the versions of".to_string(),
-        _ => format!("versions of {paths} path{} of", if paths == 1 { "" } else { "s" }),
+    let place = match found.conflicts.first() {
+        Some(conflict) if conflict.path.is_empty() => String::new(),
+        _ => format!(" at {}", plural(paths, "path")),
     };
-    let message =
-        format!("{what} {key} are in conflict; {file}to resolve, write with --context and {context}; --lww shows the newest");
+    let message = format!("{key} has siblings{place}; {file}write with the --context {context}, or read with --lww");
     Exit::new(Exit::SIBLINGS, message)
 }
 
@@ -179,9 +179,9 @@ fn show_missing(reading: &Reading, missing: &Missing, json: bool) -> Result<(), 
         output::print_line(context)?;
     }
     let message = match reading.path.as_str() {
-        "" if key.contains('.') => format!("{key} is not there (a path in a key is read with `query KEY.path`)"),
-        "" => format!("{key} is not there"),
-        path => format!("{key} has nothing at {path}"),
+        "" if key.contains('.') => format!("{key} not found (use `query KEY.path` to read a document path)"),
+        "" => format!("{key} not found"),
+        path => format!("path {path} not found in {key}"),
     };
     Err(Exit::new(Exit::NOT_FOUND, message))
 }

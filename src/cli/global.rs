@@ -35,7 +35,7 @@ impl Global {
 
 /// Reads a shared secret. Exit code 2 if the file is unreadable or the secret is invalid.
 pub(super) fn read_secret(file: &Path) -> Result<Secret, Exit> {
-    let refused = |reason: String| Exit::new(Exit::USAGE, format!("the secret file {} cannot be used: {reason}", file.display()));
+    let refused = |reason: String| Exit::new(Exit::USAGE, format!("cannot use secret file {}: {reason}", file.display()));
     let contents = read_short(file).map_err(|error| refused(error.to_string()))?;
     Secret::new(&contents).map_err(|error| refused(error.to_string()))
 }

@@ -61,7 +61,7 @@ async fn add(place: KeyPath, args: &Args, client: &Client, json: bool) -> Result
     }
     let done = client.update(update).await?;
     if !json {
-        receipt::show("added to", &place.key, &done, flags, client, false)?;
+        receipt::show("incremented", &place.key, &done, flags, client, false)?;
     }
     show_sum(&place, &done, flags, client, json).await
 }
@@ -81,7 +81,7 @@ async fn show_sum(place: &KeyPath, done: &Receipt, flags: &WriteFlags, client: &
         Ok(Read::Found(found)) => found.value,
         Ok(Read::Missing(_)) => None,
         Err(failure) => {
-            let message = format!("added, and the sum could not be read: {}", failure.message);
+            let message = format!("the increment was applied, but reading the counter failed: {}", failure.message);
             return Err(Exit { message: Some(message), ..failure.into() });
         }
     };
@@ -94,8 +94,9 @@ async fn show_sum(place: &KeyPath, done: &Receipt, flags: &WriteFlags, client: &
     match value {
         Some(_) if json => Ok(()),
         Some(value) => output::print_value(&value),
-        None => {
-            Err(Exit::new(Exit::SIBLINGS, "added, beside something that is no counter, or that was removed meanwhile; see `get`"))
-        }
+        None => Err(Exit::new(
+            Exit::SIBLINGS,
+            "the increment was applied, but the counter has a non-counter sibling or was deleted concurrently; see `get`",
+        )),
     }
 }

@@ -25,7 +25,7 @@ impl KeyPath {
             None => split(key).map_err(|reason| Exit::new(Exit::USAGE, format!("{key:?} is not KEY.path: {reason}")))?,
         };
         if let Err(error) = Path::parse(path) {
-            return Err(Exit::new(Exit::USAGE, format!("the path {path:?} cannot be read: {error}")));
+            return Err(Exit::new(Exit::USAGE, format!("invalid path {path:?}: {error}")));
         }
         Ok(KeyPath { key: whole_key(&key)?, path: path.to_string() })
     }
@@ -40,7 +40,7 @@ impl KeyPath {
     pub(super) fn read_with_path(key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
         let read = KeyPath::read(key, path)?;
         if read.path.is_empty() {
-            let message = format!("{key:?} names a key but no path; write KEY.path, or the path as an argument of its own");
+            let message = format!("{key:?} has no path; use KEY.path, or pass the path as a separate argument");
             return Err(Exit::new(Exit::USAGE, message));
         }
         Ok(read)
@@ -64,12 +64,12 @@ fn split(text: &str) -> Result<(String, &str), String> {
         match c {
             '\\' => match rest.next() {
                 Some((_, escaped @ ('.' | '\\'))) => key.push(escaped),
-                _ => return Err("a backslash in the key stands before a dot or another backslash".to_string()),
+                _ => return Err("a backslash in the key must be followed by a dot or another backslash".to_string()),
             },
             '.' => {
                 let path = &text[at + 1..];
                 return match path.is_empty() {
-                    true => Err("the path behind the dot is missing; write \\. for a dot that belongs to the key".to_string()),
+                    true => Err("missing path after the dot; use \\. for a literal dot in the key".to_string()),
                     false => Ok((key, path)),
                 };
             }

@@ -4,6 +4,7 @@ mod source;
 mod verify;
 mod write;
 
+use super::layout::{nonzero, plural};
 use super::request_flags::parse_quorum;
 use super::{Exit, Global, output};
 use crate::message::Quorum;
@@ -98,11 +99,14 @@ fn open(args: &Args) -> Result<(Arc<Source>, ProgressBar), Exit> {
     if args.file.as_os_str() == "-" {
         return Ok((Source::start(std::io::stdin()), bar(None)));
     }
-    let unreadable = |error| Exit::new(Exit::USAGE, format!("{} cannot be read: {error}", args.file.display()));
+    let unreadable = |error| Exit::new(Exit::USAGE, format!("cannot read {}: {error}", args.file.display()));
     let file = std::fs::File::open(&args.file).map_err(unreadable)?;
     let about = file.metadata().map_err(unreadable)?;
     if about.is_dir() {
-        return Err(Exit::new(Exit::USAGE, format!("{} is a folder; name a file with one record a line", args.file.display())));
+        return Err(Exit::new(
+            Exit::USAGE,
+            format!("{} is a directory; expected a file with one record per line", args.file.display()),
+        ));
     }
     Ok((Source::start(file), bar(about.is_file().then_some(about.len()))))
 }
@@ -110,8 +114,8 @@ fn open(args: &Args) -> Result<(Arc<Source>, ProgressBar), Exit> {
 /// A progress bar on standard error; nothing is drawn unless that is a terminal.
 fn bar(bytes: Option<u64>) -> ProgressBar {
     let (bar, template) = match bytes {
-        Some(bytes) => (ProgressBar::new(bytes), "{bar:32} {percent:>3} %  {msg}  {elapsed} gone, {eta} left"),
-        None => (ProgressBar::no_length(), "{spinner} {msg}  {elapsed} gone"),
+        Some(bytes) => (ProgressBar::new(bytes), "{bar:32} {percent:>3} %  {msg}  {elapsed} elapsed, {eta} left"),
+        None => (ProgressBar::no_length(), "{spinner} {msg}  {elapsed} elapsed"),
     };
     bar.set_draw_target(ProgressDrawTarget::stderr());
     match ProgressStyle::with_template(template) {
@@ -135,8 +139,12 @@ fn tell_input(source: &Source) {
         output::remark(format!("line {number}, column {column}: {reason}"));
     }
     if count > bad.len() as u64 {
-        output::remark(format!("and {} more lines that could not be read", count - bad.len() as u64));
+        output::remark(format!("and {}", plural(count - bad.len() as u64, "more malformed line")));
     }
+}
+
+fn summary(lines: u64, counts: &[(u64, &str)], took: Duration) -> String {
+    format!("{}: {}; {:.1} s", plural(lines, "line"), nonzero(counts).as_deref().unwrap_or("no records"), took.as_secs_f64())
 }
 
 fn bad_json(bad: &[BadLine]) -> serde_json::Value {
@@ -161,21 +169,25 @@ fn tell_loaded(load: &Load, took: Duration, json: bool) -> Result<Option<Exit>, 
         tell_input(source);
         refusals.iter().for_each(|one| output::remark(format!("line {}, key {}: {}", one.number, one.key, one.reason)));
         let per_second = acked as f64 / took.as_secs_f64().max(0.001);
-        output::print_line(format!(
-            "{lines} lines: {acked} acknowledged, {again} issued again because it was unknown what became of them, {retried} retried, \
-             {refused} refused, {bad_count} not readable, {unacked} unacknowledged; {:.1} s, {per_second:.0}/s",
-            took.as_secs_f64()
-        ))?;
+        let counts = [
+            (acked, "acknowledged"),
+            (again, "resent after an unknown outcome"),
+            (retried, "retried"),
+            (refused, "rejected"),
+            (bad_count, "malformed"),
+            (unacked, "unacknowledged"),
+        ];
+        output::print_line(format!("{}, {per_second:.0}/s", summary(lines, &counts, took)))?;
     }
     Ok(if let Some(error) = failed {
-        Some(Exit::new(Exit::USAGE, format!("the file could not be read to its end: {error}; {lines} lines were read")))
+        Some(Exit::new(Exit::USAGE, format!("cannot read the input at line {}: {error}", lines + 1)))
     } else if load.is_given_up() || unacked > 0 {
-        let rest = if load.is_given_up() { ", and the file was not read to its end" } else { "" };
+        let rest = if load.is_given_up() { " and the rest of the file skipped" } else { "" };
         let message =
-            format!("{unacked} lines are not acknowledged{rest}: the cluster stayed down; load the file again when it is up");
+            format!("{} unacknowledged{rest}: the cluster stayed down; rerun the load when it is up", plural(unacked, "line"));
         Some(Exit::new(Exit::UNAVAILABLE, message))
     } else {
-        (bad_count + refused > 0).then(|| Exit::new(Exit::REFUSED, format!("{} lines were not loaded", bad_count + refused)))
+        (bad_count + refused > 0).then(|| Exit::new(Exit::REFUSED, format!("{} not loaded", plural(bad_count + refused, "line"))))
     })
 }
 
@@ -191,15 +203,13 @@ fn tell_verified(verify: &Verify, took: Duration, json: bool) -> Result<Option<E
     } else {
         tell_input(&verify.source);
         first.iter().for_each(output::remark);
-        output::print_line(format!(
-            "{lines} lines: {equal} reads equal ({paths} of them paths), {differing} different, {bad_count} not readable; {:.1} s",
-            took.as_secs_f64()
-        ))?;
+        let counts =
+            [(paths as u64, "paths sampled"), (equal, "reads matched"), (differing, "mismatched"), (bad_count, "malformed")];
+        output::print_line(summary(lines, &counts, took))?;
     }
     Ok(match verify.source.failed() {
-        Some(error) => Some(Exit::new(Exit::USAGE, format!("the file could not be read to its end: {error}"))),
-        None => (differing + bad_count > 0).then(|| {
-            Exit::new(Exit::REFUSED, format!("{differing} reads differ from the file, {bad_count} lines were not readable"))
-        }),
+        Some(error) => Some(Exit::new(Exit::USAGE, format!("cannot read the input: {error}"))),
+        None => nonzero(&[(differing, "mismatched"), (bad_count, "malformed")])
+            .map(|counts| Exit::new(Exit::REFUSED, format!("verification failed: {counts}"))),
     })
 }

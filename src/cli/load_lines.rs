@@ -43,7 +43,7 @@ pub fn parse_line(line: &[u8]) -> Result<Option<Line>, LineError> {
         Err(error) => {
             let valid = String::from_utf8_lossy(&line[..error.valid_up_to()]);
             let column = valid.trim_start_matches('\u{feff}').chars().count() + 1;
-            return Err(LineError { column, reason: "the bytes from here on are not UTF-8".into() });
+            return Err(LineError { column, reason: "invalid UTF-8".into() });
         }
     };
     let text = text.strip_prefix('\u{feff}').unwrap_or(text).trim_end();
@@ -73,7 +73,7 @@ impl Parser<'_> {
     /// `'key' : value`
     fn key_and_value(mut self) -> Result<Line, Failure> {
         let begin = self.at;
-        let key = self.string("a line begins with the key in quotes, or with {\"key\": …, \"value\": …}")?;
+        let key = self.string("expected a quoted key or {\"key\": …, \"value\": …}")?;
         check_key(&key, begin)?;
         self.expect(':', "expected ':' after the key")?;
         self.value(0)?;
@@ -101,16 +101,16 @@ impl Parser<'_> {
                     self.value(0)?;
                     has_value = true;
                 }
-                "key" | "value" => return Err((at, format!("\"{name}\" stands twice in this line"))),
-                _ => return Err((at, "a line that begins with { has the members \"key\" and \"value\" and no others".into())),
+                "key" | "value" => return Err((at, format!("\"{name}\" appears twice"))),
+                _ => return Err((at, "unknown member; expected \"key\" or \"value\"".into())),
             }
             self.separator('}')?;
         }
         self.end()?;
         match (key, has_value) {
             (Some(key), true) => Ok(Line { key, json: self.json }),
-            (None, _) => Err((begin, "this line has no \"key\"".into())),
-            (_, false) => Err((begin, "this line has no \"value\"".into())),
+            (None, _) => Err((begin, "missing \"key\"".into())),
+            (_, false) => Err((begin, "missing \"value\"".into())),
         }
     }
 
@@ -119,7 +119,7 @@ impl Parser<'_> {
         self.skip_space();
         match self.peek() {
             Some('{' | '[') if depth >= DOCUMENT_DEPTH_MAX => {
-                Err((self.at, format!("values may be nested {DOCUMENT_DEPTH_MAX} deep; flatten this one, or store it as bytes")))
+                Err((self.at, format!("nesting exceeds {DOCUMENT_DEPTH_MAX} levels; flatten the value, or store it as bytes")))
             }
             Some('{') => self.map(depth),
             Some('[') => self.array(depth),
@@ -131,7 +131,7 @@ impl Parser<'_> {
             Some('-' | '+' | '.' | '0'..='9') => self.number(),
             Some(c) if c.is_alphabetic() => self.word(),
             Some(c) => Err((self.at, format!("expected a value, found {c:?}"))),
-            None => Err((self.at, "the line ends where a value should stand".into())),
+            None => Err((self.at, "expected a value, found end of line".into())),
         }
     }
 
@@ -149,7 +149,7 @@ impl Parser<'_> {
             self.expect(':', "expected ':' after the name")?;
             self.json.push(':');
             if names.contains(&name) {
-                return Err((begin, "this name stands twice in its map".into()));
+                return Err((begin, "duplicate member name".into()));
             }
             names.insert(name);
             self.value(depth + 1)?;
@@ -181,7 +181,7 @@ impl Parser<'_> {
         let rest = &self.text[self.at..];
         let text = &rest[..rest.find(|c| !is_part(c)).unwrap_or(rest.len())];
         if !is_json_number(text) {
-            return Err((self.at, format!("{} is not a number as JSON writes it; put quotes round it if it is text", shown(text))));
+            return Err((self.at, format!("{} is not a valid JSON number; quote it if it is a string", shown(text))));
         }
         self.json.push_str(text);
         self.at += text.len();
@@ -195,7 +195,7 @@ impl Parser<'_> {
             "true" | "True" => "true",
             "false" | "False" => "false",
             "null" | "None" => "null",
-            _ => return Err((self.at, format!("{} is no value; put quotes round it if it is text", shown(word)))),
+            _ => return Err((self.at, format!("{} is not a valid value; quote it if it is a string", shown(word)))),
         });
         self.at += word.len();
         Ok(())
@@ -213,7 +213,7 @@ impl Parser<'_> {
         loop {
             let at = self.at;
             match self.take() {
-                None => return Err((begin, "the string that begins here has no closing quote".into())),
+                None => return Err((begin, "unterminated string".into())),
                 Some(c) if c == quote => return Ok(text),
                 Some('\\') => text.push(self.escape(at)?),
                 Some(c) => text.push(c),
@@ -240,14 +240,13 @@ impl Parser<'_> {
                 } else {
                     let pair = if self.take() == Some('\\') && self.take() == Some('u') { self.hex(4) } else { None };
                     let low = pair.filter(|low| (0xdc00..0xe000).contains(low));
-                    let low =
-                        low.ok_or_else(|| bad("this half of a surrogate pair must be followed by the other, \\uDC00 to \\uDFFF"))?;
+                    let low = low.ok_or_else(|| bad("unpaired surrogate; expected a following \\uDC00 to \\uDFFF"))?;
                     0x1_0000 + ((code - 0xd800) << 10) + (low - 0xdc00)
                 }
             }
-            _ => return Err(bad("this escape is not known; write \\\\ for a backslash")),
+            _ => return Err(bad("unknown escape; use \\\\ for a backslash")),
         };
-        char::from_u32(code).ok_or_else(|| bad("this escape names no character"))
+        char::from_u32(code).ok_or_else(|| bad("invalid Unicode code point"))
     }
 
     fn hex(&mut self, digits: usize) -> Option<u32> {
@@ -261,7 +260,7 @@ impl Parser<'_> {
             Some(',' | ';') => self.at += 1,
             Some(c) if c == close => {}
             Some(c) => return Err((self.at, format!("expected ',' or '{close}', found {c:?}"))),
-            None => return Err((self.at, format!("the line ends where ',' or '{close}' should stand"))),
+            None => return Err((self.at, format!("expected ',' or '{close}', found end of line"))),
         }
         Ok(())
     }
@@ -287,9 +286,7 @@ impl Parser<'_> {
         self.skip_space();
         match self.peek() {
             None => Ok(()),
-            Some(c) => {
-                Err((self.at, format!("the value has ended, but {c:?} follows; each key and value must have a line of their own")))
-            }
+            Some(c) => Err((self.at, format!("unexpected {c:?} after the value; use one line per record"))),
         }
     }
 

@@ -115,7 +115,7 @@ pub fn main() -> u8 {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            output::remark(format!("henge: the operating system gives no event loop: {error}"));
+            output::remark(format!("henge: cannot start the async runtime: {error}"));
             return Exit::UNAVAILABLE;
         }
     };

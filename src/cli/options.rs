@@ -147,8 +147,8 @@ impl Told {
 
     /// Parses a configuration file. Exit code 2 if it is unreadable or has an unknown option or invalid value.
     pub fn from_file(file: &Path) -> Result<Told, Exit> {
-        let refused = |reason: String| Exit::new(Exit::USAGE, format!("the configuration {}: {reason}", file.display()));
-        let text = std::fs::read_to_string(file).map_err(|error| refused(format!("it cannot be read: {error}")))?;
+        let refused = |reason: String| Exit::new(Exit::USAGE, format!("configuration file {}: {reason}", file.display()));
+        let text = std::fs::read_to_string(file).map_err(|error| refused(format!("read failed: {error}")))?;
         toml::from_str(&text).map_err(|error| refused(error.to_string().trim_end().to_string()))
     }
 
@@ -161,8 +161,8 @@ impl Told {
     fn map(&self) -> Result<Map<String, Value>, Exit> {
         match serde_json::to_value(self) {
             Ok(Value::Object(map)) => Ok(map),
-            Ok(other) => unreachable!("options are an object, and not {other}"),
-            Err(error) => Err(Exit::new(Exit::USAGE, format!("an option has no text: {error}; names in UTF-8 are needed"))),
+            Ok(other) => unreachable!("options must serialize to an object, got {other}"),
+            Err(error) => Err(Exit::new(Exit::USAGE, format!("invalid option: {error}; use UTF-8 paths"))),
         }
     }
 }
@@ -195,7 +195,7 @@ impl InForce {
             }
             sources.push((name.clone(), source));
         }
-        let told = serde_json::from_value(Value::Object(all)).expect("what was an option is one again");
+        let told = serde_json::from_value(Value::Object(all)).expect("options round-trip through JSON");
         Ok(InForce { told, sources })
     }
 
@@ -230,9 +230,9 @@ pub fn parse_sync(text: &str) -> Result<SyncMode, String> {
         None if text == "never" => Ok(SyncMode::Never),
         Some(("interval", ms)) => match ms.parse() {
             Ok(ms @ 1..=limits::SYNC_INTERVAL_MS_MAX) => Ok(SyncMode::Interval(ms)),
-            _ => Err(format!("the interval is a number of milliseconds from 1 to {}", limits::SYNC_INTERVAL_MS_MAX)),
+            _ => Err(format!("expected an interval of 1 to {} milliseconds", limits::SYNC_INTERVAL_MS_MAX)),
         },
-        _ => Err("it is one of: always, interval:MS (for example interval:1000), never".to_string()),
+        _ => Err("expected one of: always, interval:MS (for example interval:1000), never".to_string()),
     }
 }
 
@@ -247,14 +247,14 @@ fn put_sync<S: serde::Serializer>(sync: &Option<SyncMode>, out: S) -> Result<S::
 
 fn take_sync<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<SyncMode>, D::Error> {
     let text = Option::<String>::deserialize(from)?;
-    text.map(|text| parse_sync(&text).map_err(|reason| D::Error::custom(format!("sync is not {text:?}: {reason}")))).transpose()
+    text.map(|text| parse_sync(&text).map_err(|reason| D::Error::custom(format!("invalid sync {text:?}: {reason}")))).transpose()
 }
 
 /// Parses a memory limit into bytes. Rejects sizes below `limits::MEMORY_BYTES_MIN`.
 pub fn parse_memory(text: &str) -> Result<u64, String> {
     let bytes = parse_size(text)?;
     match bytes < limits::MEMORY_BYTES_MIN {
-        true => Err(format!("a peer needs {} at least", show_size(limits::MEMORY_BYTES_MIN))),
+        true => Err(format!("a peer needs at least {}", show_size(limits::MEMORY_BYTES_MIN))),
         false => Ok(bytes),
     }
 }
@@ -265,13 +265,14 @@ fn put_memory<S: serde::Serializer>(memory: &Option<u64>, out: S) -> Result<S::O
 
 fn take_memory<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     let text = Option::<String>::deserialize(from)?;
-    text.map(|text| parse_memory(&text).map_err(|reason| D::Error::custom(format!("memory is not {text:?}: {reason}")))).transpose()
+    text.map(|text| parse_memory(&text).map_err(|reason| D::Error::custom(format!("invalid memory {text:?}: {reason}"))))
+        .transpose()
 }
 
 fn weight<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u16>, D::Error> {
     match Option::<u16>::deserialize(from)? {
         Some(weight) if !(1..=limits::WEIGHT_MAX).contains(&weight) => {
-            Err(D::Error::custom(format!("weight is {weight}, and goes from 1 to {}", limits::WEIGHT_MAX)))
+            Err(D::Error::custom(format!("invalid weight {weight}: expected a number from 1 to {}", limits::WEIGHT_MAX)))
         }
         weight => Ok(weight),
     }
@@ -279,7 +280,7 @@ fn weight<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u16>, D::E
 
 fn take_seconds<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
     match Option::<u32>::deserialize(from)? {
-        Some(0) => Err(D::Error::custom("unload-after is 0, and is a second at least")),
+        Some(0) => Err(D::Error::custom("unload-after must be at least 1 second")),
         seconds => Ok(seconds),
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn print(bytes: &[u8]) -> Result<(), Exit> {
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => STREAMING.try_with(|()| Err(Exit::silent(0))).unwrap_or(Ok(())),
-        Err(error) => Err(Exit::new(Exit::REFUSED, format!("standard output cannot be written: {error}"))),
+        Err(error) => Err(Exit::new(Exit::REFUSED, format!("cannot write to standard output: {error}"))),
     }
 }
 
@@ -75,7 +75,7 @@ pub(super) fn value_json(value: &Value) -> serde_json::Value {
 
 fn as_json(shown: &impl serde::Serialize) -> serde_json::Value {
     // Cannot fail: the value holds only string-keyed maps, numbers and strings.
-    serde_json::to_value(shown).expect("what is shown can be written as JSON")
+    serde_json::to_value(shown).expect("values serialize to JSON")
 }
 
 /// Decodes a key for display, replacing invalid UTF-8.

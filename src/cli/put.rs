@@ -51,7 +51,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
 /// Runs the command with an existing client. Rejects `-`, because the caller owns standard input.
 pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.value.as_deref() == Some("-") {
-        return Err(Exit::new(Exit::USAGE, "standard input holds the commands here; write '\"-\"' if you mean a dash"));
+        return Err(Exit::new(Exit::USAGE, "the shell cannot read a value from standard input; use '\"-\"' for a literal dash"));
     }
     write(request(&args)?, &args.flags, client, json).await
 }
@@ -111,12 +111,12 @@ fn read_bounded(source: impl Read, name: &str) -> Result<Bytes, Exit> {
     source.take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| unreadable(name, &error))?;
     if bytes.len() > VALUE_BYTES_MAX {
         let most = output::bytes_text(VALUE_BYTES_MAX as u64);
-        let message = format!("{name} has more than {most}, the largest value; nothing was written; split it over several keys");
+        let message = format!("{name} exceeds the value size limit of {most}; nothing was written; split it over several keys");
         return Err(Exit::new(Exit::REFUSED, message));
     }
     Ok(bytes.into())
 }
 
 fn unreadable(name: &str, error: &std::io::Error) -> Exit {
-    Exit::new(Exit::USAGE, format!("{name} cannot be read: {error}; nothing was written"))
+    Exit::new(Exit::USAGE, format!("cannot read {name}: {error}; nothing was written"))
 }

@@ -1,5 +1,6 @@
 //! Output for acknowledged writes.
 
+use super::layout::{nonzero, plural};
 use super::options::show_sync;
 use super::request_flags::WriteFlags;
 use super::{Exit, output};
@@ -18,22 +19,23 @@ pub(super) fn show(did: &str, key: &[u8], receipt: &Receipt, flags: &WriteFlags,
     let sync = weakest_sync(&receipt.acks).map_or(String::new(), |sync| format!(", sync {}", show_sync(sync)));
     let stood_in = match receipt.stood_in.len() {
         0 => String::new(),
-        1 => ", one of them standing in for an owner that is down".to_string(),
-        count => format!(", {count} of them standing in for owners that are down"),
+        count => format!(" (including {})", plural(count, "fallback node")),
     };
-    let line = format!("{did} {}: stored by {} replicas{stood_in}{sync}", output::key_text(key), receipt.acks.len());
+    let line = format!("{did} {}: stored by {}{stood_in}{sync}", output::key_text(key), plural(receipt.acks.len(), "replica"));
     if flags.verbose {
         output::remark(line);
         for ack in &receipt.acks {
             let stood_in = receipt.stood_in.iter().find(|stood_in| stood_in.member == ack.member);
             let for_whom = stood_in.map_or(String::new(), |stood_in| {
                 let names: Vec<String> = stood_in.owed.iter().map(|owner| name_of(client, *owner)).collect();
-                format!(", for {} until it is back", names.join(" and "))
+                format!(", hint for {}", names.join(" and "))
             });
             output::remark(format!("  {} (sync {}{for_whom})", name_of(client, ack.member), show_sync(ack.sync)));
         }
         output::remark(format!("  coordinated by {}", name_of(client, receipt.coordinator.member)));
-        output::remark(format!("  {} leaves written, {} versions replaced", receipt.dots.len(), receipt.covered.len()));
+        if let Some(counts) = nonzero(&[(receipt.dots.len() as u64, "written"), (receipt.covered.len() as u64, "superseded")]) {
+            output::remark(format!("  versions: {counts}"));
+        }
         output::remark(format!("  context {}", Sealed::to_text(&receipt.context)));
     } else {
         output::remark_at_terminal(line);

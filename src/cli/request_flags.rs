@@ -86,7 +86,7 @@ pub(super) fn parse_quorum(text: &str) -> Result<Quorum, String> {
         "all" => Ok(Quorum::All),
         number => match number.parse() {
             Ok(count @ 1..=REPLICAS_MAX) => Ok(Quorum::Exactly(count)),
-            _ => Err(format!("write one, quorum (a majority of the replicas), all, or a number from 1 to {REPLICAS_MAX}")),
+            _ => Err(format!("expected one, quorum (a majority of the replicas), all, or a number from 1 to {REPLICAS_MAX}")),
         },
     }
 }
@@ -100,14 +100,14 @@ pub(super) fn parse_ttl(text: &str) -> Result<u64, String> {
     let ms = number.parse::<u64>().ok().zip(unit).and_then(|(number, unit)| number.checked_mul(unit));
     match ms {
         Some(ms @ 1..=TTL_MS_MAX) => Ok(ms),
-        _ => Err("write a number and its unit, ms, s, m, h or d, up to 36500d: 30s".to_string()),
+        _ => Err("expected a duration from 1ms to 36500d, such as 30s (units: ms, s, m, h, d)".to_string()),
     }
 }
 
 fn parse_deadline(text: &str) -> Result<u32, String> {
     match text.parse() {
         Ok(ms @ 1..=REQUEST_DEADLINE_MS_MAX) => Ok(ms as u32),
-        _ => Err(format!("a deadline is a number of milliseconds from 1 to {REQUEST_DEADLINE_MS_MAX}")),
+        _ => Err(format!("expected a number of milliseconds from 1 to {REQUEST_DEADLINE_MS_MAX}")),
     }
 }
 

@@ -1,6 +1,7 @@
 //! `henge ring`: shows members and partition ownership.
 
 use super::key_path::whole_key;
+use super::layout::plural;
 use super::{Exit, Global, output};
 use crate::client::Client;
 use crate::gateway::json::{founder_json, member_lines, shares};
@@ -35,7 +36,7 @@ pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<()
         (Some(key), _) => show_owners(&table, partition_of(&whole_key(key)?, partitions).0, json),
         (None, Some(partition)) if partition < partitions => show_owners(&table, partition, json),
         (None, Some(partition)) => {
-            let message = format!("there is no partition {partition}; they go from 0 to {}", partitions - 1);
+            let message = format!("partition {partition} does not exist; expected 0 to {}", partitions - 1);
             Err(Exit::new(Exit::USAGE, message))
         }
         (None, None) => show_ring(&table, json),
@@ -65,10 +66,10 @@ fn show_ring(table: &RingTable, json: bool) -> Result<(), Exit> {
     // Natural order: peer-2 before peer-10.
     shares.sort_by(|(a, _), (b, _)| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
     output::print_line(format!(
-        "cluster {}: {} members, {} partitions, {} replicas of each key",
+        "cluster {}: {}, {}, replication factor {}",
         table.cluster,
-        table.members.len(),
-        table.owners.len(),
+        plural(table.members.len(), "member"),
+        plural(table.owners.len(), "partition"),
         table.replicas
     ))?;
     let mut shown = Table::new();

@@ -56,7 +56,7 @@ pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<()
             break;
         }
         if page.resume_after <= after {
-            let message = "a page of the scan did not go on; check that both sides run the same version";
+            let message = "the scan cursor did not advance; check that both sides run the same version";
             return Err(Exit::new(Exit::REFUSED, message));
         }
         after = page.resume_after;

@@ -79,7 +79,7 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<()
 /// Builds the server configuration and frontends, reading any referenced files. Exit code 2 if an option is missing or invalid.
 pub(super) fn prepare(told: &Told) -> Result<(Config, ServeOptions, Vec<Gateway>), Exit> {
     let Some(dir) = told.dir.clone() else {
-        return Err(Exit::new(Exit::USAGE, "which folder? Give --dir FOLDER (or HENGE_DIR, or `dir` in the file of --config)"));
+        return Err(Exit::new(Exit::USAGE, "no data directory; set --dir, HENGE_DIR, or `dir` in the --config file"));
     };
     log_filter(told)?;
     let config = Config {
@@ -128,7 +128,7 @@ fn dial_address(flag: &str, address: &str) -> Result<String, Exit> {
 /// Signals readiness to the supervisor (systemd's `Type=notify`).
 fn notify_ready() {
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        tracing::warn!(%error, "the supervisor could not be told that this peer is ready");
+        tracing::warn!(%error, "cannot send the readiness notification to the supervisor");
     }
 }
 
@@ -146,7 +146,7 @@ fn gateways(told: &Told) -> Result<Vec<Gateway>, Exit> {
 
 /// Reads a client token. Exit code 2 if the file is unreadable or the token is invalid.
 fn read_token(file: &Path) -> Result<Token, Exit> {
-    let refused = |reason: String| Exit::new(Exit::USAGE, format!("the token file {} cannot be used: {reason}", file.display()));
+    let refused = |reason: String| Exit::new(Exit::USAGE, format!("cannot use token file {}: {reason}", file.display()));
     let contents = read_short(file).map_err(|error| refused(error.to_string()))?;
     Token::new(&contents).map_err(|error| refused(error.to_string()))
 }
@@ -157,13 +157,10 @@ async fn ask_for_members(member: &str, from: &str, secret: Option<Secret>) -> Re
     let description =
         client.describe_at(from).await.map_err(|failure| Exit::new(Exit::UNAVAILABLE, format!("{from}: {}", failure.message)))?;
     let Some(Change::Formed { secret, founders, .. }) = description.changes.first() else {
-        return Err(Exit::new(
-            Exit::REFUSED,
-            format!("{from} belongs to no cluster: name a peer of the member's cluster with --from"),
-        ));
+        return Err(Exit::new(Exit::REFUSED, format!("{from} is not in a cluster; set --from to a peer in the member's cluster")));
     };
     if *secret == [0; 16] {
-        let message = format!("{from} does not show its cluster's secret to this machine without proof: use --secret-file");
+        let message = format!("{from} requires authentication to share the cluster's secret; use --secret-file");
         return Err(Exit::new(Exit::REFUSED, message));
     }
     let names = DisplayNames::new(founders);
@@ -173,7 +170,7 @@ async fn ask_for_members(member: &str, from: &str, secret: Option<Secret>) -> Re
     let meant: Vec<&Founder> = founders.iter().filter(is_meant).collect();
     match meant.as_slice() {
         [founder] if founder.member == description.founder.member => {
-            Err(Exit::new(Exit::REFUSED, format!("{member} is the running peer at {from}: it has its folder")))
+            Err(Exit::new(Exit::REFUSED, format!("cannot replace {member}: it is running at {from}")))
         }
         [founder] => {
             let last =
@@ -183,7 +180,7 @@ async fn ask_for_members(member: &str, from: &str, secret: Option<Secret>) -> Re
         _ => {
             let known: Vec<String> =
                 founders.iter().map(|founder| format!("{} ({})", names.of(founder.member), founder.address)).collect();
-            let message = format!("{member} names {} members of the cluster; there are: {}", meant.len(), known.join(", "));
+            let message = format!("{member} matches {} members; set --replace to one of: {}", meant.len(), known.join(", "));
             Err(Exit::new(Exit::USAGE, message))
         }
     }

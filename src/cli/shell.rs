@@ -71,7 +71,7 @@ pub async fn run(_: Args, global: &Global) -> Result<(), Exit> {
 /// Runs piped commands without a prompt.
 async fn obey(client: &Client, json: bool) -> Result<(), Exit> {
     for line in std::io::stdin().lock().lines() {
-        let line = line.map_err(|error| Exit::new(Exit::USAGE, format!("standard input cannot be read: {error}")))?;
+        let line = line.map_err(|error| Exit::new(Exit::USAGE, format!("cannot read standard input: {error}")))?;
         let line = line.trim_start_matches('\u{feff}');
         if !line.trim_start().starts_with('#') && !perform(line, client, json).await? {
             break;
@@ -82,14 +82,14 @@ async fn obey(client: &Client, json: bool) -> Result<(), Exit> {
 
 /// Runs interactively, with line editing and history.
 async fn converse(client: &Client, json: bool) -> Result<(), Exit> {
-    let failed = |error: ReadlineError| Exit::new(Exit::USAGE, format!("this terminal cannot be used: {error}"));
+    let failed = |error: ReadlineError| Exit::new(Exit::USAGE, format!("cannot use this terminal: {error}"));
     let mut editor = DefaultEditor::new().map_err(failed)?;
     let history = history_file();
     if let Some(file) = &history {
         // The file does not exist on first use.
         let _ = editor.load_history(file);
     }
-    output::remark("HELP lists the commands, EXIT or Ctrl-D leaves.");
+    output::remark("Type HELP to list commands, and EXIT or Ctrl-D to quit.");
     loop {
         // Blocking the event loop is safe here: no request is in flight.
         match editor.readline("henge> ") {
@@ -109,7 +109,7 @@ async fn converse(client: &Client, json: bool) -> Result<(), Exit> {
     if let Some(file) = &history
         && let Err(error) = editor.save_history(file)
     {
-        output::remark(format!("the history cannot be kept in {}: {error}", file.display()));
+        output::remark(format!("cannot save history to {}: {error}", file.display()));
     }
     Ok(())
 }

@@ -21,7 +21,7 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     let unit = text[digits.len()..].trim_start();
     let of_unit = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, bytes)| *bytes);
     let bytes = digits.parse::<u64>().ok().zip(of_unit).and_then(|(count, each)| count.checked_mul(each));
-    bytes.ok_or_else(|| "it is a whole number with a unit, for example 512MiB or 4GiB".to_string())
+    bytes.ok_or_else(|| "expected an integer with a unit, for example 512MiB or 4GiB".to_string())
 }
 
 /// The inverse of [`parse_size`], using the largest binary unit that divides the size exactly.

@@ -32,7 +32,7 @@ pub(super) fn piped_body(bytes: Bytes) -> Result<Body, Exit> {
         Ok(_) => Ok(Body::Json(bytes.slice_ref(strip_bom(&bytes)))),
         Err(DocumentError::Syntax { .. }) if !looks_like_json(&bytes) => {
             if bytes.is_empty() {
-                output::remark("warning: standard input is empty, so the value is too");
+                output::remark("warning: standard input is empty; storing an empty value");
             }
             warn_if_almost_json(&bytes, "bytes");
             Ok(Body::Bytes(bytes))
@@ -78,10 +78,9 @@ fn looks_like_json(bytes: &[u8]) -> bool {
 
 fn refused(error: &DocumentError) -> Exit {
     match error {
-        DocumentError::Syntax { .. } => Exit::new(
-            Exit::USAGE,
-            format!("the value is {error}; nothing was written; to keep text that is no JSON, use put --raw"),
-        ),
+        DocumentError::Syntax { .. } => {
+            Exit::new(Exit::USAGE, format!("the value is {error}; nothing was written; to store non-JSON text, use put --raw"))
+        }
         error => Exit::new(Exit::REFUSED, format!("{error}; nothing was written")),
     }
 }

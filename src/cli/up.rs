@@ -1,6 +1,7 @@
 //! `henge up`: runs a local cluster.
 
 use super::form::{form, parse_partitions};
+use super::layout::plural;
 use super::options::{Told, parse_memory, parse_sync, show_sync};
 use super::signals::{StopSignals, ignore_reload_signals};
 use super::size::show_size;
@@ -68,7 +69,7 @@ pub async fn run(mut args: Args, global: &Global) -> Result<(), Exit> {
     args.memory = args.memory.or_else(|| memory_share(args.peers));
     let options = global.options()?;
     let program = std::env::current_exe()
-        .map_err(|error| Exit::new(Exit::UNAVAILABLE, format!("the program's own file is not found: {error}")))?;
+        .map_err(|error| Exit::new(Exit::UNAVAILABLE, format!("cannot locate the henge executable: {error}")))?;
     let plan: Vec<Plan> = (1..=args.peers).map(|number| Plan::new(&args, global, &program, number)).collect();
     check_ports(&plan)?;
     make_folder(&args.dir)?;
@@ -117,7 +118,7 @@ struct Running {
 impl Plan {
     fn new(args: &Args, global: &Global, program: &Path, number: u16) -> Plan {
         let name = format!("peer-{number}");
-        let [address, http, resp] = [0, 100, 200].map(|door| format!("127.0.0.1:{}", args.base_port + door + number));
+        let [address, http, resp] = [0, 100, 200].map(|offset| format!("127.0.0.1:{}", args.base_port + offset + number));
         // An absolute path makes the printed restart command work from any directory.
         let dir = std::path::absolute(args.dir.join(&name)).unwrap_or_else(|_| args.dir.join(&name));
         let mut arguments = vec!["serve".to_string(), "--dir".to_string(), dir.display().to_string()];
@@ -143,7 +144,7 @@ impl Plan {
 
     /// Spawns the peer. It stops when its standard input pipe closes, so it does not outlive this process, even after a crash.
     fn start(&self) -> Result<Child, Exit> {
-        let failed = |error: std::io::Error| Exit::new(Exit::UNAVAILABLE, format!("{} cannot be started: {error}", self.name));
+        let failed = |error: std::io::Error| Exit::new(Exit::UNAVAILABLE, format!("cannot start {}: {error}", self.name));
         let log = open_log(&self.log)?;
         Command::new(&self.program)
             .args(&self.arguments)
@@ -205,8 +206,8 @@ fn check_as_formed(change: &Change, addresses: &[String]) -> Result<(), Exit> {
     let Some(away) = founders.iter().find(|founder| !addresses.contains(&founder.address)) else { return Ok(()) };
     let (count, first) = (founders.len(), founders.first().map_or("", |founder| founder.address.as_str()));
     let message = format!(
-        "the cluster in this folder was formed with {count} peers from {first} on, and {} at {} would be missing; \
-         start it with the --peers and the --base-port that it was formed with",
+        "the cluster in this directory was formed with {count} peers starting at {first}, so {} at {} would be missing; \
+         use the original --peers and --base-port",
         away.name, away.address
     );
     Err(Exit::new(Exit::REFUSED, message))
@@ -226,14 +227,14 @@ async fn all_linked(client: &Client, peers: &mut [Running], addresses: &[String]
         }
         let linked = |status: &Status| status.links.len() + 1 >= addresses.len() && status.links.iter().all(|link| link.up);
         if let Some(alone) = statuses.iter().find(|status| !linked(status)) {
-            missing = format!("{} has no link to some other peer yet", alone.member.name);
+            missing = format!("{} is not connected to all peers", alone.member.name);
         }
         if missing.is_empty() {
             return Ok(statuses);
         }
         if Instant::now() >= deadline {
             let message =
-                format!("after {} s {missing}; look into the log files beside the peers' folders", READY_DEADLINE.as_secs());
+                format!("startup timed out after {} s: {missing}; see the peers' log files in --dir", READY_DEADLINE.as_secs());
             return Err(Exit::new(Exit::UNAVAILABLE, message));
         }
         sleep(LOOK_EVERY).await;
@@ -244,7 +245,7 @@ fn check_alive(peer: &mut Running) -> Result<(), Exit> {
     let ended = peer.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
     let Some(status) = ended else { return Ok(()) };
     peer.child = None;
-    let said = last_line(&peer.plan.log).unwrap_or_else(|| "it said nothing".to_string());
+    let said = last_line(&peer.plan.log).unwrap_or_else(|| "no log output".to_string());
     Err(Exit::new(Exit::UNAVAILABLE, format!("{} did not start ({}): {said}", peer.plan.name, describe(status))))
 }
 
@@ -257,7 +258,7 @@ async fn watch(peers: &mut [Running]) {
         *child = None;
         let how = status.map_or_else(|error| error.to_string(), describe);
         output::remark(format!(
-            "\n{} has ended ({how}); its events are in {}; bring it back with:\n  {}",
+            "\n{} exited ({how}); its log is {}; restart it with:\n  {}",
             plan.name,
             plan.log.display(),
             plan.serve_line()
@@ -287,7 +288,7 @@ async fn stop_all(peers: &mut [Running], tell: bool) {
     if running.is_empty() {
         return;
     }
-    output::remark(format!("stopping {}", count_of_peers(running.len())));
+    output::remark(format!("stopping {}", plural(running.len(), "peer")));
     let deadline = Instant::now() + STOP_DEADLINE;
     for (plan, child) in running {
         match timeout(deadline.saturating_duration_since(Instant::now()), child.wait()).await {
@@ -295,9 +296,9 @@ async fn stop_all(peers: &mut [Running], tell: bool) {
             Ok(Ok(status)) => {
                 output::remark(format!("{} did not stop cleanly ({}); see {}", plan.name, describe(status), plan.log.display()))
             }
-            Ok(Err(error)) => output::remark(format!("{} cannot be waited for: {error}", plan.name)),
+            Ok(Err(error)) => output::remark(format!("cannot wait for {}: {error}", plan.name)),
             Err(_) => {
-                output::remark(format!("{} did not stop in time and is killed; nothing acknowledged is lost", plan.name));
+                output::remark(format!("{} did not stop in time; killing it (acknowledged writes are safe)", plan.name));
                 let _ = child.kill().await;
             }
         }
@@ -310,7 +311,7 @@ fn check_ports(plan: &[Plan]) -> Result<(), Exit> {
     {
         if let Err(error) = TcpListener::bind(address) {
             let message = format!(
-                "{name} cannot listen on {address}: {error}; stop what listens there (another `henge up`?), or choose another --base-port; nothing was started"
+                "{name} cannot listen on {address}: {error}; stop the process using the port (another `henge up`?), or choose another --base-port; nothing was started"
             );
             return Err(Exit::new(Exit::UNAVAILABLE, message));
         }
@@ -320,7 +321,7 @@ fn check_ports(plan: &[Plan]) -> Result<(), Exit> {
 
 fn make_folder(dir: &Path) -> Result<(), Exit> {
     let failed =
-        |error| Exit::new(Exit::REFUSED, format!("the folder {} cannot be made: {error}; choose another --dir", dir.display()));
+        |error| Exit::new(Exit::REFUSED, format!("cannot create directory {}: {error}; choose another --dir", dir.display()));
     data_dir::create(dir).map_err(failed)
 }
 
@@ -331,7 +332,7 @@ fn open_log(path: &Path) -> Result<File, Exit> {
         true => File::create(path),
         false => OpenOptions::new().create(true).append(true).open(path),
     };
-    opened.map_err(|error| Exit::new(Exit::REFUSED, format!("{} cannot be written: {error}; choose another --dir", path.display())))
+    opened.map_err(|error| Exit::new(Exit::REFUSED, format!("cannot write {}: {error}; choose another --dir", path.display())))
 }
 
 /// Log files larger than this many bytes are truncated at the next startup.
@@ -343,10 +344,6 @@ fn last_line(path: &Path) -> Option<String> {
     let last = text.lines().rfind(|line| !line.trim().is_empty())?;
     // The caller's message gets its own prefix.
     Some(last.strip_prefix("henge: ").unwrap_or(last).to_string())
-}
-
-fn count_of_peers(count: usize) -> String {
-    if count == 1 { "1 peer".to_string() } else { format!("{count} peers") }
 }
 
 /// Quotes an argument for a POSIX shell if necessary.
@@ -361,7 +358,7 @@ fn show(args: &Args, statuses: &[Status], new: bool) -> Result<(), Exit> {
         "peer",
         "address",
         "member",
-        "start",
+        "generation",
         "partitions",
         "keys",
         "links",
@@ -382,7 +379,7 @@ fn show(args: &Args, statuses: &[Status], new: bool) -> Result<(), Exit> {
     }
     output::print_line(table)?;
     let what = if new { "formed" } else { "back" };
-    output::print_line(format!("The cluster is {what}: {}, data in {}.", count_of_peers(statuses.len()), args.dir.display()))?;
+    output::print_line(format!("The cluster is {what}: {}, data in {}.", plural(statuses.len(), "peer"), args.dir.display()))?;
     let peer = match args.base_port {
         7400 => String::new(),
         base => format!(" --peer 127.0.0.1:{}", base + 1),

@@ -2,14 +2,14 @@
 
 use super::dotted_key::{self, Access};
 use super::key_path::KeyPath;
-use super::{Exit, Global, output};
+use super::layout::plural;
+use super::{Exit, Global, layout, output};
 use crate::client::Client;
 use crate::gateway::json::{dot_text, kind_text, name_text, why_json};
 use crate::message::{Choice, Explained, Fate, Judged, Replica, Reply, Request, Says, Why, Would};
 use crate::ring::MemberId;
 use crate::vclock::Kind;
 use comfy_table::Table;
-use comfy_table::presets::UTF8_FULL_CONDENSED;
 
 /// The flags of `henge why`.
 #[derive(clap::Args, Clone, Debug)]
@@ -46,32 +46,29 @@ async fn ask(asked: KeyPath, deadline_s: u32, client: &Client, json: bool) -> Re
         Reply::Explained(explained) => explained,
         Reply::Failed(failure) => return Err(failure.into()),
         _ => {
-            return Err(Exit::new(
-                Exit::REFUSED,
-                "the peer gave an answer of another kind; check that both sides run the same version",
-            ));
+            return Err(Exit::new(Exit::REFUSED, "unexpected response type; check that both sides run the same version"));
         }
     };
     if json {
         output::print_line(why_json(&explained))?;
     } else {
-        output::print_line(in_words(&explained))?;
+        output::print_line(render(&explained))?;
     }
     if explained.versions.is_empty() { Err(Exit::silent(Exit::NOT_FOUND)) } else { Ok(()) }
 }
 
-fn in_words(explained: &Explained) -> String {
+fn render(explained: &Explained) -> String {
     let mut text = place(explained);
     text.push_str(&format!("\n{}\n", replicas(explained)));
     for (replica, held) in explained.replicas.iter().filter_map(|replica| Some((replica, replica.held.as_ref()?))) {
         if !held.owed.is_empty() {
             let owed = names(explained, &held.owed);
-            text.push_str(&format!("{} keeps what it holds for {owed}, and hands it over when it is back.\n", replica.name));
+            text.push_str(&format!("{} holds a pending hint for {owed}.\n", replica.name));
         }
     }
     text.push('\n');
     text.push_str(&held(explained));
-    text.push_str("\nWhat reads would have said, by the number of owners that answer:\n");
+    text.push_str("\nRead results by the number of responding owners:\n");
     for would in &explained.quorums {
         text.push_str(&format!("  R={}: {}\n", would.r, would_say(explained, would)));
     }
@@ -84,32 +81,32 @@ fn place(explained: &Explained) -> String {
     let key = output::key_text(&explained.key);
     let hashed = match explained.group == explained.key {
         true => "the key".to_string(),
-        false => format!("{:?}, what stands in its braces", output::key_text(&explained.group)),
+        false => format!("its hash tag {:?}", output::key_text(&explained.group)),
     };
-    let path = if explained.path.is_empty() { String::new() } else { format!(" (asked about {})", explained.path) };
+    let path = if explained.path.is_empty() { String::new() } else { format!(" (path {})", explained.path) };
     let Explained { hash, partition, partitions, .. } = explained;
-    format!("{key}{path} lies in partition {partition} of {partitions}: the hash of {hashed} is {hash:016x}.")
+    format!("{key}{path} is in partition {partition} of {partitions}: the hash of {hashed} is {hash:016x}.")
 }
 
 fn replicas(explained: &Explained) -> Table {
-    let mut table = Table::new();
-    table.load_preset(UTF8_FULL_CONDENSED).set_header(["peer", "address", "zone", "is", "state", "versions", "context"]);
+    let mut table = layout::table();
+    table.set_header(["peer", "address", "zone", "role", "state", "versions", "context"]);
     let holds = |replica: &Replica| replica.held.as_ref().is_some_and(|held| held.versions > 0 || held.context_intervals > 0);
     for (at, replica) in explained.replicas.iter().enumerate().filter(|(_, replica)| replica.is_owner || holds(replica)) {
         let held = replica.held.as_ref();
         let state = match (replica.is_live, held) {
             (false, _) => "down",
-            (true, None) => "no answer",
+            (true, None) => "no response",
             (true, Some(held)) if !held.is_readable => "unreadable",
             (true, Some(held)) if replica.is_owner && !held.complete => "incomplete",
             (true, Some(_)) => "up",
         };
-        let intervals = |count: u32| if count == 0 { "-".to_string() } else { format!("{count} intervals") };
+        let intervals = |count: u32| if count == 0 { "-".to_string() } else { plural(count, "interval") };
         table.add_row([
             replica.name.clone(),
             replica.address.clone(),
             replica.zone.clone(),
-            if replica.is_owner { format!("owner {}", at + 1) } else { "stand-in".to_string() },
+            if replica.is_owner { format!("owner {}", at + 1) } else { "fallback".to_string() },
             state.to_string(),
             held.map_or_else(|| "?".to_string(), |held| held.versions.to_string()),
             held.map_or_else(|| "?".to_string(), |held| intervals(held.context_intervals)),
@@ -124,15 +121,12 @@ fn held(explained: &Explained) -> String {
         let silent = explained.replicas.iter().filter(|replica| replica.is_owner && replica.held.is_none()).count();
         let unsure = match silent {
             0 => String::new(),
-            1 => " One owner did not answer, and may.".to_string(),
-            more => format!(" {more} owners did not answer, and may."),
+            count => format!("\n{} did not respond and may hold it.", plural(count, "owner")),
         };
-        return format!(
-            "Nobody that answered holds {what}: it was removed, and every trace of it is gone, or it was never written.{unsure}\n"
-        );
+        return format!("No responding peer holds {what}: it was deleted or never written.{unsure}\n");
     }
-    let mut table = Table::new();
-    table.load_preset(UTF8_FULL_CONDENSED).set_header(["version", "path", "value", "written", "held by", "it"]);
+    let mut table = layout::table();
+    table.set_header(["version", "path", "value", "written", "held by", "status"]);
     for version in &explained.versions {
         table.add_row([
             dot_text(explained, version.dot),
@@ -155,24 +149,24 @@ fn fate_text(explained: &Explained, version: &Judged) -> String {
             const ELEMENT: u8 = Kind::Element as u8;
             const TERM: u8 = Kind::Term as u8;
             let what = match version.kind {
-                AMOUNT => "counts",
-                ELEMENT => "is a member",
-                TERM => return format!("ends what was counted before, at {}", time_text(version.expiry_ms)),
-                _ => "is the value",
+                AMOUNT => "counter component",
+                ELEMENT => "set member",
+                TERM => return format!("resets the counter at {}", time_text(version.expiry_ms)),
+                _ => "current value",
             };
             let until = if version.expiry_ms == 0 { String::new() } else { format!(", until {}", time_text(version.expiry_ms)) };
             format!("{what}{until}")
         }
         Fate::SiblingNewest => {
-            format!("is a sibling of {beside}: neither writer had seen the other's; the newest, which --lww shows")
+            format!("concurrent with {beside}; newest sibling, shown by --lww")
         }
-        Fate::SiblingOlder => format!("is a sibling of {beside}: neither writer had seen the other's; older, hidden by --lww"),
-        Fate::Expired => format!("has expired at {}", time_text(version.expiry_ms)),
+        Fate::SiblingOlder => format!("concurrent with {beside}; older sibling, hidden by --lww"),
+        Fate::Expired => format!("expired at {}", time_text(version.expiry_ms)),
         Fate::Replaced => {
             let gone_at = names(explained, &version.gone_at);
-            let by = if beside.is_empty() { "removed".to_string() } else { format!("replaced by {beside}") };
+            let by = if beside.is_empty() { "deleted".to_string() } else { format!("superseded by {beside}") };
             let late = names(explained, &version.held_by);
-            format!("was {by}: {gone_at} has seen it, and holds it no more; {late} is behind")
+            format!("{by} on {gone_at}; stale on {late}")
         }
     }
 }
@@ -181,14 +175,14 @@ fn would_say(explained: &Explained, would: &Would) -> String {
     let count = would.choices.len();
     let is_short = would.choices.iter().any(|choice| choice.members.len() < usize::from(would.r));
     if is_short {
-        return "unreachable: too few peers that could answer are up".to_string();
+        return "unavailable: too few replicas are up".to_string();
     }
     let say = |choice: &Choice| match (choice.says, choice.same) {
-        (Says::Unreachable, _) => "unreachable",
+        (Says::Unreachable, _) => "unavailable",
         (Says::Missing, true) => "not found",
-        (Says::Missing, false) => "not found, though others hold it",
-        (Says::Found, true) => "found, as all together have it",
-        (Says::Found, false) => "found, but not what all together have",
+        (Says::Missing, false) => "not found, although other replicas hold it",
+        (Says::Found, true) => "found, up to date",
+        (Says::Found, false) => "found, but stale or partial",
     };
     let mut kinds: Vec<(&str, Vec<&Choice>)> = Vec::new();
     for choice in &would.choices {
@@ -199,7 +193,7 @@ fn would_say(explained: &Explained, would: &Would) -> String {
     }
     match kinds.as_slice() {
         [(says, choices)] if count == 1 => format!("{says} (from {})", names(explained, &choices[0].members)),
-        [(says, _)] => format!("{says}, whoever of them answers"),
+        [(says, _)] => format!("{says} (from any of them)"),
         kinds => {
             let from = |choices: &[&Choice]| {
                 choices.iter().map(|choice| names(explained, &choice.members)).collect::<Vec<_>>().join("; or ")
@@ -212,7 +206,7 @@ fn would_say(explained: &Explained, would: &Would) -> String {
 fn names(explained: &Explained, members: &[MemberId]) -> String {
     let mut names: Vec<String> = members.iter().map(|member| name_text(explained, *member)).collect();
     match names.pop() {
-        None => "nobody".to_string(),
+        None => "none".to_string(),
         Some(only) if names.is_empty() => only,
         Some(last) => format!("{} and {last}", names.join(", ")),
     }

@@ -90,7 +90,7 @@ impl Lane {
                         biased;
                         received = wire.receive(&mut done) => received?,
                         () = more_is_due => {}
-                        () = tokio::time::sleep(patience) => return Err("answers are missing after the end".into()),
+                        () = tokio::time::sleep(patience) => return Err("timed out waiting for outstanding responses".into()),
                     }
                     self.count(&mut window, &mut done)?;
                 }
@@ -120,7 +120,7 @@ impl Lane {
         let now = Instant::now();
         let mut tally = self.tally();
         for (id, outcome) in done.drain(..) {
-            let (is_put, at) = window.take(id).ok_or("an answer came that nobody waits for")?;
+            let (is_put, at) = window.take(id).ok_or("received a response to an unknown request")?;
             // A closed loop also excludes responses after `end`, so throughput covers only the measured interval.
             if at >= self.count_from && (now <= self.end || self.pace.is_some()) {
                 tally.add(is_put, outcome, now.saturating_duration_since(at));
@@ -191,7 +191,7 @@ pub(super) async fn fill(wire: &mut Wire, keys: Keys, choice: &Choice, value: &B
             if again.len() == left.len() {
                 failures += 1;
                 if failures == FILL_TRIES {
-                    return Err("writes fail; see `henge status`".into());
+                    return Err("writes keep failing; see `henge status`".into());
                 }
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }

@@ -49,11 +49,11 @@ fn push_number(out: &mut BytesMut, mark: u8, number: usize) {
 /// Fails if the bytes are not a valid response to SET, GET or WAIT.
 pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Answer, usize)>, String> {
     let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
-        return if bytes.len() > LINE_BYTES_MAX { Err("a line of the answer has no end".into()) } else { Ok(None) };
+        return if bytes.len() > LINE_BYTES_MAX { Err("RESP line too long".into()) } else { Ok(None) };
     };
-    let Some(line) = bytes[..end].strip_suffix(b"\r") else { return Err("a line of the answer ends without \\r\\n".into()) };
-    let (mark, text) = line.split_first().ok_or("an answer is empty")?;
-    let number = || std::str::from_utf8(text).ok().and_then(|text| text.parse::<i64>().ok()).ok_or("an answer has a bad number");
+    let Some(line) = bytes[..end].strip_suffix(b"\r") else { return Err("RESP line not terminated by \\r\\n".into()) };
+    let (mark, text) = line.split_first().ok_or("empty RESP response")?;
+    let number = || std::str::from_utf8(text).ok().and_then(|text| text.parse::<i64>().ok()).ok_or("invalid RESP integer");
     let answer = match mark {
         b'+' => Answer::Done,
         b'-' => Answer::Failed,
@@ -63,11 +63,11 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Answer, usize)>, String> {
             -1 => Answer::Nothing,
             length => {
                 let length = usize::try_from(length).ok().filter(|length| *length <= BULK_BYTES_MAX);
-                let whole = end + 1 + length.ok_or("an answer has a length out of range")? + 2;
+                let whole = end + 1 + length.ok_or("RESP bulk length out of range")? + 2;
                 return Ok((bytes.len() >= whole).then_some((Answer::Done, whole)));
             }
         },
-        other => return Err(format!("an answer begins with {:?}", char::from(*other))),
+        other => return Err(format!("unexpected RESP type {:?}", char::from(*other))),
     };
     Ok(Some((answer, end + 1)))
 }

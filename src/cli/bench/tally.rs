@@ -60,7 +60,7 @@ impl Kind {
     }
 
     fn line(&self, name: &str, seconds: f64) -> String {
-        let missing = if self.missing > 0 { format!(", {} found nothing", self.missing) } else { String::new() };
+        let missing = if self.missing > 0 { format!(", {} not found", self.missing) } else { String::new() };
         let slow = if self.slow > 0 { format!(", {} over 100 ms", self.slow) } else { String::new() };
         format!(
             "{name}: {:>9.0}/s   p50 {:.3} ms   p99 {:.3} ms   p99.9 {:.3} ms   max {:.1} ms   ({} operations{missing}{slow})",
@@ -121,7 +121,7 @@ impl Tally {
             lines.push(format!("all: {:>9.0}/s", (self.puts.count() + self.gets.count()) as f64 / seconds));
         }
         lines.extend(self.failed.iter().map(|(why, count)| format!("failed: {count} ({why})")));
-        lines.extend(self.lost.iter().take(5).map(|why| format!("a connection ended: {why}")));
+        lines.extend(self.lost.iter().take(5).map(|why| format!("connection lost: {why}")));
         lines.join("\n")
     }
 }

@@ -282,7 +282,7 @@ impl RedisWire {
                 Answer::Nothing => Outcome::Missing,
                 Answer::Done | Answer::Number(_) => Outcome::Done,
             };
-            match self.expected.pop_front().ok_or("the Redis server answered what was not asked")? {
+            match self.expected.pop_front().ok_or("unsolicited response from the Redis server")? {
                 Expected::Get(id) => done.push((id, outcome)),
                 Expected::Set(id) if self.wait.is_some() => self.unconfirmed.push((id, outcome)),
                 Expected::Set(id) => done.push((id, outcome)),

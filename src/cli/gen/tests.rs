@@ -92,9 +92,9 @@ fn a_bad_key_file_is_refused_with_its_line() {
     let refused = |text: &str| parse_keys(text).unwrap_err().to_string();
     assert_eq!(refused("name string\n\nage"), "line 3: expected a name and a type, such as \"age int\", found \"age\"");
     assert_eq!(refused("name string int"), "line 1: expected a name and a type, such as \"age int\", found \"name string int\"");
-    assert_eq!(refused("name string\nage integer"), "line 2: the type \"integer\" is not known; write string, int or float");
-    assert_eq!(refused("a int\nb int\na float"), "line 3: the name \"a\" was listed before");
-    assert_eq!(refused("# nothing\n"), "line 1: no names are listed; write one name and type a line, such as \"age int\"");
+    assert_eq!(refused("name string\nage integer"), "line 2: unknown type \"integer\"; expected string, int or float");
+    assert_eq!(refused("a int\nb int\na float"), "line 3: duplicate name \"a\"");
+    assert_eq!(refused("# nothing\n"), "line 1: no fields; expected one name and type per line, such as \"age int\"");
 }
 
 #[test]

@@ -205,7 +205,7 @@ fn empty() -> Batch {
 
 fn take_line(number: u64, text: &[u8], batch: &mut Batch) {
     if text.len() > LINE_BYTES_MAX {
-        let reason = format!("the line is longer than {LINE_BYTES_MAX} bytes; no document is");
+        let reason = format!("the line exceeds the limit of {LINE_BYTES_MAX} bytes");
         return batch.bad.push(BadLine { number, column: 1, reason });
     }
     match parse_line(text) {

@@ -104,7 +104,7 @@ impl Verify {
         let at = if place.path.is_empty() { String::new() } else { format!(" at {}", place.path) };
         let found = match read {
             Err(message) => return self.differs(format!("{}{at}: {message}", place.key)),
-            Ok(Read::Missing(_)) => return self.differs(format!("{}{at}: nothing is there", place.key)),
+            Ok(Read::Missing(_)) => return self.differs(format!("{}{at}: not found", place.key)),
             Ok(Read::Found(found)) => found,
         };
         if !found.conflicts.is_empty() {

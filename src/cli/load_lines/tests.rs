@@ -237,34 +237,25 @@ fn blank_lines_and_comments_are_ignored() {
 fn errors_report_column_and_reason() {
     assert_eq!(refused("'key1'  {'a': 1}"), "column 9: expected ':' after the key");
     assert_eq!(refused("'ключ' 1"), "column 8: expected ':' after the key");
-    assert_eq!(refused("key1 : 1"), "column 1: a line begins with the key in quotes, or with {\"key\": …, \"value\": …}");
+    assert_eq!(refused("key1 : 1"), "column 1: expected a quoted key or {\"key\": …, \"value\": …}");
     assert_eq!(refused("'' : 1"), "column 1: a key must not be empty");
-    assert_eq!(refused("'k' :"), "column 6: the line ends where a value should stand");
+    assert_eq!(refused("'k' :"), "column 6: expected a value, found end of line");
     assert_eq!(refused("'k' : {'a' 1}"), "column 12: expected ':' after the name");
     assert_eq!(refused("'k' : {'a': 1 'b': 2}"), "column 15: expected ',' or '}', found '\\''");
-    assert_eq!(refused("'k' : {'a': 1"), "column 14: the line ends where ',' or '}' should stand");
-    assert_eq!(refused("'k' : {'a': 1, 'a': 2}"), "column 16: this name stands twice in its map");
-    assert_eq!(refused("'k' : 'abc"), "column 7: the string that begins here has no closing quote");
-    assert_eq!(refused("'k' : 'a\\qc'"), "column 9: this escape is not known; write \\\\ for a backslash");
-    assert_eq!(
-        refused("'k' : '\\ud83d!'"),
-        "column 8: this half of a surrogate pair must be followed by the other, \\uDC00 to \\uDFFF"
-    );
-    assert_eq!(refused("'k' : '\\udc00'"), "column 8: this escape names no character");
-    assert_eq!(refused("'k' : Rome"), "column 7: Rome is no value; put quotes round it if it is text");
-    assert_eq!(refused("'k' : 012"), "column 7: 012 is not a number as JSON writes it; put quotes round it if it is text");
-    assert_eq!(
-        refused("'k' : 1 2"),
-        "column 9: the value has ended, but '2' follows; each key and value must have a line of their own"
-    );
-    assert_eq!(refused("{'key': 'k'}"), "column 1: this line has no \"value\"");
-    assert_eq!(refused("{'value': 1}"), "column 1: this line has no \"key\"");
-    assert_eq!(
-        refused("{'key': 'k', 'value': 1, 'more': 2}"),
-        "column 26: a line that begins with { has the members \"key\" and \"value\" and no others"
-    );
-    assert_eq!(refused("{'key': 'k', 'key': 'k'}"), "column 14: \"key\" stands twice in this line");
-    assert_eq!(refused(b"'k\xc3\xa9' : '\xff'"), "column 9: the bytes from here on are not UTF-8");
+    assert_eq!(refused("'k' : {'a': 1"), "column 14: expected ',' or '}', found end of line");
+    assert_eq!(refused("'k' : {'a': 1, 'a': 2}"), "column 16: duplicate member name");
+    assert_eq!(refused("'k' : 'abc"), "column 7: unterminated string");
+    assert_eq!(refused("'k' : 'a\\qc'"), "column 9: unknown escape; use \\\\ for a backslash");
+    assert_eq!(refused("'k' : '\\ud83d!'"), "column 8: unpaired surrogate; expected a following \\uDC00 to \\uDFFF");
+    assert_eq!(refused("'k' : '\\udc00'"), "column 8: invalid Unicode code point");
+    assert_eq!(refused("'k' : Rome"), "column 7: Rome is not a valid value; quote it if it is a string");
+    assert_eq!(refused("'k' : 012"), "column 7: 012 is not a valid JSON number; quote it if it is a string");
+    assert_eq!(refused("'k' : 1 2"), "column 9: unexpected '2' after the value; use one line per record");
+    assert_eq!(refused("{'key': 'k'}"), "column 1: missing \"value\"");
+    assert_eq!(refused("{'value': 1}"), "column 1: missing \"key\"");
+    assert_eq!(refused("{'key': 'k', 'value': 1, 'more': 2}"), "column 26: unknown member; expected \"key\" or \"value\"");
+    assert_eq!(refused("{'key': 'k', 'key': 'k'}"), "column 14: \"key\" appears twice");
+    assert_eq!(refused(b"'k\xc3\xa9' : '\xff'"), "column 9: invalid UTF-8");
 }
 
 #[test]
@@ -279,8 +270,8 @@ fn nesting_limit_is_enforced_without_stack_overflow() {
     let nested = |depth: usize| format!("'k' : {}1{}", "{'a':".repeat(depth), "}".repeat(depth));
     assert!(parse_line(nested(DOCUMENT_DEPTH_MAX).as_bytes()).is_ok());
     for depth in [DOCUMENT_DEPTH_MAX + 1, 1_000_000] {
-        assert!(refused(nested(depth)).starts_with("column 327: values may be nested 64 deep"), "{}", refused(nested(depth)));
-        assert!(refused(format!("'k' : {}", "[".repeat(depth))).starts_with("column 71: values may be nested 64 deep"));
+        assert!(refused(nested(depth)).starts_with("column 327: nesting exceeds 64 levels"), "{}", refused(nested(depth)));
+        assert!(refused(format!("'k' : {}", "[".repeat(depth))).starts_with("column 71: nesting exceeds 64 levels"));
     }
 }
 

@@ -10,7 +10,7 @@ fn global() -> Global {
 }
 
 fn settled(line: &[&str], file: Option<&Path>) -> Result<InForce, Exit> {
-    let matches = command().try_get_matches_from(std::iter::once("serve").chain(line.iter().copied())).expect("the line is sound");
+    let matches = command().try_get_matches_from(std::iter::once("serve").chain(line.iter().copied())).expect("valid arguments");
     let told = Told::from_arg_matches(&matches).expect("it was parsed");
     InForce::settle(told, &global(), &matches, file)
 }
@@ -63,7 +63,7 @@ fn file_errors_report_location_and_valid_values() {
         ("lisen = 'x'", &["lisen", "listen", "line 1"][..]),
         ("dir = '/x'\nweight = 0", &["line 2", "from 1 to"]),
         ("sync = 'often'", &["always, interval:MS"]),
-        ("memory = '5MiB'", &["128MiB at least"]),
+        ("memory = '5MiB'", &["at least 128MiB"]),
         ("memory = 'much'", &["512MiB or 4GiB"]),
         ("found = 'yes'", &["found", "boolean"]),
         ("listen = [1", &["line 1"]),

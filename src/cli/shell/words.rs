@@ -27,12 +27,12 @@ fn plain(text: &str) -> Result<(String, &str), String> {
             c if c.is_whitespace() => return Ok((word, &text[at..])),
             quote @ ('\'' | '"') => loop {
                 match rest.next() {
-                    None => return Err(format!("the quote {quote} is not closed")),
+                    None => return Err(format!("unclosed quote {quote}")),
                     Some((_, c)) if c == quote => break,
                     Some((_, '\\')) if quote == '"' => match rest.next() {
                         Some((_, c @ ('"' | '\\'))) => word.push(c),
                         Some((_, c)) => word.extend(['\\', c]),
-                        None => return Err(format!("the quote {quote} is not closed")),
+                        None => return Err(format!("unclosed quote {quote}")),
                     },
                     Some((_, c)) => word.push(c),
                 }
@@ -61,7 +61,7 @@ fn bracketed(text: &str) -> Result<(String, &str), String> {
             _ => {}
         }
     }
-    Err("a bracket or a quote in the JSON is not closed".to_string())
+    Err("unclosed bracket or quote in JSON".to_string())
 }
 
 #[cfg(test)]
