@@ -1,43 +1,83 @@
-//! henge: a leaderless peer-to-peer key-value and document store.
+//! The client for henge, a leaderless peer-to-peer key-value and document store.
 //!
-//! Modules are declared in layer order. Each may import only earlier ones, which `tests/layers.rs` enforces. `vclock` through
-//! `peer` form the sans-I/O core, with no clock, socket, thread, file, async or randomness of its own. See `ARCHITECTURE.md` for an
-//! overview.
+//! ```no_run
+//! #[tokio::main(flavor = "current_thread")]
+//! async fn main() -> Result<(), henge::Error> {
+//!     let db = henge::connect("127.0.0.1:7401").await?;
+//!     db.put("greeting", "hello").await?;
+//!     println!("{:?}", db.get("greeting").await?);
+//!     Ok(())
+//! }
+//! ```
+//!
+//! Start with [`connect()`] and [`Db`]. Concurrent writes to a key are kept as [`Siblings`], which [`Db::update`] resolves.
+//! [`client`] and [`message`] expose the full protocol.
 
+// Modules are declared in layer order. Each may import only earlier ones, which `tests/layers.rs` enforces. `vclock` through
+// `peer` form the sans-I/O core, with no clock, socket, thread, file, async or randomness of its own. See `ARCHITECTURE.md`.
+//
+// Internals are hidden only under rustdoc, because a plain `doc(hidden)` would turn off `missing_docs` for them.
+
+#[cfg_attr(doc, doc(hidden))]
 pub mod limits;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod broken;
 
 mod fetch;
 
 mod tcp;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod hedging;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod vclock;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod ring;
 
 pub mod message;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod storage;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod gossip;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod coordinator;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod hinted_handoff;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod anti_entropy;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod peer;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod wire;
 
 pub mod client;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod server;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod gateway;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod cli;
+
+// No `Result` alias: it would shadow the prelude's in programs that import `henge::*`.
+#[doc(no_inline)]
+pub use bytes::Bytes;
+pub use client::db::{CausalContext, Db, Error, Scan, Siblings, builder, connect};
+#[doc(inline)]
+pub use message::Quorum;
+
+#[cfg(doctest)]
+#[doc = include_str!("../docs/client.md")]
+mod client_guide {}

@@ -1,4 +1,4 @@
-//! The Rust client.
+//! The protocol-level client. Most programs need only [`Db`](crate::Db), which is built on it.
 //!
 //! [`Client`] fetches the ring, keeps one connection to each member it uses, and sends each request directly to the first owner of
 //! its key. Concurrent requests are multiplexed, and those queued together are sent in one write. [`Connection`] is a single TCP
@@ -7,6 +7,7 @@
 mod changes;
 mod channel;
 mod connection;
+pub(crate) mod db;
 mod dial;
 mod error;
 mod handle;

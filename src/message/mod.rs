@@ -10,11 +10,15 @@ mod reply;
 mod request;
 mod why;
 
+#[doc(hidden)]
 pub use comparing::{
     Compare, Compared, Comparing, Declined, Entries, FetchEntries, KeyContext, Prefix, Step, Walk, Walked, seen_bytes_about,
 };
+#[doc(hidden)]
 pub use fence::{ActorAsk, ActorDenial, FenceAsk, FencePromise};
+#[doc(hidden)]
 pub use gossip::{EndedActor, Gossip, MemberRecord, News, Probe, Rank, Standing};
+#[doc(hidden)]
 pub use peer::{
     Agreed, Applied, Apply, Confirm, Confirmed, Fetch, FetchMode, Fetched, Forward, Forwarded, Message, Naming, OperationId,
     Position, Recipients, ScanAsk, ScanItem, ScanPage, Scope, Serves, Uncovered,

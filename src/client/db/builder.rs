@@ -1,0 +1,7 @@
+//! Options for each operation. A builder sends nothing until it is awaited.
+//!
+//! Builders implement [`IntoFuture`]. Call `.into_future()` where a `Future` is required, as in `tokio::spawn`.
+
+pub use super::connect::ConnectBuilder;
+pub use super::read::GetBuilder;
+pub use super::write::{DeleteBuilder, UpdateBuilder, WriteBuilder};

@@ -1,0 +1,68 @@
+//! Connection setup.
+
+use super::{BoxFuture, Db, Error};
+use crate::client::{Client, Options};
+use crate::wire::{Secret, SecretError};
+use std::time::Duration;
+
+/// Connects to a cluster. `peers` is one `HOST:PORT`, or several separated by commas; the other members are discovered.
+///
+/// Fails with [`Error::Connect`] if no listed peer accepts the connection.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let db = henge::connect("db1:7401,db2:7401").secret(std::fs::read("henge.secret")?).await?;
+/// # Ok(()) }
+/// ```
+pub fn connect(peers: impl AsRef<str>) -> ConnectBuilder {
+    let peers = peers.as_ref().split(',').map(str::trim).filter(|peer| !peer.is_empty()).map(String::from).collect();
+    ConnectBuilder { peers, secret: None, options: Options::default() }
+}
+
+/// Options for [`connect()`].
+#[derive(Debug)]
+#[must_use = "nothing is sent until this is awaited"]
+#[non_exhaustive]
+pub struct ConnectBuilder {
+    peers: Vec<String>,
+    secret: Option<Result<Secret, SecretError>>,
+    options: Options,
+}
+
+impl ConnectBuilder {
+    /// Authenticates with the contents of the cluster's secret file. Surrounding whitespace is ignored.
+    pub fn secret(mut self, secret: impl AsRef<[u8]>) -> Self {
+        self.secret = Some(Secret::new(secret.as_ref()));
+        self
+    }
+
+    /// Sets the default request timeout: 5 s unless set, at most 60 s.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.options.deadline = timeout;
+        self
+    }
+
+    /// Sets the timeout for connecting to one peer, including the handshake.
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.options.connect_timeout = timeout;
+        self
+    }
+
+    /// Sets whether to hedge slow reads and avoid stalled owners. On by default.
+    pub fn hedging(mut self, enabled: bool) -> Self {
+        self.options.hedges = enabled;
+        self
+    }
+}
+
+impl IntoFuture for ConnectBuilder {
+    type Output = Result<Db, Error>;
+    type IntoFuture = BoxFuture<'static, Db>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let options = Options { secret: self.secret.transpose()?, ..self.options };
+            Ok(Client::connect(&self.peers, options).await?.into())
+        })
+    }
+}

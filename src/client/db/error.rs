@@ -1,0 +1,52 @@
+//! The error type of the high-level client.
+
+use crate::client::ClientError;
+use crate::message::{Failure, FailureKind};
+use crate::wire::SecretError;
+use bytes::Bytes;
+
+/// Why an operation failed.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")] async fn main() {
+/// let error = henge::connect("").await.unwrap_err();
+/// assert!(matches!(error, henge::Error::Connect(_)));
+/// assert!(!error.is_outcome_unknown());
+/// # }
+/// ```
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// No peer accepted the connection.
+    #[error(transparent)]
+    Connect(#[from] ClientError),
+    /// The secret is too short or too long.
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    /// A request was rejected, found too few replicas or timed out; see [`Failure::kind`].
+    #[error(transparent)]
+    Request(#[from] Failure),
+    /// A read of one value found siblings.
+    #[error(
+        "key \"{}\" has siblings from concurrent writes; read them with `siblings`, or resolve them with `update` or `update_json`",
+        .key.escape_ascii()
+    )]
+    #[non_exhaustive]
+    Conflict {
+        /// The key that was read.
+        key: Bytes,
+    },
+    /// A value could not be serialized, or does not match the requested type.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// A response violated the protocol.
+    #[error("invalid response ({0}); check that the client and the peers run compatible versions")]
+    Protocol(String),
+}
+
+impl Error {
+    /// Whether a failed write may still take effect. Reissuing it can create a sibling, or count an increment twice.
+    pub fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Error::Request(failure) if failure.kind == FailureKind::Unknown)
+    }
+}

@@ -1,0 +1,165 @@
+//! The high-level client. It is exported from the crate root only, so that its names cannot collide with others in programs that
+//! import `client::*` or `message::*`.
+
+pub mod builder;
+mod connect;
+mod error;
+mod read;
+mod scan;
+mod siblings;
+mod write;
+
+pub use connect::connect;
+pub use error::Error;
+pub use scan::Scan;
+pub use siblings::{CausalContext, Siblings};
+
+use super::Client;
+use crate::message::{Body, PatchBody};
+use builder::{DeleteBuilder, GetBuilder, UpdateBuilder, WriteBuilder};
+use bytes::Bytes;
+use serde::{Serialize, de::DeserializeOwned};
+use std::{fmt, pin::Pin, time::Duration};
+use write::Mutation;
+
+/// A handle to a cluster, created by [`connect()`]. Clones are cheap and share their connections.
+///
+/// Each operation returns a [`builder`]: chain any options, then `.await` it. Keys are strings or bytes.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Db {
+    client: Client,
+}
+
+impl Db {
+    /// Reads a key; `None` if it does not exist. Documents, counters and sets are returned as JSON text.
+    ///
+    /// Fails with [`Error::Conflict`] if concurrent writes left siblings.
+    pub fn get(&self, key: impl AsRef<[u8]>) -> GetBuilder<Bytes> {
+        GetBuilder::new(self, copy(key), Ok)
+    }
+
+    /// Like [`get`](Db::get), but deserializes the value. Fails with [`Error::Json`] if it is not a `T`.
+    ///
+    /// ```no_run
+    /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {
+    /// let city: Option<String> = db.get_json("user:ada").path("address.city").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn get_json<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> GetBuilder<T> {
+        GetBuilder::new(self, copy(key), |json| Ok(serde_json::from_slice(&json)?))
+    }
+
+    /// Writes opaque bytes, replacing the key's value and expiry.
+    ///
+    /// ```no_run
+    /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {
+    /// db.put("session:7", "ada").ttl(std::time::Duration::from_secs(60)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> WriteBuilder {
+        WriteBuilder::new(self, copy(key), Ok(Mutation::Put(Body::Bytes(copy(value)))))
+    }
+
+    /// Writes a document, replacing the key's value and expiry. Its fields are versioned independently.
+    pub fn put_json(&self, key: impl AsRef<[u8]>, value: &(impl Serialize + ?Sized)) -> WriteBuilder {
+        WriteBuilder::new(self, copy(key), to_json(value).map(|json| Mutation::Put(Body::Json(json))))
+    }
+
+    /// Sets one dotted path of a document, creating missing parents and leaving other fields unchanged.
+    pub fn patch(&self, key: impl AsRef<[u8]>, path: &str, value: &(impl Serialize + ?Sized)) -> WriteBuilder {
+        WriteBuilder::new(self, copy(key), to_json(value).map(|json| Mutation::Patch(PatchBody::Set { path: path.into(), json })))
+    }
+
+    /// Adds to a counter, which starts at 0. Concurrent increments all count. Read the total with [`get_json`](Db::get_json).
+    pub fn increment(&self, key: impl AsRef<[u8]>, amount: i64) -> WriteBuilder {
+        WriteBuilder::new(self, copy(key), Ok(Mutation::Patch(PatchBody::Increment { path: String::new(), amount })))
+    }
+
+    /// Deletes a key. Succeeds even if it does not exist.
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> DeleteBuilder {
+        DeleteBuilder::new(self, copy(key))
+    }
+
+    /// Reads a key's siblings, calls `resolve` once, then writes and returns its result. A missing key has no siblings.
+    ///
+    /// This is not compare-and-swap. The write supersedes only the versions read; a concurrent write survives as a sibling for the
+    /// next update to resolve. Like [`put`](Db::put), it replaces the key's expiry.
+    ///
+    /// ```no_run
+    /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {
+    /// let latest = db.update("last-login", |dates| dates.into_iter().max().unwrap_or_default()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn update<'a, V: AsRef<[u8]>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        resolve: impl FnOnce(Vec<Bytes>) -> V + Send + 'a,
+    ) -> UpdateBuilder<'a, Bytes> {
+        UpdateBuilder::new(self.get(key), |values| copy(resolve(values)), |value| Ok(Body::Bytes(value.clone())))
+    }
+
+    /// Like [`update`](Db::update), for documents. [`Siblings::values`] describes the input of `resolve`.
+    ///
+    /// The whole document is rewritten: fields that `T` ignores are dropped, and counters and sets become plain JSON. If a sibling
+    /// is not a `T`, the call fails with [`Error::Json`] and writes nothing.
+    ///
+    /// ```no_run
+    /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {
+    /// let best = db.update_json("high-score", |scores| scores.into_iter().fold(420, u32::max)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn update_json<'a, T: Serialize + DeserializeOwned>(
+        &self,
+        key: impl AsRef<[u8]>,
+        resolve: impl FnOnce(Vec<T>) -> T + Send + 'a,
+    ) -> UpdateBuilder<'a, T> {
+        UpdateBuilder::new(self.get_json(key), resolve, |value| to_json(value).map(Body::Json))
+    }
+
+    /// Lists the keys that start with `prefix`, in byte order, fetching pages on demand.
+    ///
+    /// ```no_run
+    /// # async fn example(db: henge::Db) -> Result<(), henge::Error> {
+    /// let mut keys = db.scan("user:");
+    /// while let Some(key) = keys.next().await? {
+    ///     println!("{key:?}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn scan(&self, prefix: impl AsRef<[u8]>) -> Scan {
+        Scan::new(self, copy(prefix))
+    }
+
+    /// The protocol-level client, for sets, merge patches, content types, expiry changes and cluster administration.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl From<Client> for Db {
+    fn from(client: Client) -> Db {
+        Db { client }
+    }
+}
+
+impl fmt::Debug for Db {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Db").finish_non_exhaustive()
+    }
+}
+
+type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+
+fn copy(bytes: impl AsRef<[u8]>) -> Bytes {
+    Bytes::copy_from_slice(bytes.as_ref())
+}
+
+fn to_json(value: &(impl Serialize + ?Sized)) -> Result<Bytes, Error> {
+    Ok(serde_json::to_vec(value)?.into())
+}
+
+/// At least 1, because 0 selects the default timeout.
+fn timeout_ms(timeout: Duration) -> u32 {
+    timeout.as_millis().clamp(1, crate::limits::REQUEST_DEADLINE_MS_MAX.into()) as u32
+}

@@ -1,0 +1,194 @@
+//! Writes, deletes and read-resolve-write updates.
+
+use super::{BoxFuture, CausalContext, Db, Error, GetBuilder, Siblings, timeout_ms};
+use crate::message::{Body, PatchBody, Put, Quorum, Receipt, Remove, TTL_ABSOLUTE, Update};
+use bytes::Bytes;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub(super) enum Mutation {
+    Put(Body),
+    Patch(PatchBody),
+    Delete { path: String },
+}
+
+#[derive(Debug, Default)]
+struct WriteOptions {
+    context: Bytes,
+    w: Quorum,
+    deadline_ms: u32,
+    strict: bool,
+    ttl_ms: u64,
+    wants_context: bool,
+}
+
+async fn send(db: Db, key: Bytes, mutation: Mutation, options: WriteOptions) -> Result<Receipt, Error> {
+    let WriteOptions { context, w, deadline_ms, strict, ttl_ms, wants_context } = options;
+    let (client, retry) = (db.client, None);
+    Ok(match mutation {
+        Mutation::Put(body) => client.put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context }).await?,
+        Mutation::Patch(patch) => client.update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms }).await?,
+        Mutation::Delete { path } => client.remove(Remove { key, path, context, w, deadline_ms, retry, strict }).await?,
+    })
+}
+
+/// Avoids the values with a special meaning: 0 is "never", and the top bit marks an absolute time.
+fn ttl_ms(ttl: Duration) -> u64 {
+    ttl.as_millis().clamp(1, (TTL_ABSOLUTE - 1).into()) as u64
+}
+
+/// The options that every kind of write has.
+macro_rules! common_options {
+    () => {
+        /// Sets how many replicas must respond. The default is a majority.
+        pub fn quorum(mut self, quorum: Quorum) -> Self {
+            self.options.w = quorum;
+            self
+        }
+
+        /// Counts only the key's owners towards the write quorum, never fallback nodes.
+        pub fn strict(mut self) -> Self {
+            self.options.strict = true;
+            self
+        }
+
+        /// Overrides the request timeout, up to 60 s.
+        pub fn timeout(mut self, timeout: Duration) -> Self {
+            self.options.deadline_ms = timeout_ms(timeout);
+            self
+        }
+    };
+}
+
+/// Options for [`Db::put`], [`Db::put_json`], [`Db::patch`] and [`Db::increment`].
+#[derive(Debug)]
+#[must_use = "nothing is sent until this is awaited"]
+#[non_exhaustive]
+pub struct WriteBuilder {
+    db: Db,
+    key: Bytes,
+    /// A serialization error is deferred to `.await`, so that a call needs only one `?`.
+    mutation: Result<Mutation, Error>,
+    options: WriteOptions,
+}
+
+impl WriteBuilder {
+    pub(super) fn new(db: &Db, key: Bytes, mutation: Result<Mutation, Error>) -> Self {
+        WriteBuilder { db: db.clone(), key, mutation, options: WriteOptions::default() }
+    }
+
+    common_options!();
+
+    /// Expires the value after `ttl`, which is raised to at least 1 ms. Peers reject more than 100 years.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.options.ttl_ms = ttl_ms(ttl);
+        self
+    }
+
+    /// Supersedes only the versions in `context`; any others remain as siblings. An increment supersedes nothing.
+    pub fn context(mut self, context: &CausalContext) -> Self {
+        self.options.context = context.0.clone();
+        self
+    }
+
+    /// Sends the write and returns its context, for a later write or a [`session`](GetBuilder::session) read.
+    pub async fn returning_context(mut self) -> Result<CausalContext, Error> {
+        self.options.wants_context = true;
+        Ok(CausalContext(send(self.db, self.key, self.mutation?, self.options).await?.context))
+    }
+}
+
+impl IntoFuture for WriteBuilder {
+    type Output = Result<(), Error>;
+    type IntoFuture = BoxFuture<'static, ()>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { send(self.db, self.key, self.mutation?, self.options).await.map(drop) })
+    }
+}
+
+/// Options for [`Db::delete`].
+#[derive(Debug)]
+#[must_use = "nothing is sent until this is awaited"]
+#[non_exhaustive]
+pub struct DeleteBuilder {
+    db: Db,
+    key: Bytes,
+    path: String,
+    options: WriteOptions,
+}
+
+impl DeleteBuilder {
+    pub(super) fn new(db: &Db, key: Bytes) -> Self {
+        DeleteBuilder { db: db.clone(), key, path: String::new(), options: WriteOptions::default() }
+    }
+
+    common_options!();
+
+    /// Deletes only this dotted path of a document. An empty path means the whole key.
+    pub fn path(mut self, path: &str) -> Self {
+        self.path = path.into();
+        self
+    }
+
+    /// Deletes only the versions in `context`, so that later writes survive.
+    pub fn context(mut self, context: &CausalContext) -> Self {
+        self.options.context = context.0.clone();
+        self
+    }
+}
+
+impl IntoFuture for DeleteBuilder {
+    type Output = Result<(), Error>;
+    type IntoFuture = BoxFuture<'static, ()>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { send(self.db, self.key, Mutation::Delete { path: self.path }, self.options).await.map(drop) })
+    }
+}
+
+/// Options for [`Db::update`] and [`Db::update_json`]. The quorum and timeout apply to the read and again to the write.
+#[must_use = "nothing is sent until this is awaited"]
+#[non_exhaustive]
+pub struct UpdateBuilder<'a, T> {
+    read: GetBuilder<T>,
+    resolve: Box<dyn FnOnce(Vec<T>) -> T + Send + 'a>,
+    encode: fn(&T) -> Result<Body, Error>,
+    options: WriteOptions,
+}
+
+impl<'a, T> UpdateBuilder<'a, T> {
+    pub(super) fn new(
+        read: GetBuilder<T>,
+        resolve: impl FnOnce(Vec<T>) -> T + Send + 'a,
+        encode: fn(&T) -> Result<Body, Error>,
+    ) -> Self {
+        UpdateBuilder { read, resolve: Box::new(resolve), encode, options: WriteOptions::default() }
+    }
+
+    common_options!();
+
+    /// Expires the new value, as in [`WriteBuilder::ttl`]. Without this it never expires.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.options.ttl_ms = ttl_ms(ttl);
+        self
+    }
+}
+
+impl<'a, T: Send + 'a> IntoFuture for UpdateBuilder<'a, T> {
+    type Output = Result<T, Error>;
+    type IntoFuture = BoxFuture<'a, T>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let UpdateBuilder { mut read, resolve, encode, options } = self;
+        (read.request.r, read.request.deadline_ms) = (options.w, options.deadline_ms);
+        let (db, key) = (read.db.clone(), read.request.key.clone());
+        Box::pin(async move {
+            let Siblings { values, context } = read.siblings().await?;
+            let value = resolve(values);
+            let body = encode(&value)?;
+            send(db, key, Mutation::Put(body), WriteOptions { context: context.0, ..options }).await?;
+            Ok(value)
+        })
+    }
+}
