@@ -5,6 +5,7 @@ mod harness;
 mod resp_client;
 
 mod authentication;
+mod client;
 mod comparing_bytes;
 mod compat;
 mod damage;
