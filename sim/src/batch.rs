@@ -1,4 +1,4 @@
-//! Many seeds: side by side on several threads, counted together, the first failures told with the line that replays them.
+//! Runs many seeds in parallel, aggregates their results, and prints replay commands for the first failures.
 
 use crate::client::Stats;
 use crate::plan::Plant;
@@ -12,31 +12,31 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A seed counts only if this share of its requests was answered during chaos: else too little has been tried.
+/// Minimum fraction of requests answered during the fault phase. A seed below it has exercised too little and is discarded.
 pub const ANSWERED_MIN: f64 = 0.6;
-/// More discarded seeds than this share is a failure: the faults are too hard, or the peers stand still.
+/// Maximum fraction of discarded seeds. More means that the faults are too severe or the peers are stuck.
 pub const DISCARDED_MAX: f64 = 0.05;
-/// Of all requests after healing at least this share must be answered.
+/// Minimum fraction of requests answered after healing.
 pub const HEALED_MIN: f64 = 0.999;
-/// Failing seeds that are told in full.
+/// Maximum number of failing seeds reported in full.
 const TOLD_MAX: usize = 10;
 
-/// What became of many seeds.
+/// Aggregated results of a batch of seeds.
 #[derive(Default, Debug)]
 pub struct Summary {
     /// Seeds that were run.
     pub seeds: u64,
-    /// Of these, how many had too few requests answered to count.
+    /// Seeds below [`ANSWERED_MIN`].
     pub discarded: u64,
-    /// Seeds with violations, each with what was violated.
+    /// Violations, by seed.
     pub failures: BTreeMap<u64, Vec<String>>,
     /// Events.
     pub events: u64,
     /// Simulated microseconds.
     pub time: u64,
-    /// Promises noted by the shadows.
+    /// Dots tracked by the durability oracle.
     pub promises: u64,
-    /// Reads that were judged.
+    /// Reads checked.
     pub reads: u64,
     /// Keys with siblings in the end.
     pub siblings: u64,
@@ -50,7 +50,7 @@ thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Says which seed it was if a peer panics: its own mistakes are assertions.
+/// Installs a panic hook that prints the current seed, so that failed assertions can be replayed.
 pub fn name_the_seed_in_panics(plant: Plant) {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
@@ -61,27 +61,27 @@ pub fn name_the_seed_in_panics(plant: Plant) {
     }));
 }
 
-/// How seeds are run.
+/// Options for a batch of seeds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Batch {
-    /// So many threads.
+    /// Number of threads.
     pub jobs: usize,
-    /// Something planted on purpose.
+    /// The environment bug to inject.
     pub plant: Plant,
-    /// Tells on a terminal how far it is.
+    /// Whether to show progress on a terminal.
     pub shows_progress: bool,
-    /// No seed is begun when one has failed.
+    /// Whether to stop starting seeds after the first failure.
     pub stops_at_first: bool,
-    /// No seed is begun after this.
+    /// Time limit for starting new seeds.
     pub time: Option<Duration>,
 }
 
-/// Runs these seeds on so many threads.
+/// Runs `seeds` on `jobs` threads.
 pub fn run_seeds(seeds: Range<u64>, jobs: usize, plant: Plant, shows_progress: bool, stops_at_first: bool) -> Summary {
     run_batch(seeds, Batch { jobs, plant, shows_progress, stops_at_first, time: None })
 }
 
-/// Runs these seeds, or as many of them as there is time for: always those that come first.
+/// Runs `seeds`, or the prefix of them that fits the time limit.
 pub fn run_batch(seeds: Range<u64>, batch: Batch) -> Summary {
     let Batch { jobs, plant, stops_at_first, .. } = batch;
     let next = AtomicU64::new(seeds.start);
@@ -127,7 +127,7 @@ pub fn run_batch(seeds: Range<u64>, batch: Batch) -> Summary {
     summary.into_inner().expect("nobody panicked while he counted")
 }
 
-/// The line that runs a case again, with its conversation.
+/// The command that replays a case and prints its trace.
 pub fn replay_line(case: &Case) -> String {
     let planted = Plant::ALL.iter().find(|(_, known)| *known == case.plant).map(|(name, _)| format!(" --plant {name}"));
     format!("cargo sim replay {}{}{}", case.seed, case.selection.options(), planted.unwrap_or_default())
@@ -149,7 +149,7 @@ impl Summary {
         }
     }
 
-    /// Why the whole run does not count as passed; empty if it does.
+    /// Reasons why the batch failed; empty if it passed.
     pub fn objections(&self) -> Vec<String> {
         let mut objections = Vec::new();
         if !self.failures.is_empty() {
@@ -167,7 +167,7 @@ impl Summary {
         objections
     }
 
-    /// The figures, for people.
+    /// Prints the failures and statistics.
     pub fn print(&self, elapsed: Duration, plant: Plant) {
         for (seed, violations) in self.failures.iter().take(TOLD_MAX) {
             println!("seed {seed}:");

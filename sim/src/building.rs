@@ -1,22 +1,22 @@
-//! Having cargo build these sources again, as they are or with the bugs that can be planted, in the way in which this very program was built.
+//! Rebuilds the workspace, with or without mutants, in the cargo profile of the running binary.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Where cargo has put this program.
+/// The location of a cargo build.
 #[derive(Clone, Debug)]
 pub struct Built {
-    /// The target folder.
+    /// The target directory.
     pub target: PathBuf,
-    /// The folder of its profile in there: `debug`, `release`.
+    /// The profile's subdirectory, such as `debug` or `release`.
     pub folder: String,
 }
 
 impl Built {
-    /// That of this program.
+    /// Locates the build of the running binary.
     ///
     /// # Errors
-    /// It does not stand in a target folder of cargo.
+    /// The binary is not in a cargo target directory.
     pub fn here() -> Result<Built, String> {
         let own = std::env::current_exe().map_err(|error| format!("this program cannot be found: {error}"))?;
         // target/release/sim, or target/debug/deps/processes-0123.
@@ -28,14 +28,14 @@ impl Built {
         }
     }
 
-    /// Cargo, told to do this (`build`, `run`) in the same profile, into the same target folder.
+    /// A cargo command for `task` (`build` or `run`) with the same profile and target directory.
     pub fn cargo(&self, task: &str) -> Command {
         self.cargo_into(task, &self.target)
     }
 
-    /// The same, with the bugs of `henge::broken`; what is built lies below [`with_bugs`](Built::with_bugs).
+    /// Like `cargo`, but with the mutants of `henge::broken` compiled in. Output goes to [`with_bugs`](Built::with_bugs).
     ///
-    /// Only the crates of this workspace know of them. All others are those of the ordinary build, in whose folder cargo finds them.
+    /// Only workspace crates are recompiled; dependencies are shared with the normal build.
     pub fn cargo_with_bugs(&self, task: &str) -> Command {
         let mut cargo = self.cargo_into(task, &self.with_bugs().target);
         cargo.env("CARGO_BUILD_BUILD_DIR", &self.target);
@@ -43,12 +43,12 @@ impl Built {
         cargo
     }
 
-    /// Where the programs with bugs are.
+    /// The location of the mutant build.
     pub fn with_bugs(&self) -> Built {
         Built { target: self.target.join("broken"), ..self.clone() }
     }
 
-    /// A program among those that cargo has built there.
+    /// The path of a binary in this build.
     pub fn program(&self, name: &str) -> PathBuf {
         self.target.join(&self.folder).join(format!("{name}{}", std::env::consts::EXE_SUFFIX))
     }

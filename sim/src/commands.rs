@@ -21,94 +21,93 @@ use std::time::{Duration, Instant};
 /// The commands that run seeds.
 #[derive(Subcommand)]
 pub enum SeedCommand {
-    /// Runs seeds and judges them.
+    /// Runs seeds and checks them with the oracles.
     Run(RunArguments),
-    /// Runs one seed and prints it as a conversation, which ends with what the oracles say.
+    /// Runs one seed and prints its trace and any violations.
     Replay(ReplayArguments),
-    /// Makes a failing seed small: the few faults without which the same oracle does not object.
+    /// Shrinks a failing seed to a minimal set of faults that fails the same oracle.
     Shrink(ShrinkArguments),
-    /// Runs the seeds of sim/regressions.txt, which once found something.
+    /// Runs the regression seeds in sim/regressions.txt.
     Regressions {
-        /// Ends with a line of JSON.
+        /// Prints a JSON summary as the last line.
         #[arg(long)]
         json: bool,
     },
-    /// Runs each seed twice, in two processes, and compares all that happened.
+    /// Checks determinism: runs each seed in two processes and compares the fingerprints.
     Repeat {
-        /// Seeds `A..B`, without B.
+        /// Seed range `A..B`, excluding B.
         #[arg(long, value_parser = seeds, default_value = "0..100")]
         seeds: Range<u64>,
-        /// Ends with a line of JSON.
+        /// Prints a JSON summary as the last line.
         #[arg(long)]
         json: bool,
     },
     /// Prints the fingerprint of each seed.
     Hashes {
-        /// Seeds `A..B`, without B.
+        /// Seed range `A..B`, excluding B.
         #[arg(long, value_parser = seeds)]
         seeds: Range<u64>,
     },
-    /// Tells each directed story from several seeds.
+    /// Runs each scripted scenario with several seeds.
     Scenarios {
-        /// Seeds of each.
+        /// Seeds per scenario.
         #[arg(long, default_value_t = 3)]
         seeds: u64,
     },
-    /// Runs the store with one bug each, and says after how many seeds each is found. Builds a second program for it, in
-    /// `target/broken`.
+    /// Runs each mutant of the store and reports how many seeds it takes to detect. Builds a second binary in `target/broken`.
     Mutants {
-        /// At most so many seeds for each.
+        /// Maximum seeds per mutant.
         #[arg(long, default_value_t = 3_000)]
         seeds: u64,
-        /// Only these; `none` has no bug, and must not be found.
+        /// Runs only these mutants; `none` is the unmutated control, which must pass.
         #[arg(long, value_delimiter = ',')]
         only: Vec<String>,
-        /// Those alone that are found within a few seeds.
+        /// Runs only the mutants that are detected within a few seeds.
         #[arg(long, conflicts_with = "only")]
         quick: bool,
-        /// No bug is begun after this; those that are left are another day's.
+        /// Time limit for starting mutants; the rest are skipped.
         #[arg(long)]
         seconds: Option<u64>,
-        /// Which one is the first, counted from 0: those before it come last.
+        /// Zero-based index of the first mutant; earlier ones run last.
         #[arg(long, default_value_t = 0)]
         first: usize,
-        /// Ends with a line of JSON.
+        /// Prints a JSON summary as the last line.
         #[arg(long)]
         json: bool,
     },
-    /// Plants each bug of the world around the store (its disk, its network) in turn and says after how many seeds it is found.
+    /// Injects each environment bug (disk, network, driver) and reports how many seeds it takes to detect.
     Plants {
-        /// At most so many seeds for each.
+        /// Maximum seeds per bug.
         #[arg(long, default_value_t = 200)]
         seeds: u64,
     },
 }
 
-/// What `run` is told.
+/// Arguments of `run`.
 #[derive(Args)]
 pub struct RunArguments {
-    /// Seeds `A..B`, without B.
+    /// Seed range `A..B`, excluding B.
     #[arg(long, value_parser = seeds, default_value = "0..1000")]
     seeds: Range<u64>,
-    /// So many threads; as many as there are cores if it is not given.
+    /// Number of threads; defaults to the number of cores.
     #[arg(long)]
     jobs: Option<usize>,
-    /// No seed is begun after this.
+    /// Time limit for starting new seeds.
     #[arg(long)]
     seconds: Option<u64>,
     /// Appends the run to the ledger, sim/LEDGER.jsonl.
     #[arg(long)]
     ledger: bool,
-    /// So many peers in each seed, on one thread, for figures; as the seed draws them if it is not given.
+    /// Measures single-threaded simulator throughput at this cluster size; by default each seed picks its own size.
     #[arg(long, conflicts_with_all = ["jobs", "seconds", "ledger", "no_shrink", "json", "plant"])]
     peers: Option<usize>,
-    /// Does not make the first failing seed small.
+    /// Does not shrink the first failing seed.
     #[arg(long)]
     no_shrink: bool,
-    /// Ends with a line of JSON.
+    /// Prints a JSON summary as the last line.
     #[arg(long)]
     json: bool,
-    /// Something planted on purpose, which must be found.
+    /// Injects an environment bug that the oracles should detect.
     #[arg(long, value_parser = plant)]
     plant: Option<Plant>,
 }
@@ -125,7 +124,7 @@ pub fn plant(name: &str) -> Result<Plant, String> {
     Plant::ALL.iter().find(|(known, _)| *known == name).map(|(_, plant)| *plant).ok_or_else(|| format!("there are {}", known()))
 }
 
-/// Does what a command says.
+/// Runs a command.
 pub fn obey(command: SeedCommand) -> ExitCode {
     match command {
         SeedCommand::Run(arguments) => run_many(arguments),
@@ -188,7 +187,7 @@ pub fn keep(line: &Line) {
     }
 }
 
-/// The end of a command: what is wrong; its figures as JSON, if that is asked for; and its exit code.
+/// Prints a command's failures and, if requested, its JSON summary. Returns the exit code.
 pub fn end(line: &Line, objections: &[String], is_json: bool) -> ExitCode {
     objections.iter().for_each(|objection| println!("FAILED: {objection}"));
     if is_json {

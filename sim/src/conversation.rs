@@ -1,4 +1,4 @@
-//! Which part of a run is told: all of it, all but the routine, or what concerns one key.
+//! Trace filters: all events, all but background events, or the events of one key.
 
 use crate::history::{History, KeyId, Outcome, Write};
 use crate::world::key_name;
@@ -7,35 +7,35 @@ use henge::message::{Comparing, Message, Request};
 use henge::peer::Origin;
 use std::collections::BTreeSet;
 
-/// What an event is about.
+/// The category of an event, for filtering.
 pub enum About<'a> {
-    /// Faults, starts, links: always told.
+    /// Faults, startups and link changes. Passes every filter that prints.
     Everything,
-    /// Timers and disks: told only if all is.
+    /// Timers and disk jobs. Printed only in a full trace.
     Routine,
     /// A message between peers.
     Message(&'a Message),
     /// A client's request.
     Request(Origin, &'a Request),
-    /// The answer to it.
+    /// The response to a client's request.
     Answer(Origin),
 }
 
-/// What is told.
+/// Selects the events to print.
 #[derive(Clone, Default, Debug)]
 pub enum Telling {
     /// Nothing.
     #[default]
     Nothing,
-    /// All events, timers and disks too.
+    /// All events, including timers and disk jobs.
     All,
     /// All but timers, disks and gossip.
     Conversation,
-    /// What concerns one key, and what goes wrong.
+    /// The events of one key, plus faults.
     OfKey(OfKey),
 }
 
-/// What is said of one key: what names it, and the answers to that.
+/// Filter state for one key. Tracks the key's requests in order to match their responses.
 #[derive(Clone, Debug)]
 pub struct OfKey {
     name: Bytes,
@@ -44,17 +44,17 @@ pub struct OfKey {
 }
 
 impl Telling {
-    /// What concerns this key.
+    /// A filter for `key`.
     pub fn of_key(key: KeyId) -> Telling {
         Telling::OfKey(OfKey { name: key_name(key), operations: BTreeSet::new(), requests: BTreeSet::new() })
     }
 
-    /// True if something is told at all.
+    /// Whether the filter prints anything.
     pub fn tells(&self) -> bool {
         !matches!(self, Telling::Nothing)
     }
 
-    /// True if this is told.
+    /// Whether an event passes the filter.
     pub fn wants(&mut self, about: &About<'_>) -> bool {
         match (self, about) {
             (Telling::Nothing, _) => false,
@@ -113,7 +113,7 @@ impl OfKey {
     }
 }
 
-/// The writes of a key in the order in which they were asked for, as the oracles know them: what each had seen, and what became of it.
+/// Describes the recorded writes of a key in invocation order, each with its causal context and outcome.
 pub fn writes_of(history: &History, key: KeyId) -> Vec<String> {
     history.of_key(key).map(told).collect()
 }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_key_is_told_what_names_it_and_what_answers_that() {
+    fn key_filter_passes_requests_for_the_key_and_their_responses() {
         let mut telling = Telling::of_key(KeyId(3));
         assert!(!telling.wants(&About::Message(&applied(1))));
         assert!(telling.wants(&About::Message(&fetch(1, 3))) && telling.wants(&About::Message(&applied(1))));

@@ -1,8 +1,7 @@
-//! Directed runs for rules whose windows are too narrow for random seeds: each is clean while its rule is kept, and the ordinary oracles
-//! find it broken.
+//! Directed runs for races that are too narrow for random seeds. Each passes on correct code and fails an oracle under its mutant.
 //!
-//! Everything is as it is in any seed, but for a gate before the network that loses messages or keeps them back, and for the moment in
-//! which a peer goes down. No disk is lost before the one lost earlier has been made whole again, so that nothing may be lost.
+//! They use the normal simulator, with scripted crashes and a network gate that drops or holds messages. A disk is lost only after
+//! the previous loss has been repaired, so no data loss is acceptable.
 
 use crate::history::KeyId;
 use crate::node::Down;
@@ -16,17 +15,17 @@ use henge::message::{Comparing, Message, Quorum};
 use henge::ring::PartitionId;
 use henge::vclock::{Dot, Entry, unpack};
 
-/// A directed run: the rule that it is for, what happens in it, and how it is run from a seed.
+/// A scripted run that targets one mutant.
 pub struct Directed {
-    /// The rule.
+    /// The mutant that the run must detect.
     pub rule: Rule,
-    /// What happens.
+    /// A description of the scenario.
     pub name: &'static str,
-    /// Runs it from a seed; if it is to be printed, as a conversation.
+    /// The entry point. Takes the seed and whether to print the trace.
     pub run: fn(u64, bool) -> Vec<Violation>,
 }
 
-/// All of them.
+/// All directed runs.
 pub const DIRECTED: [Directed; 11] = [
     Directed {
         rule: Rule::StaleArrayEdit,
@@ -95,7 +94,7 @@ pub(crate) fn wait(world: &mut World, length: u64) {
     world.run_to(world.time + length);
 }
 
-/// A client asks a peer, and is answered as it should be.
+/// Sends a request to `peer` and waits for it. An unacknowledged write is a violation.
 fn asks(world: &mut World, client: usize, peer: usize, wish: impl FnOnce(&mut Workload) -> Wish) {
     world.ask_for(client, peer, wish);
     world.expect("a request of the story is answered", World::clients_are_done);
@@ -104,13 +103,13 @@ fn asks(world: &mut World, client: usize, peer: usize, wish: impl FnOnce(&mut Wo
     }
 }
 
-/// The disk of a peer is lost, and it is made whole by the others.
+/// Wipes a peer's disk and waits for anti-entropy to restore it.
 fn is_lost_and_made_whole(world: &mut World, n: usize) {
     world.lose_disk(n);
     world.expect("every owner is complete again", World::has_lost_nothing);
 }
 
-/// The partition of a comparison's question.
+/// The partition of an anti-entropy request.
 fn asked(message: &Message) -> Option<PartitionId> {
     let Message::Comparing(comparing) = message else { return None };
     match &**comparing {
@@ -138,8 +137,8 @@ fn three_together(world: &World) -> [KeyId; 3] {
     world.keys().find_map(|first| together(&first)).expect("there are more than twice as many keys as partitions")
 }
 
-/// b has lost its disk and learns from a, which has deleted a key; c knows nothing of that. When b has looked at that key, a late copy of what
-/// was deleted arrives; then the comparison ends. Some time later a loses its disk.
+/// Peer b has lost its disk and pulls from a, which has deleted a key; c has missed the delete. After b has compared that key, but
+/// before the exchange ends, a late duplicate of the deleted write arrives. Later a loses its disk.
 fn late_arrival(seed: u64, prints: bool) -> Vec<Violation> {
     let mut world = begin((seed, prints), 3, 80);
     let (a, b, c) = (0, 1, 2);
@@ -177,7 +176,7 @@ fn late_arrival(seed: u64, prints: bool) -> Vec<Violation> {
     world.set_gate(move |from, to, message| if hears_nothing(from, to, message) { Passage::Lost } else { Passage::Goes });
     world.let_arrive(entries);
     wait(&mut world, SECOND / 5);
-    // From now on a is silent about it, and b and c are not.
+    // From here on only b and c run anti-entropy for the partition.
     world.set_gate(move |from, to, message| match (from == a || to == a) && asked(message) == Some(partition) {
         true => Passage::Lost,
         false => Passage::Goes,
@@ -189,8 +188,8 @@ fn late_arrival(seed: u64, prints: bool) -> Vec<Violation> {
     world.violations
 }
 
-/// A write of which only stand-ins know is deleted at two owners; the third one only compares with them. Both lose their disks, one after the
-/// other is whole again. Then the stand-ins pay.
+/// A write held only by fallback nodes is deleted at two owners; the third can learn of the delete only by anti-entropy. The first
+/// two lose their disks and are restored, one after the other. Then the hints are delivered.
 fn delete_before_write(seed: u64, prints: bool) -> Vec<Violation> {
     let mut world = begin((seed, prints), 5, 4);
     let key = KeyId(0);
@@ -219,7 +218,8 @@ fn delete_before_write(seed: u64, prints: bool) -> Vec<Violation> {
     world.violations
 }
 
-/// a writes over what all three hold, and loses power before its sync; that start is closed; b comes up anew, and a's message reaches it.
+/// Peer a overwrites a fully replicated value and loses power before syncing. That generation's clock gap is sealed. Then b
+/// restarts and receives a's delayed write.
 fn write_of_an_ended_start(seed: u64, prints: bool) -> Vec<Violation> {
     let mut world = begin((seed, prints), 3, 4);
     let (a, b, key) = (0, 1, KeyId(0));
@@ -234,7 +234,7 @@ fn write_of_an_ended_start(seed: u64, prints: bool) -> Vec<Violation> {
     let has_closed =
         move |world: &World| world.nodes[b].peer.as_ref().is_some_and(|peer| peer.store().clock(partition).contains(unknown));
     world.expect("the start that is over is closed", has_closed);
-    // Whoever has met a since knows that this start is over. b has just come up, and has met nobody.
+    // A peer that has reconnected to a knows that the generation has ended. Restart b, so that it has had no handshake yet.
     world.go_down(b, Down::Kill);
     world.start_node(b);
     let late = world.take_kept_back();
@@ -244,14 +244,15 @@ fn write_of_an_ended_start(seed: u64, prints: bool) -> Vec<Violation> {
     world.violations
 }
 
-/// A client writes a key at a peer which loses power before any of it is on its disk. `passage`: what becomes of what it sends to others.
+/// Writes a key at peer `n`, which loses power before the write reaches its disk. `passage` decides, by recipient, what happens to
+/// the replication messages.
 fn loses_power_with_a_write(world: &mut World, client: usize, n: usize, key: KeyId, passage: impl Fn(usize) -> Passage + 'static) {
     world.set_gate(move |from, to, message| match from == n && is_apply_of(message, key) {
         true => passage(to),
         false => Passage::Goes,
     });
     world.ask_for(client, n, |workload| workload.put_plain(key, Quorum::Exactly(1)));
-    // Its disk does nothing of what it is asked for.
+    // Discard all of its disk jobs.
     for _ in 0..200 {
         wait(world, 50);
         world.nodes[n].jobs.clear();
@@ -260,7 +261,7 @@ fn loses_power_with_a_write(world: &mut World, client: usize, n: usize, key: Key
     world.leave_client(client);
 }
 
-/// An owner drops its copy, and is back before it has learned anything: its next dots must be new ones.
+/// An owner drops its copy of a partition and regains ownership before pulling anything. It must not reuse dots.
 fn straight_back(seed: u64, prints: bool) -> Vec<Violation> {
     let mut world = begin((seed, prints), 3, 4);
     let (a, key) = (0, KeyId(0));
@@ -277,7 +278,7 @@ fn straight_back(seed: u64, prints: bool) -> Vec<Violation> {
     world.violations
 }
 
-/// a has missed a write that b and c have. In the middle of its comparison with b the disk of b is lost.
+/// Peer a has missed a write that b and c hold. Peer b loses its disk during their anti-entropy exchange.
 fn partner_is_lost(seed: u64, prints: bool) -> Vec<Violation> {
     let mut world = begin((seed, prints), 3, 4);
     let (a, b, c, key) = (0, 1, 2, KeyId(0));
@@ -314,8 +315,9 @@ fn a_silent_stand_in(seed: u64, prints: bool) -> Vec<Violation> {
     only_a_stand_in(seed, prints, |message| matches!(message, Message::FencePromise(_)))
 }
 
-/// Of the owners a, b, c one is away; a writes, is acknowledged by the stand-in alone, and loses power before its sync. When all are linked
-/// again, the stand-in cannot pay for a while. `is_lost`: what else it says in vain.
+/// One of three owners is down. Owner a coordinates a write that only the fallback node acknowledges, and loses power before
+/// syncing. After all reconnect, hint delivery is blocked for a while. `is_lost` selects further messages of the fallback node to
+/// drop.
 fn only_a_stand_in(seed: u64, prints: bool, is_lost: fn(&Message) -> bool) -> Vec<Violation> {
     let mut world = begin((seed, prints), 4, 4);
     let key = KeyId(0);
@@ -344,8 +346,8 @@ fn only_a_stand_in(seed: u64, prints: bool, is_lost: fn(&Message) -> bool) -> Ve
     world.violations
 }
 
-/// All three owners hold an increment. a folds it, and nobody is told; then a folds that fold, and b and c are told of the second one alone. They
-/// are asked for the counter while a is silent.
+/// All three owners hold an increment. Peer a compacts the counter twice, and only the second compaction reaches b and c. The
+/// counter is then read while a is partitioned away.
 fn a_fold_that_came_to_nobody(seed: u64, prints: bool) -> Vec<Violation> {
     let mut world = begin((seed, prints), 3, 4);
     let (a, b) = (0, 1);
@@ -367,7 +369,7 @@ fn a_fold_that_came_to_nobody(seed: u64, prints: bool) -> Vec<Violation> {
     world.expect("the second fold is acknowledged", World::clients_are_done);
     wait(&mut world, SECOND);
     world.set_gate(move |from, to, _| if from == a || to == a { Passage::Lost } else { Passage::Goes });
-    // Nothing is on its way any more that could excuse what is shown.
+    // Wait until no write can be in flight, since the oracle would then tolerate an overcount.
     wait(&mut world, 30 * SECOND);
     asks(&mut world, reader, b, |_| look_at(PLAIN, Quorum::Default));
     world.open_gate();
@@ -375,8 +377,7 @@ fn a_fold_that_came_to_nobody(seed: u64, prints: bool) -> Vec<Violation> {
     world.violations
 }
 
-/// A client writes at a, and nobody else is told. a's record of it is damaged, and given up, since no one can bring it back. Then the client tries
-/// again.
+/// A write at a is not replicated. Its record is corrupted, then abandoned because no replica can repair it. The client retries.
 fn a_retry_of_what_is_lost(seed: u64, prints: bool) -> Vec<Violation> {
     let mut world = begin((seed, prints), 3, 60);
     let (a, key) = (0, KeyId(0));
@@ -389,17 +390,17 @@ fn a_retry_of_what_is_lost(seed: u64, prints: bool) -> Vec<Violation> {
     world.ask_for(client, a, |workload| workload.put_plain(key, Quorum::Default));
     wait(&mut world, SECOND / 10);
     world.hold_client(client);
-    // So much that a does not have the record in memory any more.
+    // Write enough to evict the record from a's memory.
     for key in (1..60).map(KeyId) {
         world.ask_for(other, a, |workload| workload.put_plain(key, Quorum::Default));
         wait(&mut world, SECOND / 20);
     }
-    // By then the first try is over.
+    // Let the first attempt time out.
     wait(&mut world, 5 * SECOND);
     if !world.damage_record_of(a, key) {
         world.violations.push(Violation::new("story", "the record of the first try cannot be damaged"));
     }
-    // This one finds the damage, and waits in vain while the others are asked.
+    // This retry detects the corruption and blocks on a repair that cannot succeed.
     world.ask_again(client);
     world.hold_client(client);
     wait(&mut world, 20 * SECOND);

@@ -1,22 +1,22 @@
-//! A disk in memory that knows what is durable and what is not, and that fails when it is told to.
+//! An in-memory disk that models durability and supports fault injection.
 //!
-//! Three views of a file are kept apart: what is *durable*, what is *unsynced* (written, in any order on its way), and what the
-//! running system *sees*. A power cut keeps all that is durable, and of what is unsynced whatever one chooses: each write falls
-//! into sectors of 512 bytes, which reach the disk one by one in any order. Names (made, moved, removed) are unsynced until their
-//! folder is synced; the two halves of a move into another folder count as two. A sector is written whole, so that unsynced
-//! bytes in a sector reach the disk with all older ones of that sector; tearing inside of a sector can be asked for too.
+//! Each file has three views: *durable* data, *unsynced* writes, and the contents *visible* to the running system. A power cut
+//! keeps the durable data and a chosen subset of the unsynced writes, which are split into 512-byte sectors that persist in any
+//! order. Directory changes (create, rename, remove) are unsynced until the directory is synced; the two halves of a
+//! cross-directory rename persist separately. Sectors are written whole, so persisting a write also persists all earlier writes to
+//! that sector. Tearing within a sector can be requested too.
 //!
-//! A sync that fails drops what was unsynced from the way to the disk, while the system goes on seeing it, and the next sync
-//! says that all is well: so does Linux (Rebello et al., ATC 2020).
+//! As on Linux, a failed sync discards the pending writes but leaves them visible, and the next sync succeeds (Rebello et al., ATC
+//! 2020).
 
 use henge::storage::{Call, Disk, DiskError, Mode, Reason};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Bytes that reach the disk together.
+/// The unit of atomic writes.
 pub const SECTOR_BYTES: u64 = 512;
 
-/// What a full disk says.
+/// The error message of a full disk.
 pub const NO_ROOM: &str = "no space left on device";
 
 /// The disk of one peer.
@@ -31,29 +31,29 @@ pub struct SimFile {
     path: String,
 }
 
-/// What is to go wrong. Calls are counted from 0, from when the faults were set.
+/// Faults to inject. Calls are numbered from 0, starting when the faults are set.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Faults {
-    /// This call fails. A write has half of its bytes written, a sync drops what it should have made durable.
+    /// This call fails. A write stores half of its bytes; a sync discards the pending writes.
     pub fail: Option<u64>,
-    /// The power fails in the middle of this call: half of a write is done, nothing of anything else. All later calls fail.
+    /// Power fails during this call. A write stores half of its bytes; other calls have no effect. All later calls fail.
     pub crash: Option<u64>,
-    /// The next call of this kind fails, in the same way.
+    /// The next call of this kind fails, as for `fail`.
     pub fail_next: Option<Call>,
-    /// All files together have room for so many bytes; a write that needs more fails with `Reason::Full`.
+    /// Total capacity in bytes. A write beyond it fails with `Reason::Full`.
     pub capacity: Option<u64>,
-    /// Every sync says that it went well, and does nothing: a disk that lies. A harness must notice.
+    /// Syncs report success but do nothing. A test harness must detect this.
     pub sync_lies: bool,
 }
 
-/// What becomes of an unsynced piece in a power cut.
+/// The effect of a power cut on an unsynced piece.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fate {
     /// It never reached the disk.
     Lost,
-    /// It did.
+    /// It reached the disk.
     Kept,
-    /// Of a piece of a file: only so many of its bytes did, and all older ones of that sector.
+    /// Only this many of its bytes reached the disk, along with all earlier writes to the sector. Applies to file data only.
     Torn(usize),
 }
 
@@ -67,9 +67,9 @@ struct State {
     calls: u64,
     syncs: u64,
     dead: bool,
-    /// The last call that failed because it was told to.
+    /// The last call that hit an injected fault.
     failed: Option<Call>,
-    /// After each call, for those who want to cut the power everywhere.
+    /// A snapshot after each mutating call, for testing every crash point.
     record: Option<Vec<(Call, State)>>,
 }
 
@@ -80,7 +80,7 @@ struct Inode {
     unsynced: Vec<Piece>,
 }
 
-/// What one write does to one sector.
+/// The part of a write that falls in one sector.
 #[derive(Clone)]
 struct Piece {
     offset: u64,
@@ -109,7 +109,7 @@ impl SimDisk {
         self.state.lock().expect("nothing panics while it holds the lock")
     }
 
-    /// From now on these faults; calls are counted from 0 again, and a crashed disk works again.
+    /// Replaces the faults, resets the call counter and revives a crashed disk.
     pub fn set_faults(&self, faults: Faults) {
         let mut state = self.state();
         state.faults = faults;
@@ -117,64 +117,64 @@ impl SimDisk {
         state.dead = false;
     }
 
-    /// The last call that failed because it was told to.
+    /// The last call that hit an injected fault.
     pub fn failed(&self) -> Option<Call> {
         self.state().failed
     }
 
-    /// The next call of this kind fails; none: no call does any more. True if one was to fail, and there has been none since.
+    /// Makes the next call of this kind fail; `None` disarms the fault. Returns whether an earlier such fault was still armed.
     pub fn fail_next(&self, call: Option<Call>) -> bool {
         std::mem::replace(&mut self.state().faults.fail_next, call).is_some()
     }
 
-    /// Bytes of all files.
+    /// Total size of all files, in bytes.
     pub fn used(&self) -> u64 {
         self.state().used()
     }
 
-    /// How many calls there were since the faults were set.
+    /// Number of calls since the faults were set.
     pub fn calls(&self) -> u64 {
         self.state().calls
     }
 
-    /// How many syncs of files there were in all.
+    /// Total number of file syncs.
     pub fn syncs(&self) -> u64 {
         self.state().syncs
     }
 
-    /// The same disk, apart from this one: what happens to one of them does not happen to the other.
+    /// An independent copy of the disk.
     pub fn copy(&self) -> SimDisk {
         SimDisk::of(State { record: None, ..self.state().clone() })
     }
 
-    /// From now on, keeps a copy of the disk as it is after each call that changes something.
+    /// Starts taking a snapshot after each mutating call.
     pub fn start_recording(&self) {
         self.state().record = Some(Vec::new());
     }
 
-    /// How many copies have been kept.
+    /// Number of snapshots taken.
     pub fn recorded(&self) -> usize {
         self.state().record.as_ref().map_or(0, Vec::len)
     }
 
-    /// The copies that were kept, each with the call before it.
+    /// Stops recording and returns the snapshots, each with the call that produced it.
     pub fn take_recording(&self) -> Vec<(Call, SimDisk)> {
         let taken = self.state().record.take().unwrap_or_default();
         taken.into_iter().map(|(call, state)| (call, SimDisk::of(state))).collect()
     }
 
-    /// How many pieces are unsynced: sectors of files, then changes of names.
+    /// Number of unsynced pieces. Sector writes are numbered first, then directory changes.
     pub fn unsynced(&self) -> usize {
         let state = self.state();
         state.inodes.iter().map(|inode| inode.unsynced.len()).sum::<usize>() + state.unsynced_names.len()
     }
 
-    /// The bytes of each unsynced piece of a file, in the order that [`after_power_cut`](SimDisk::after_power_cut) asks for them.
+    /// The size in bytes of each unsynced sector write, in the order used by [`after_power_cut`](SimDisk::after_power_cut).
     pub fn unsynced_sizes(&self) -> Vec<usize> {
         self.state().inodes.iter().flat_map(|inode| inode.unsynced.iter().map(|piece| piece.to - piece.from)).collect()
     }
 
-    /// The disk as it comes up after a power cut. `fate` is asked for each unsynced piece, by its number.
+    /// The disk's state after a power cut. `fate` is called with the index of each unsynced piece.
     pub fn after_power_cut(&self, mut fate: impl FnMut(usize) -> Fate) -> SimDisk {
         let state = self.state();
         let mut number = 0;
@@ -208,7 +208,7 @@ impl SimDisk {
         state.durable_names.iter().map(|(path, inode)| (path.clone(), state.inodes[*inode].durable.clone())).collect()
     }
 
-    /// Changes the durable bytes of a file, as damage does: nobody is told. Requires: the file is there, and nothing is unsynced.
+    /// Silently corrupts a file's durable bytes. The file must exist and have no unsynced writes.
     pub fn damage(&self, path: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.state();
         let inode = state.names[path];
@@ -217,7 +217,7 @@ impl SimDisk {
         inode.seen = inode.durable.clone();
     }
 
-    /// The same, if nothing of the file is unsynced; else nothing is changed, and the answer is false.
+    /// Like `damage`, but does nothing and returns false if the file is missing or has unsynced writes.
     pub fn damage_if_synced(&self, path: &str, change: impl FnOnce(&mut Vec<u8>)) -> bool {
         let is_synced = {
             let state = self.state();
@@ -229,21 +229,21 @@ impl SimDisk {
         is_synced
     }
 
-    /// Makes a name disappear, as damage does.
+    /// Silently removes a directory entry.
     pub fn lose(&self, path: &str) {
         let mut state = self.state();
         Arc::make_mut(&mut state.names).remove(path);
         Arc::make_mut(&mut state.durable_names).remove(path);
     }
 
-    /// Counts a call, and says whether it goes wrong.
+    /// Counts a call and returns any injected error.
     fn enter(&self, call: Call, path: &str) -> Result<MutexGuard<'_, State>, (DiskError, MutexGuard<'_, State>)> {
         let mut state = self.state();
         let number = state.calls;
         state.calls += 1;
         let error = |message: &str| DiskError { call, path: path.into(), reason: Reason::Other, message: message.into() };
         if state.dead {
-            // A dead disk takes nothing any more, not even half a write.
+            // After a power failure not even a partial write is stored.
             return Err((error("the power has failed"), state));
         }
         if state.faults.crash == Some(number) {
@@ -258,7 +258,7 @@ impl SimDisk {
         Ok(state)
     }
 
-    /// A call without a half-way result.
+    /// Like `enter`, for calls that cannot have a partial effect.
     fn begin(&self, call: Call, path: &str) -> Result<MutexGuard<'_, State>, DiskError> {
         self.enter(call, path).map_err(|(error, mut state)| {
             state.settle_crash();
@@ -267,7 +267,7 @@ impl SimDisk {
     }
 }
 
-/// Applies what was kept: of each sector, everything up to the last piece that was kept.
+/// For each sector, applies all pieces up to the last one that survived.
 fn cut(durable: &mut Vec<u8>, pieces: &[Piece], fates: &[Fate]) {
     for (index, piece) in pieces.iter().enumerate() {
         let newest = pieces.iter().zip(fates).rposition(|(other, fate)| other.sector() == piece.sector() && *fate != Fate::Lost);
@@ -368,7 +368,7 @@ impl Disk for SimDisk {
     type File = SimFile;
 
     fn make_dir(&self, path: &str) -> Result<(), DiskError> {
-        // Folders are not modelled: a file's path says it all.
+        // Directories are implicit in file paths.
         self.begin(Call::MakeDir, path).map(|_| ())
     }
 
@@ -382,7 +382,7 @@ impl Disk for SimDisk {
                 return Err(DiskError { call: Call::Open, path: path.into(), reason: Reason::NotFound, message });
             }
             (_, Mode::Create) => {
-                // An emptied file counts as a new one: that is the harder case, its old bytes being gone under the old name only.
+                // Model truncation as a new inode. That is the harder case: the old contents survive until the directory is synced.
                 state.inodes.push(Inode::default());
                 let inode = state.inodes.len() - 1;
                 state.rename(NameChange { path: path.into(), inode: Some(inode) });
@@ -404,7 +404,7 @@ impl Disk for SimDisk {
     fn write_at(&self, file: &SimFile, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         match self.enter(Call::Write, &file.path) {
             Ok(mut state) if !state.has_room(file.inode, offset + bytes.len() as u64) => {
-                // A full disk takes what it can.
+                // A full disk stores a partial write.
                 state.write(file.inode, offset, &bytes[..bytes.len() / 2]);
                 let message = NO_ROOM.into();
                 Err(DiskError { call: Call::Write, path: file.path.clone(), reason: Reason::Full, message })

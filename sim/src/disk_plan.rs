@@ -1,34 +1,35 @@
-//! How disks fail in a seed: calls that go wrong, disks that are full for a while, bits that flip. Drawn apart from all else.
+//! A seed's disk faults: I/O errors, temporarily full disks and bit flips. Drawn from a separate RNG stream.
 
 use crate::dice::Dice;
 use crate::plan::Plant;
 use henge::message::SyncMode;
 
 const SECOND: u64 = 1_000_000;
-/// The stream of these draws.
+/// RNG stream number.
 const CONCERN: u64 = 20;
 
-/// How disks fail. Shares are from 0 to 1, times in microseconds.
+/// Disk fault rates. Probabilities are from 0 to 1, times in microseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskFaultPlan {
-    /// The share of batches of the log whose sync fails; that of a segment or an identity fails ten times as often, as there are few.
+    /// Probability that a WAL batch's sync fails. Other syncs (segments, the identity file) are rare and fail ten times as often.
     pub failed_syncs: f64,
-    /// The share of failed syncs behind which the power fails too, some time after the next start.
+    /// Probability that a failed sync is followed by a power cut shortly after the restart.
     pub cuts_behind: f64,
-    /// The share of batches of the log of which only a part is written; of other writes ten times as many.
+    /// Probability that a WAL batch is only partly written. Other writes fail ten times as often.
     pub failed_writes: f64,
-    /// The share of records that cannot be read.
+    /// Probability that a record read fails.
     pub failed_reads: f64,
-    /// The share of starts in which one of the first calls fails.
+    /// Probability that one of the first disk calls of a startup fails.
     pub failed_starts: f64,
-    /// The mean time between two disks that are full for a while.
+    /// Mean time between full-disk faults.
     pub full_interval: Option<u64>,
-    /// The share of lost disks of which only one bit is another.
+    /// Probability that a disaster is a single bit flip.
     pub flips: f64,
 }
 
 impl DiskFaultPlan {
-    /// That of a seed. A failed sync or write ends a process: where acknowledged writes may be lost by that, there is none.
+    /// Draws the plan for a seed. A failed sync or write ends the process, so both are disabled in sync modes where that may lose
+    /// acknowledged writes.
     pub fn draw(seed: u64, plant: Plant, sync: SyncMode) -> DiskFaultPlan {
         let dice = &mut Dice::of(seed, CONCERN);
         let failed_syncs = half(dice, |dice| dice.spread(200, 5_000) as f64 / 1e6);
@@ -55,7 +56,7 @@ impl DiskFaultPlan {
     }
 }
 
-/// Drawn whether it is used or not, so that the other draws stay where they are.
+/// Enables a fault in half of the seeds. The value is always drawn, so that later draws do not shift.
 fn half(dice: &mut Dice, on: impl FnOnce(&mut Dice) -> f64) -> f64 {
     let value = on(dice);
     if dice.chance(0.5) { value } else { 0.0 }
@@ -66,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_is_off_in_about_half_of_the_seeds_and_nothing_ends_a_process_that_may_lose_by_it() {
+    fn each_fault_is_on_in_half_the_seeds_and_fatal_faults_need_sync_always() {
         let plans: Vec<_> = (0..400).map(|seed| DiskFaultPlan::draw(seed, Plant::None, SyncMode::Always)).collect();
         let on = |holds: &dyn Fn(&DiskFaultPlan) -> bool| plans.iter().filter(|plan| holds(plan)).count();
         for count in [

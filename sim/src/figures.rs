@@ -1,4 +1,4 @@
-//! What a core of this machine simulates in a second, with so many peers, all oracles and codecs on.
+//! Measures single-core simulator throughput at a given cluster size, with all oracles and codecs enabled.
 
 use crate::batch::replay_line;
 use crate::plan::{Plan, Plant};
@@ -6,12 +6,12 @@ use crate::run::{Case, run_plan};
 use std::ops::Range;
 use std::time::Instant;
 
-/// Partitions of a cluster of so many peers that the owners of some keys are to be told from those of others.
+/// Partition count for large clusters, high enough that keys have different owners.
 const PARTITIONS_OF_MANY: u16 = 256;
-/// From so many peers on.
+/// Minimum size of a large cluster.
 const MANY: usize = 16;
 
-/// The plan of a seed, with so many peers, and clients and keys to go with them.
+/// A seed's plan resized to `peers`, with clients and keys scaled to match.
 pub fn sized(seed: u64, peers: usize) -> Plan {
     let mut plan = Plan::draw(seed, Plant::None);
     plan.peers = peers;
@@ -24,7 +24,7 @@ pub fn sized(seed: u64, peers: usize) -> Plan {
     plan
 }
 
-/// Runs these seeds with so many peers on one thread, and prints what came of it. True if no promise was broken.
+/// Runs `seeds` on one thread and prints the throughput. Returns true if there were no violations.
 pub fn measure(seeds: &Range<u64>, peers: usize) -> bool {
     let (begin, mut failed) = (Instant::now(), 0);
     let (mut events, mut acked, mut time) = (0, 0, 0);
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_of_fifty_keeps_every_promise_and_comes_to_rest() {
+    fn fifty_peers_pass_all_oracles_and_quiesce() {
         let report = run_plan(sized(7, 50), false);
         assert_eq!(report.violations, []);
         assert!(report.stats.acked > 1_000, "{} writes were acknowledged", report.stats.acked);

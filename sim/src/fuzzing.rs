@@ -8,7 +8,7 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Instant;
 
-/// What `fuzz` is told.
+/// Arguments of `fuzz`.
 #[derive(Args)]
 pub struct FuzzArguments {
     /// Inputs for each target.
@@ -20,16 +20,16 @@ pub struct FuzzArguments {
     /// The seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// So many threads; as many as there are cores if it is not given.
+    /// Number of threads; defaults to the number of cores.
     #[arg(long)]
     jobs: Option<usize>,
-    /// Goes on for so long, each time with as many inputs for each target, from the next seed.
+    /// Repeats with successive seeds for this long.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Ends with a line of JSON.
+    /// Prints a JSON summary as the last line.
     #[arg(long)]
     json: bool,
-    /// Tries this one input, in hex, and makes it shorter if it fails.
+    /// Runs a single input, given in hex, and shrinks it if it fails.
     #[arg(long, requires = "target")]
     input: Option<String>,
 }
@@ -39,7 +39,7 @@ fn target(name: &str) -> Result<Target, String> {
     targets::named(name).ok_or_else(|| format!("there are {}", known()))
 }
 
-/// Does what the command says.
+/// Runs the command.
 pub fn obey(arguments: FuzzArguments) -> ExitCode {
     let chosen = arguments.target.map_or_else(targets::all, |target| vec![target]);
     if let (Some(input), [target]) = (&arguments.input, &chosen[..]) {
@@ -61,7 +61,7 @@ pub fn obey(arguments: FuzzArguments) -> ExitCode {
     end(&line, &[], arguments.json)
 }
 
-/// Tells of a failure, with the shortest input that shows it.
+/// Prints the target's failure, if any, with a shrunk input.
 fn told(target: &Target, report: &Report) -> Option<String> {
     let (input, failure) = report.failure.as_ref()?;
     println!("FAILED: {}: {failure}", target.name);

@@ -1,28 +1,28 @@
-//! What clients did and were told: the one thing that oracles judge.
+//! The history of client requests and responses that the oracles check.
 //!
-//! Every written value is unique and carries its own number, so that a value in an answer says by itself which write made it. A write
-//! whose answer never came, or says so, is *unknown*: it may or may not take effect.
+//! Every written value contains a unique number, so a value in a response identifies its write. A write with no response, or an
+//! indeterminate one, is *unknown*: it may or may not take effect.
 
 use henge::message::Typed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Names a written value. As text it is `v` and the number.
+/// Identifies a written value. Formatted as `v` followed by the number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ValueId(pub u64);
 
-/// Names a write: its place in [`History::writes`].
+/// An index into [`History::writes`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct WriteId(pub usize);
 
-/// Names a key.
+/// Identifies a key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct KeyId(pub u16);
 
-/// Values, in order.
+/// An ordered set of values.
 pub type Values = BTreeSet<ValueId>;
 
-/// What a write replaces.
+/// The part of a key that a write replaces.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Scope {
     /// The whole key.
@@ -36,34 +36,34 @@ pub enum Scope {
 pub struct Target {
     /// The path.
     pub path: String,
-    /// True if the write only removes what lies there.
+    /// Whether the write only deletes the path.
     pub is_removal: bool,
 }
 
-/// What became of a write, as far as its client knows.
+/// The outcome of a write, as seen by its client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// No answer yet, or none that says: it may or may not take effect.
+    /// No definite response; the write may or may not take effect.
     Unknown,
     /// It was acknowledged.
     Acked {
-        /// When (microseconds).
+        /// Time of the acknowledgement (microseconds).
         at: u64,
-        /// By how many replicas at least.
+        /// Lower bound on the number of replicas that acknowledged.
         w: usize,
     },
-    /// It was refused, and nothing was done.
+    /// It was rejected and had no effect.
     Refused,
 }
 
-/// When what a write sets expires. It has an expiry if `ttl_ms` is not 0.
+/// The expiry of a write's values.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Expiry {
-    /// How long it was to live (milliseconds).
+    /// The requested TTL in milliseconds; 0 for none.
     pub ttl_ms: u64,
-    /// Not before this, by any clock (milliseconds since 1970).
+    /// Lower bound on the expiry time (Unix milliseconds).
     pub at_ms: u64,
-    /// True if a version has said so: then it is just that moment.
+    /// Whether `at_ms` is exact, because it was observed in a version or requested as an absolute time.
     pub is_known: bool,
 }
 
@@ -74,23 +74,23 @@ pub struct Write {
     pub client: u64,
     /// The key.
     pub key: KeyId,
-    /// What it replaces.
+    /// The part of the key that it replaces.
     pub scope: Scope,
-    /// The leaves that it sets: path and value. None: it removes.
+    /// Path and value of each leaf that it sets. Empty for a delete.
     pub values: Vec<(String, ValueId)>,
-    /// The values that the context handed in had shown; none for a write without a context.
+    /// The values covered by its causal context; `None` for a blind write.
     pub context: Option<Values>,
-    /// When what it sets expires.
+    /// The expiry of its values.
     pub expiry: Expiry,
-    /// When the client asked (microseconds).
+    /// Invocation time (microseconds).
     pub invoked: u64,
-    /// The write cannot be begun any more after this (microseconds).
+    /// Latest time at which a peer can start the write (microseconds).
     pub until: u64,
-    /// True if it was tried more than once, so that the receipt may not tell all that the first try covered.
+    /// Whether it was retried, in which case the receipt may omit values that the first attempt superseded.
     pub is_retried: bool,
-    /// What became of it.
+    /// Its outcome.
     pub outcome: Outcome,
-    /// The values that its receipt lists as covered.
+    /// The values that its receipt lists as superseded.
     pub covered: Values,
 }
 
@@ -101,19 +101,19 @@ pub struct Read {
     pub client: u64,
     /// The key.
     pub key: KeyId,
-    /// The path that was asked for.
+    /// The requested path.
     pub path: String,
-    /// R, or fewer: the owners that have lost nothing among those that answered.
+    /// Effective R: the number of complete owners that responded, capped at the requested R.
     pub r: usize,
-    /// When the client asked (microseconds).
+    /// Invocation time (microseconds).
     pub invoked: u64,
-    /// When the answer came (microseconds).
+    /// Response time (microseconds).
     pub ended: u64,
-    /// The latest that any wall clock had said by then (milliseconds since 1970); 0 where nothing expires.
+    /// The highest wall-clock reading of any peer by then (Unix milliseconds); may be 0 if nothing expires.
     pub wall_ms: u64,
     /// The values that were live.
     pub shown: Values,
-    /// The values that the session handed in had shown.
+    /// The values seen by the session context sent with the read.
     pub session: Values,
 }
 
@@ -124,12 +124,12 @@ pub struct History {
     reads: Vec<Read>,
     of_value: BTreeMap<ValueId, (WriteId, usize)>,
     of_key: BTreeMap<KeyId, Vec<WriteId>>,
-    /// Values whose only copy was on a disk when that was lost, and when (microseconds).
+    /// Values whose only copy was on a lost disk, with the time of the loss (microseconds).
     lost: BTreeMap<ValueId, u64>,
 }
 
 impl History {
-    /// Notes that a write begins.
+    /// Records the invocation of a write.
     pub fn invoke(&mut self, write: Write) -> WriteId {
         let id = WriteId(self.writes.len());
         for (leaf, (_, value)) in write.values.iter().enumerate() {
@@ -141,23 +141,24 @@ impl History {
         id
     }
 
-    /// Notes an answered read.
+    /// Records a completed read.
     pub fn note_read(&mut self, read: Read) {
         self.reads.push(read);
     }
 
-    /// Notes that a disk is lost that alone held a value for sure.
+    /// Records that a lost disk held the only guaranteed copy of `value`.
     pub fn note_lost(&mut self, value: ValueId, time: u64) {
         self.lost.entry(value).or_insert(time);
     }
 
-    /// True if the only copy of a value may have been lost before this (microseconds), and fewer than `least` owners have acknowledged its write.
+    /// Whether the only copy of `value` may have been lost by time `by` (microseconds), and fewer than `least` owners acknowledged
+    /// it.
     pub fn may_be_lost(&self, value: ValueId, by: u64, least: usize) -> bool {
         let is_kept = |write: &Write| matches!(write.outcome, Outcome::Acked { w, .. } if w >= least);
         self.lost.get(&value).is_some_and(|at| *at <= by) && !self.author(value).is_some_and(|(write, _)| is_kept(write))
     }
 
-    /// The writes in the order in which they were asked for.
+    /// The writes in invocation order.
     pub fn writes(&self) -> &[Write] {
         &self.writes
     }
@@ -172,7 +173,7 @@ impl History {
         &self.writes[id.0]
     }
 
-    /// A write, to note what became of it.
+    /// A write, for recording its outcome.
     pub fn write_mut(&mut self, id: WriteId) -> &mut Write {
         &mut self.writes[id.0]
     }
@@ -182,8 +183,8 @@ impl History {
         self.of_key.get(&key).into_iter().flatten().map(|id| self.write(*id))
     }
 
-    /// A version with this value has said when it expires (milliseconds since 1970, 0 for never). That is one moment for all that a write
-    /// sets, and for all copies of it. Answers with what is wrong with it.
+    /// Records the expiry observed in a version of `value` (Unix milliseconds, 0 for never). Fails unless it is consistent with the
+    /// write's TTL and the same for all values of the write and all their copies.
     pub fn note_expiry(&mut self, value: ValueId, expiry_ms: u64) -> Result<(), String> {
         let Some((id, _)) = self.of_value.get(&value) else { return Ok(()) };
         let expiry = &mut self.writes[id.0].expiry;
@@ -201,7 +202,7 @@ impl History {
         Ok(())
     }
 
-    /// Who wrote a value, and at which path; none if nobody did.
+    /// The write that produced `value` and the value's path, or `None` if it was never written.
     pub fn author(&self, value: ValueId) -> Option<(&Write, &str)> {
         let (id, leaf) = self.of_value.get(&value)?;
         let write = self.write(*id);
@@ -210,7 +211,7 @@ impl History {
 }
 
 impl Scope {
-    /// True if the write surely replaces what lies at this path, if it has seen it.
+    /// Whether the write must supersede a value that it has seen at `path`.
     pub fn replaces(&self, path: &str) -> bool {
         match self {
             Scope::Whole => true,
@@ -220,7 +221,7 @@ impl Scope {
         }
     }
 
-    /// True if the write may replace what lies at this path.
+    /// Whether the write may supersede a value at `path`.
     pub fn may_replace(&self, path: &str) -> bool {
         match self {
             Scope::Whole => true,
@@ -235,7 +236,7 @@ impl Write {
         matches!(self.outcome, Outcome::Acked { .. })
     }
 
-    /// True if what it sets may have expired by a clock that has come to this moment (milliseconds since 1970).
+    /// Whether its values may have expired at `wall_ms` (Unix milliseconds).
     pub fn may_have_expired(&self, wall_ms: u64) -> bool {
         self.expiry.ttl_ms > 0 && self.expiry.at_ms <= wall_ms
     }
@@ -251,7 +252,7 @@ pub fn contains(outer: &str, inner: &str) -> bool {
     outer.is_empty() || inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
-/// The values that stand in a text: every `v` and number at the beginning or behind a quotation mark.
+/// Extracts value ids: each `v` followed by digits, at the start of the text or after a quotation mark.
 pub fn values_in(text: &[u8]) -> Values {
     let mut found = Values::new();
     for at in 0..text.len() {
@@ -265,7 +266,7 @@ pub fn values_in(text: &[u8]) -> Values {
     found
 }
 
-/// The value that stands in typed bytes; none if they are not of the type with which it was written, `text/` and the value.
+/// Extracts the id from a typed value. Empty unless the content type is the one written: `text/` followed by the id.
 pub fn typed_values(typed: &Typed) -> Values {
     let mut found = values_in(&typed.bytes());
     found.retain(|value| typed.content_type() == format!("text/{value}"));
@@ -296,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn all_copies_of_what_a_write_sets_expire_at_one_moment() {
+    fn all_values_of_a_write_share_one_expiry() {
         let history = |ttl_ms, at_ms| {
             let mut history = History::default();
             history.invoke(Write {

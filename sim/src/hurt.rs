@@ -1,4 +1,4 @@
-//! What may happen to a peer's disk, and with what it comes up after that.
+//! Loss, rollback and corruption of a peer's disk.
 
 use crate::dice::Dice;
 use crate::disk::{Fate, Faults, SimDisk};
@@ -13,11 +13,11 @@ use henge::storage::{
 use henge::vclock::{Actor, Start};
 use std::ops::Range;
 
-/// The first bytes of a segment are its header.
+/// Size of a segment header.
 const HEADER_BYTES: usize = 4_096;
 
 impl Node {
-    /// Its disk is lost. Requires: it is down.
+    /// Erases the disk. The peer must be down.
     pub fn wipe(&mut self) {
         self.disk = SimDisk::new();
         self.files = OpenFiles::default();
@@ -25,7 +25,8 @@ impl Node {
         self.forget();
     }
 
-    /// An empty disk takes its place. With `crash_at` the power fails at that call to the disk. Requires: it is down.
+    /// Initializes an empty disk as this member's replacement, with a power cut at disk call `crash_at` if given. The peer must be
+    /// down.
     pub fn replace(
         &mut self,
         time: u64,
@@ -43,13 +44,13 @@ impl Node {
         replaced.map_err(|error| error.to_string())
     }
 
-    /// Keeps a copy of the disk as it is.
+    /// Snapshots the disk for a later rollback.
     pub fn keep_old_disk(&mut self) {
         self.old_disk = Some(self.disk.copy());
         self.old_start = self.start;
     }
 
-    /// Puts the copy back, as if the power had failed when it was made. Requires: it is down.
+    /// Restores the snapshot, without its unsynced writes. The peer must be down.
     pub fn put_old_disk_back(&mut self) {
         if let Some(old) = self.old_disk.take() {
             self.disk = old.after_power_cut(|_| Fate::Lost);
@@ -59,7 +60,7 @@ impl Node {
         }
     }
 
-    /// Others have refused it as an old copy: its folder says so from now on, and the next start moves aside what it holds.
+    /// Marks the data directory as rejected for being a stale copy. The next startup quarantines its contents.
     pub fn note_refusal(&mut self, reason: &str) -> Result<(), String> {
         self.forget();
         self.hurt = Some(Hurt::Refused);
@@ -67,9 +68,10 @@ impl Node {
         store_refusal(&self.disk, reason).map_err(|error| error.to_string())
     }
 
-    /// Some bytes of the log that were durable turn into others. False if there is nothing yet that could.
+    /// Corrupts a random range of the durable WAL. Returns false if nothing was corrupted.
     ///
-    /// Only what a later mark proves to have been durable: without that nobody can tell it from a torn write, and it is cut.
+    /// Only bytes that a later marker proves durable qualify. Corruption elsewhere looks like a torn write, and recovery truncates
+    /// it.
     pub fn damage_log(&mut self, dice: &mut Dice) -> bool {
         let end = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         let files = self.disk.durable_files().into_iter().filter(|(path, _)| path.starts_with("log/"));
@@ -84,7 +86,8 @@ impl Node {
         self.damage_bytes(&path, first..last, dice)
     }
 
-    /// A few bytes of the record of a live key turn into others: a read meets that. False if there is none, or nobody could tell it from a torn write.
+    /// Corrupts the record of a live key, so that a read hits it. Returns false if there is none or it would look like a torn
+    /// write.
     pub fn damage_record(&mut self, dice: &mut Dice) -> bool {
         let live = self.live_records();
         if live.is_empty() {
@@ -94,7 +97,7 @@ impl Node {
         self.damage_record_at(location, dice)
     }
 
-    /// Where the records of all keys lie that are in memory.
+    /// Record locations of the keys in loaded partitions.
     fn live_records(&self) -> Vec<Location> {
         let Some(store) = self.peer.as_ref().map(|peer| peer.store()) else { return Vec::new() };
         let partitions = (0..=u16::MAX).map(PartitionId).take_while(|partition| store.has_partition(*partition));
@@ -105,12 +108,13 @@ impl Node {
         live.collect()
     }
 
-    /// True if the record of a key cannot be read on its disk. A start does not notice: it begins with images, and reads only the end of the log.
+    /// Whether a live record may be unreadable. Startup would not notice, since it loads a checkpoint and replays only the WAL
+    /// tail.
     pub fn has_bad_records(&self) -> bool {
         let Some(store) = self.peer.as_ref().map(|peer| peer.store()).filter(|_| self.has_scars) else { return false };
         let mut partitions = (0..=u16::MAX).map(PartitionId).take_while(|partition| store.has_partition(*partition));
         if !partitions.all(|partition| store.is_loaded(partition)) {
-            // Nobody can tell where all of them lie.
+            // Record locations in unloaded partitions are unknown, so assume the worst.
             return true;
         }
         let (disk, mut files) = (self.disk.copy(), OpenFiles::default());
@@ -121,7 +125,7 @@ impl Node {
         })
     }
 
-    /// The same, of the record of this key.
+    /// Like `damage_record`, for a given key.
     pub fn damage_record_of(&mut self, partition: PartitionId, key: &Bytes, dice: &mut Dice) -> bool {
         let lost = self.peer.as_ref().and_then(|peer| peer.store().lost(partition, key));
         lost.is_some_and(|lost| self.damage_record_at(lost.location, dice))
@@ -132,8 +136,8 @@ impl Node {
         self.damage_bytes(&segment_path(location.segment), first..first + dice.spread(1, 60) as usize, dice)
     }
 
-    /// One bit that was durable turns into its opposite, anywhere: in a record, a header, the identity, in bytes that nothing uses. None if that is a
-    /// place where nobody could tell it from a torn write; else whether a start notices it.
+    /// Flips one durable bit anywhere: in a record, a header, the identity file or unused space. Returns whether startup detects
+    /// it, or `None` if the flip was skipped, for example because it would look like a torn write.
     pub fn flip_bit(&mut self, dice: &mut Dice) -> Option<bool> {
         let files = self.disk.durable_files();
         let is_of_identity = dice.chance(0.2);
@@ -145,7 +149,7 @@ impl Node {
         }
         let (path, bytes) = files[(places % files.len() as u64) as usize];
         let used = bytes.iter().rposition(|byte| *byte != 0)?;
-        // Now and then behind all that has been written.
+        // Occasionally lands past the written data.
         let at = ((used + 64) as f64 * reach) as usize;
         let flip = |bytes: &mut Vec<u8>| bytes[at] ^= bit;
         let (before, after) = (self.disk.after_power_cut(|_| Fate::Lost), self.disk.after_power_cut(|_| Fate::Lost));
@@ -162,13 +166,13 @@ impl Node {
         Some(is_noticed)
     }
 
-    /// True if a start would read images.
+    /// Whether startup would load a checkpoint.
     pub fn has_checkpoint(&self) -> bool {
         self.disk.durable_files().iter().any(|(path, _)| path == "checkpoint/MANIFEST.1")
     }
 
-    /// The log loses its beginning, which nothing needs any more, and a bit of a partition's image flips: then the disk does not hold that partition any more. False if
-    /// something needs the beginning, or there is no image. Requires: it is down.
+    /// Makes one partition unrecoverable by deleting the checkpointed WAL prefix and flipping a bit in its checkpoint file. Returns
+    /// false if the whole WAL is still needed or there is no checkpoint file. The peer must be down.
     pub fn damage_image(&mut self, dice: &mut Dice) -> bool {
         let options = StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 10, log: OpenOptions::new(0, 1) };
         let opened = |disk: &SimDisk| {
@@ -188,7 +192,7 @@ impl Node {
             disk.lose(path);
             has_beginning = false;
         }
-        // One that was being written may have no byte yet.
+        // A file that was being written may still be empty.
         let images: Vec<_> = files.iter().filter(|(path, bytes)| path.ends_with(".img") && !bytes.is_empty()).collect();
         if has_beginning || images.is_empty() {
             return false;
@@ -214,7 +218,7 @@ impl Node {
         if !has_room || !trial.damage_if_synced(path, damage) {
             return false;
         }
-        // Refused, or in bytes that no start reads: a read finds them.
+        // The corruption must either fail startup or lie in bytes that startup skips, where a later read detects it.
         let is_told = found_by_a_start(&trial).is_none_or(|after| Some(after) == before);
         let is_done = is_told && self.disk.damage_if_synced(path, damage);
         if is_done {
@@ -223,14 +227,14 @@ impl Node {
         is_done
     }
 
-    /// What it has promised under its old actor is not asked of it any more.
+    /// Resets the durability oracle, which no longer expects data acknowledged under the old actor.
     pub(crate) fn forget(&mut self) {
         self.shadow = Shadow::default();
         self.start = Start(0);
     }
 }
 
-/// What a start comes to: the end of the log, who writes, and a digest of all that is held. None: it is refused.
+/// Runs recovery and returns the last LSN, actor, generation and content digest, or `None` if startup fails.
 fn found_by_a_start(disk: &SimDisk) -> Option<(Position, Actor, Start, u64)> {
     let options = StoreOptions { sync: SyncMode::Always, cache_bytes: 0, log: OpenOptions::new(0, 1) };
     let (store, _) = Store::open(disk, &options).ok()?;

@@ -1,5 +1,4 @@
-//! The ledger: one line of JSON for each long run, so that what was tried, and when, can be looked up. The same line, of one stage of a night alone, is
-//! what a stage tells at its end.
+//! The ledger: one JSON line per long run, recording what was tested and when. Stages of `night` report in the same format.
 
 use crate::batch::Summary;
 use serde::{Deserialize, Serialize};
@@ -9,62 +8,62 @@ use std::io::Write;
 use std::ops::Range;
 use std::process::Command;
 
-/// Where it stands, from the folder of the project.
+/// Path of the ledger, relative to the repository root.
 pub const LEDGER: &str = "sim/LEDGER.jsonl";
 
-/// What was tried, and what came of it. What a run has not tried is 0, and left out of its line.
+/// The coverage and result of a run. Zero coverage counts are omitted from the JSON.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Line {
-    /// The commit, with a mark if files had been changed since.
+    /// The commit, marked if the working tree was dirty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
-    /// The day of the commit.
+    /// The commit date.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub date: String,
-    /// What ran.
+    /// The command that ran.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub command: String,
-    /// The seeds `A..B`, without B.
+    /// Seed range `A..B`, excluding B.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub seeds: String,
-    /// Seeds of which too few requests were answered to count.
+    /// Seeds discarded because too few requests were answered.
     #[serde(skip_serializing_if = "is_zero")]
     pub discarded: u64,
-    /// Requests of clients in simulation.
+    /// Client requests in simulation.
     #[serde(skip_serializing_if = "is_zero")]
     pub asked: u64,
     /// Writes acknowledged in simulation.
     #[serde(skip_serializing_if = "is_zero")]
     pub acked: u64,
-    /// Reads judged in simulation.
+    /// Reads checked in simulation.
     #[serde(skip_serializing_if = "is_zero")]
     pub reads: u64,
     /// Faults in simulation, by kind.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub faults: BTreeMap<String, u64>,
-    /// Seeds that were run again since they once failed.
+    /// Regression seeds run.
     #[serde(skip_serializing_if = "is_zero")]
     pub regressions: u64,
     /// Seeds that were run twice, in two processes.
     #[serde(skip_serializing_if = "is_zero")]
     pub repeated: u64,
-    /// Planted bugs found, of those that were tried.
+    /// Mutants detected.
     #[serde(skip_serializing_if = "is_zero")]
     pub planted_found: u64,
-    /// Planted bugs tried.
+    /// Mutants run.
     #[serde(skip_serializing_if = "is_zero")]
     pub planted_tried: u64,
-    /// Inputs that were read by decoders.
+    /// Fuzz inputs decoded.
     #[serde(skip_serializing_if = "is_zero")]
     pub fuzz_runs: u64,
-    /// States of disks from which a log was opened.
+    /// Disk states from which WAL recovery was tested.
     #[serde(skip_serializing_if = "is_zero")]
     pub crash_states: u64,
     /// With real processes: writes acknowledged.
     #[serde(skip_serializing_if = "is_zero")]
     pub real_acked: u64,
-    /// With real processes: reads judged.
+    /// With real processes: reads checked.
     #[serde(skip_serializing_if = "is_zero")]
     pub real_reads: u64,
     /// With real processes: faults by kind.
@@ -76,12 +75,12 @@ pub struct Line {
     /// With real processes: power cuts.
     #[serde(skip_serializing_if = "is_zero")]
     pub power_cuts: u64,
-    /// How many promises were broken, or whatever else was not as it should be.
+    /// Number of oracle violations and other failures.
     pub violations: u64,
-    /// In words, at most some of them.
+    /// Descriptions of the first few violations.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub violated: Vec<String>,
-    /// How long it took.
+    /// Duration of the run.
     pub seconds: u64,
 }
 
@@ -89,11 +88,11 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// So many violations are told in words.
+/// Maximum number of violation descriptions kept.
 const VIOLATED_MAX: usize = 10;
 
 impl Line {
-    /// The line of a run of seeds; `done` are those that were run.
+    /// Summarizes a batch; `done` is the range of seeds that ran.
     pub fn of_seeds(done: &Range<u64>, summary: &Summary, seconds: u64) -> Line {
         let told = summary.failures.iter().map(|(seed, violations)| format!("seed {seed}: {}", violations[0]));
         let mut line = Line {
@@ -106,7 +105,7 @@ impl Line {
             seconds,
             ..Line::default()
         };
-        // Each failing seed counts; that there are some, which is the first objection then, does not count beside them.
+        // Failing seeds are counted individually, so skip the first objection, which only summarizes them.
         line.object(told.chain(summary.objections().into_iter().skip(usize::from(!summary.failures.is_empty()))));
         line
     }
@@ -121,7 +120,7 @@ impl Line {
         }
     }
 
-    /// Adds what another one has tried. Commit, day, command and time stay those of this one.
+    /// Adds the counts of `other`, leaving the commit, date, command and duration unchanged.
     pub fn add(&mut self, other: Line) {
         if self.seeds.is_empty() {
             self.seeds = other.seeds;
@@ -148,7 +147,7 @@ impl Line {
         self.violations += untold;
     }
 
-    /// Names the commit that is checked out, and what ran.
+    /// Fills in the current commit, its date and the command.
     pub fn signed(mut self, command: &str) -> Line {
         let (commit, date) = commit().unwrap_or_else(|| ("unknown".to_string(), String::new()));
         (self.commit, self.date, self.command) = (commit, date, command.to_string());
@@ -161,7 +160,7 @@ impl Line {
     }
 }
 
-/// The commit that is checked out, with a mark if files have been changed since; and its day.
+/// The current commit, marked if the working tree is dirty, and its date.
 fn commit() -> Option<(String, String)> {
     let ask = |arguments: &[&str]| {
         let output = Command::new("git").args(arguments).output().ok()?;
@@ -172,20 +171,20 @@ fn commit() -> Option<(String, String)> {
     Some((if changed { format!("{commit}, changed") } else { commit }, date))
 }
 
-/// Appends a line to the ledger, in one write: two that append at once do not mix.
+/// Appends a line to the ledger in a single write, so that concurrent appends do not interleave.
 ///
 /// # Errors
-/// The file is not there, or cannot be written: the command is not run in the project's folder.
+/// The file is missing or not writable, typically because the working directory is not the repository root.
 pub fn append(line: &Line) -> std::io::Result<()> {
     OpenOptions::new().append(true).open(LEDGER)?.write_all(format!("{}\n", line.json()).as_bytes())
 }
 
-/// Seeds that no line of the ledger names begin here; those that are run every day come before.
+/// The first seed above both the ledger's ranges and the range reserved for routine runs.
 pub fn first_fresh_seed() -> u64 {
     fresh_behind(&std::fs::read_to_string(LEDGER).unwrap_or_default())
 }
 
-/// Below this are the seeds that are run every day.
+/// Seeds below this are reserved for routine runs.
 const FRESH: u64 = 100_000;
 
 fn fresh_behind(ledger: &str) -> u64 {
@@ -199,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_what_was_tried_and_leaves_out_the_rest() {
+    fn json_omits_zero_counts_and_round_trips() {
         let line = Line { seeds: "1..2".into(), acked: 3, ..Line::default() };
         assert_eq!(line.json(), r#"{"seeds":"1..2","acked":3,"violations":0,"seconds":0}"#);
         assert_eq!(serde_json::from_str::<Line>(&line.json()).expect("it is a line"), line);
@@ -216,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn fresh_seeds_lie_behind_all_that_were_run() {
+    fn fresh_seeds_start_after_all_recorded_ranges() {
         assert_eq!(fresh_behind(""), FRESH);
         let ledger = "{\"seeds\":\"500000..600000\"}\nno line\n{\"seeds\":\"0..10\"}\n{\"fuzz_runs\":4}\n";
         assert_eq!(fresh_behind(ledger), 600_000);

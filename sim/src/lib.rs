@@ -1,4 +1,4 @@
-//! The deterministic simulator of henge, and its oracles; and a harness that tries real processes, judged by the same oracles.
+//! henge's deterministic simulator, its oracles, and a harness that checks real processes with the same oracles.
 
 mod array_edits;
 pub mod batch;

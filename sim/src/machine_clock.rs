@@ -1,22 +1,22 @@
-//! The clocks of one machine: one that never goes back, for timers, and one for people, which may do anything.
+//! A machine's clocks: a monotonic clock for timers, and a wall clock that may jump or freeze.
 
 use henge::peer::Now;
 
-/// The wall clock at the beginning of time (milliseconds since 1970).
+/// Wall-clock time at the start of a simulation (Unix milliseconds).
 pub const EPOCH_MS: u64 = 1_800_000_000_000;
-/// A clock that runs as it should, in thousandths.
+/// The rate of an accurate clock, in thousandths.
 pub const TRUE_RATE: u64 = 1_000;
 
 /// A machine's clocks, as a function of the true time.
 #[derive(Clone, Debug)]
 pub struct MachineClock {
-    /// The true time of the last change (microseconds), and what the clocks said then (microseconds).
+    /// True time of the last adjustment. The next two fields are the clock readings at that time (all in microseconds).
     since: u64,
     monotonic: u64,
     wall: u64,
-    /// How fast both run, in thousandths of what is right.
+    /// Rate of both clocks, in thousandths of true time.
     rate: u64,
-    /// The wall clock stands still.
+    /// Applies to the wall clock only.
     is_frozen: bool,
 }
 
@@ -27,30 +27,30 @@ impl Default for MachineClock {
 }
 
 impl MachineClock {
-    /// What the clocks say at this true time (microseconds).
+    /// The clock readings at true time `time` (microseconds).
     pub fn now(&self, time: u64) -> Now {
         Now { monotonic_ms: self.monotonic_at(time) / 1_000, wall_ms: self.wall_at(time) / 1_000 }
     }
 
-    /// The first true time (microseconds) at which the monotonic clock says this.
+    /// The earliest true time (microseconds) at which the monotonic clock reads `monotonic_ms`.
     pub fn when(&self, monotonic_ms: u64) -> u64 {
         let ahead = (monotonic_ms * 1_000).saturating_sub(self.monotonic);
         self.since + (ahead * TRUE_RATE).div_ceil(self.rate)
     }
 
-    /// From now on both run at this rate, in thousandths.
+    /// Sets the rate of both clocks, in thousandths.
     pub fn set_rate(&mut self, time: u64, rate: u64) {
         self.settle(time);
         self.rate = rate;
     }
 
-    /// From now on the wall clock stands still, or runs.
+    /// Freezes or resumes the wall clock.
     pub fn freeze(&mut self, time: u64, is_frozen: bool) {
         self.settle(time);
         self.is_frozen = is_frozen;
     }
 
-    /// From now on the wall clock is off by so many milliseconds.
+    /// Sets the wall clock to true time plus `by_ms` milliseconds.
     pub fn set_wall_off(&mut self, time: u64, by_ms: i64) {
         self.settle(time);
         self.wall = (EPOCH_MS + time / 1_000).saturating_add_signed(by_ms) * 1_000;
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clocks_run_slow_fast_and_not_at_all_and_never_wake_too_early() {
+    fn clocks_drift_and_freeze_but_timers_never_fire_early() {
         let mut clock = MachineClock::default();
         let at = |clock: &MachineClock, time| (clock.now(time).monotonic_ms, clock.now(time).wall_ms - EPOCH_MS);
         assert_eq!(at(&clock, 2_000_000), (2_000, 2_000));

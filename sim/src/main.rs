@@ -1,4 +1,4 @@
-//! `cargo sim …`: the deterministic simulator of henge, its oracles, and the harness that tries real processes.
+//! `cargo sim`: the command line of the deterministic simulator and the real-process harness.
 
 mod commands;
 mod fuzzing;
@@ -27,48 +27,49 @@ struct Arguments {
 enum Command {
     #[command(flatten)]
     Seeds(SeedCommand),
-    /// Every way to lose power, every failing call, every flipped bit of a small log.
+    /// Tests recovery of a small WAL after every possible power cut, I/O error and bit flip.
     Crash(CrashArguments),
-    /// What the gossip costs, how soon it finds the dead, and how often it is wrong: a table.
+    /// Measures gossip bandwidth, failure detection time and false positives.
     Gossip {
-        /// Numbers of peers.
+        /// Cluster sizes.
         #[arg(long, value_delimiter = ',', default_values_t = sim::gossip::Extent::full().sizes)]
         peers: Vec<usize>,
-        /// Deaths for each.
+        /// Peer failures per cluster size.
         #[arg(long, default_value_t = sim::gossip::Extent::full().deaths)]
         deaths: usize,
-        /// Peer-hours for each case of false deaths.
+        /// Peer-hours simulated for each false-positive measurement.
         #[arg(long, default_value_t = sim::gossip::Extent::full().peer_hours)]
         peer_hours: f64,
         /// The seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Everything that reads bytes from outside, under inputs that are changed again and again: a table.
+    /// Fuzzes every decoder of external input.
     Fuzz(fuzzing::FuzzArguments),
-    /// Real processes in trouble, judged by the same oracles.
+    /// Injects faults into real processes and checks them with the simulator's oracles.
     Chaos(rehearsal::ChaosArguments),
     /// Real peers under a session-store workload; fails on client errors or resources that keep growing.
     Soak(rehearsal::SoakArguments),
-    /// All of it, for some minutes: fresh seeds, planted bugs, crash states, repeated seeds, decoders, real processes. One line of the ledger.
+    /// Runs fresh seeds, mutants, crash states, determinism checks, fuzzing and real processes, and records the result in the
+    /// ledger.
     Night(night::NightArguments),
-    /// What must hold of every commit: a few minutes of it, the same ones every time.
+    /// Runs the fixed checks that every commit must pass. Takes a few minutes.
     Gate,
 }
 
-/// What `crash` is told.
+/// Arguments of `crash`.
 #[derive(Args)]
 struct CrashArguments {
-    /// So many histories, each with records of other sizes.
+    /// Number of histories, each with different record sizes.
     #[arg(long, default_value_t = Extent::full().histories)]
     histories: u64,
-    /// One of so many bits, bytes and subsets alone.
+    /// Samples one in this many bits, bytes and subsets.
     #[arg(long, default_value_t = 1)]
     every: usize,
-    /// Instead: as many histories, bits and bytes as there is time for.
+    /// Chooses --histories and --every to fit this time budget.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Ends with a line of JSON.
+    /// Prints a JSON summary as the last line.
     #[arg(long)]
     json: bool,
 }
@@ -89,7 +90,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// How long some slices take (seconds, on two cores): histories, and one of how many bits and bytes.
+/// Run time in seconds on two cores, and the corresponding `(histories, every)`.
 const CRASH_SLICES: [(u64, (u64, usize)); 5] = [(460, (4, 1)), (115, (1, 1)), (40, (1, 4)), (16, (1, 16)), (0, (1, 64))];
 
 fn crash(arguments: &CrashArguments) -> ExitCode {

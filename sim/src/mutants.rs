@@ -1,9 +1,8 @@
-//! `cargo sim mutants`: the store with one bug each, planted by breaking one rule (`henge::broken`). Ordinary random seeds must find every one
-//! of them, or a directed run, marked as such.
+//! `cargo sim mutants`: mutation testing. Each mutant in `henge::broken` breaks one rule of the store and must be detected by a
+//! random seed or a directed run; the report states which.
 //!
-//! Bugs can be planted only in a build with `--cfg henge_broken`. Any other build of this program has cargo make that one (`sim::building`),
-//! and hands the command on to it. There each mutant has a process of its own: where one runs into an assertion, that
-//! is a find too.
+//! Mutants exist only in builds with `--cfg henge_broken`. Any other build compiles that one (`sim::building`) and forwards the
+//! command to it. Each mutant runs in its own process, so that a failed assertion also counts as detection.
 
 use std::process::ExitCode;
 
@@ -12,20 +11,20 @@ pub use handed_on::{mutants, planted, replay_directed};
 #[cfg(henge_broken)]
 pub use here::{mutants, planted, replay_directed};
 
-/// What `mutants` is told.
+/// Options of `mutants`.
 #[cfg_attr(not(henge_broken), expect(dead_code, reason = "the other build reads it, from the same command line"))]
 pub struct Extent {
-    /// At most so many seeds for each.
+    /// Maximum seeds per mutant.
     pub seeds: u64,
-    /// Only these, if there are some.
+    /// The mutants to run; all if empty.
     pub only: Vec<String>,
-    /// Those alone that are found within a few seeds.
+    /// Run only the mutants that are detected within a few seeds.
     pub is_quick: bool,
-    /// No bug is begun after this.
+    /// Time limit for starting mutants.
     pub seconds: Option<u64>,
-    /// Which one is the first.
+    /// Index of the first mutant.
     pub first: usize,
-    /// Ends with a line of JSON.
+    /// Print a JSON summary as the last line.
     pub json: bool,
 }
 
@@ -42,12 +41,12 @@ mod handed_on {
         hand_on()
     }
 
-    /// Does something in a world in which this mutant's rule is broken, or in which all are kept.
+    /// Runs `work`, or forwards the command to the mutant build if a mutant is given.
     pub fn planted(mutant: Option<&str>, work: impl FnOnce() -> ExitCode) -> ExitCode {
         if mutant.is_some() { hand_on() } else { work() }
     }
 
-    /// The same command, in the build that can break rules.
+    /// Reruns the command line in the mutant build.
     fn hand_on() -> ExitCode {
         let run = |built: Built| {
             let mut cargo = built.cargo_with_bugs("run");
@@ -77,16 +76,16 @@ mod here {
     use std::process::Command;
     use std::time::Instant;
 
-    /// This many seeds must be clean while no bug is planted.
+    /// Seeds that must pass with no mutant enabled.
     const CLEAN_SEEDS: u64 = 200;
-    /// Directed runs are run from this many seeds.
+    /// Seeds per directed run.
     const DIRECTED_SEEDS: u64 = 3;
-    /// The code with which a process ends whose main thread has panicked.
+    /// Exit code after a panic on the main thread.
     const PANICKED: i32 = 101;
-    /// An oracle's words are cut behind so many letters.
+    /// Violation messages are truncated to this many characters.
     const WORDS_MAX: usize = 110;
 
-    /// Those that the first ten seeds have found: for a gate that has no time for the others.
+    /// The gate's subset, chosen because the first ten seeds detected them.
     const QUICK: [&str; 40] = [
         "ack_early",
         "add_context",
@@ -129,7 +128,7 @@ mod here {
         "walk_skips",
         "zones_ignored",
     ];
-    /// These must be found within so many seeds.
+    /// Seed limit for the mutants in `QUICK`.
     const QUICK_SEEDS: u64 = 200;
 
     pub fn mutants(extent: &Extent) -> ExitCode {
@@ -139,7 +138,7 @@ mod here {
         }
     }
 
-    /// Does something in a world in which this mutant's rule is broken.
+    /// Runs `work` with the given mutant enabled.
     pub fn planted(mutant: Option<&str>, work: impl FnOnce() -> ExitCode) -> ExitCode {
         let Some(name) = mutant else { return work() };
         let Ok(rule) = named(name) else { return unknown(name) };
@@ -177,7 +176,7 @@ mod here {
         ExitCode::from(2)
     }
 
-    /// Each in a process of its own.
+    /// Runs each mutant in its own process.
     fn several(extent: &Extent) -> ExitCode {
         let Ok(program) = std::env::current_exe() else {
             eprintln!("this program cannot be found");
@@ -207,7 +206,7 @@ mod here {
             let told = String::from_utf8_lossy(&output.stderr);
             let is_right = match output.status.code() {
                 Some(0) => true,
-                // It ran into an assertion: a release build ends without a code then.
+                // An assertion failed. A release build aborts and has no exit code.
                 None | Some(PANICKED) if name != "none" => {
                     println!("{}", row_of_a_panic(name, &told));
                     true
@@ -274,7 +273,7 @@ mod here {
         if is_found { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
-    /// The first seed that finds the rule broken, and what is said. One that fails while every rule is kept has found something else.
+    /// The first seed that detects the mutant, and its violation. Skips seeds that also fail without the mutant.
     fn first_found(rule: Rule, seeds: u64) -> Option<(u64, String)> {
         let mut first = 0;
         loop {
@@ -291,7 +290,7 @@ mod here {
         }
     }
 
-    /// While no rule is broken, seeds and directed runs are clean.
+    /// The control: seeds and directed runs must pass with no mutant enabled.
     fn keeping_all(seeds: u64) -> ExitCode {
         let begin = Instant::now();
         let summary = run_seeds(0..seeds, commands::cores(), Plant::None, false, true);

@@ -1,23 +1,23 @@
-//! Links between peers: one for each pair, up or down, with what is lost on them.
+//! Link state and network partitions, with one link per pair of peers.
 //!
-//! A link is bound to one start of either side. It is told to both sides when it comes up, and to each when that side notices that
-//! it is gone; in between, messages go nowhere. Messages of an earlier link are never delivered on a later one, but for duplicates
-//! that the network invents: those may come at any time.
+//! A link is bound to one generation of each peer. Both are notified when it comes up, but each notices a break separately;
+//! messages sent until then are lost. Messages never carry over to a later connection, except for injected late duplicates, which
+//! may arrive at any time.
 
 use crate::dice::Dice;
 
 /// The link of a pair of peers.
 #[derive(Clone, Default, Debug)]
 pub struct Link {
-    /// Counts the times that it came up.
+    /// Incremented on each connection.
     pub session: u64,
-    /// Which side believes that it is up: the one with the lower index first.
+    /// Whether each side considers the link up, lower index first.
     pub believes: [bool; 2],
-    /// True if both sides are on it; false from the moment it breaks.
+    /// Whether the link is actually up.
     pub is_up: bool,
-    /// Which direction delivers nothing: from the lower index, from the higher one.
+    /// Whether each direction drops messages: from the lower index, then from the higher.
     pub cut: [bool; 2],
-    /// True while somebody is about to dial.
+    /// Whether a dial is scheduled.
     pub is_dialing: bool,
 }
 
@@ -29,7 +29,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// No link is up.
+    /// A network with all links down.
     pub fn new(peers: usize) -> Network {
         Network { peers, links: vec![Link::default(); peers * peers] }
     }
@@ -44,27 +44,27 @@ impl Network {
         &mut self.links[a.min(b) * self.peers + a.max(b)]
     }
 
-    /// True if `side` believes that its link to `other` is up.
+    /// Whether `side` considers its link to `other` up.
     pub fn believes(&self, side: usize, other: usize) -> bool {
         self.link(side, other).believes[usize::from(side > other)]
     }
 
-    /// Sets what `side` believes.
+    /// Sets whether `side` considers its link to `other` up.
     pub fn set_belief(&mut self, side: usize, other: usize, up: bool) {
         self.link_mut(side, other).believes[usize::from(side > other)] = up;
     }
 
-    /// True if nothing comes from `from` to `to` at present.
+    /// Whether messages from `from` to `to` are being dropped.
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
         self.link(from, to).cut[usize::from(from > to)]
     }
 
-    /// Cuts or mends one direction.
+    /// Cuts or restores one direction.
     pub fn set_cut(&mut self, from: usize, to: usize, cut: bool) {
         self.link_mut(from, to).cut[usize::from(from > to)] = cut;
     }
 
-    /// Mends everything.
+    /// Heals all cuts.
     pub fn mend(&mut self) {
         self.links.iter_mut().for_each(|link| link.cut = [false; 2]);
     }
@@ -74,10 +74,10 @@ impl Network {
         (0..self.peers).flat_map(|a| (a + 1..self.peers).map(move |b| (a, b))).collect()
     }
 
-    /// Which directions a cut takes.
+    /// Picks the `(from, to)` directions to cut. `one_way` is the probability of an asymmetric cut.
     pub fn draw_cut(&self, shape: CutShape, one_way: f64, dice: &mut Dice) -> Vec<(usize, usize)> {
         let victim = dice.below(self.peers as u64) as usize;
-        // Two halves of a random order; with an odd number of peers one of them has one more.
+        // Split a random permutation in two. With an odd count the second half is larger.
         let mut order: Vec<usize> = (0..self.peers).collect();
         dice.shuffle(&mut order);
         let half = self.peers / 2;
@@ -109,7 +109,7 @@ impl Network {
     }
 }
 
-/// What a cut looks like.
+/// The shape of a network partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CutShape {
     /// One link.
@@ -120,12 +120,12 @@ pub enum CutShape {
     Halves,
     /// All links between two halves but those of one peer, which reaches both.
     Bridge,
-    /// Any links.
+    /// A random subset of links.
     Partial,
 }
 
 impl CutShape {
-    /// All of them.
+    /// All shapes.
     pub const ALL: [CutShape; 5] = [CutShape::Link, CutShape::Peer, CutShape::Halves, CutShape::Bridge, CutShape::Partial];
 }
 

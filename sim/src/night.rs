@@ -1,4 +1,4 @@
-//! The commands that run everything: `night`, for as long as it is given, and `gate`, the same few minutes for every commit.
+//! Multi-stage commands: `night` fills a time budget, and `gate` runs a fixed few minutes of checks for every commit.
 
 use crate::commands::{end, keep};
 use crate::stages::{Stage, run_all};
@@ -6,27 +6,27 @@ use clap::{Args, ValueEnum};
 use sim::ledger::first_fresh_seed;
 use std::process::ExitCode;
 
-/// The stages of a night.
+/// The stages of `night`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Part {
-    /// Seeds that once found something.
+    /// Regression seeds.
     Regressions,
     /// Seeds that were never run.
     Seeds,
-    /// Bugs planted in the store.
+    /// Mutants of the store.
     Mutants,
-    /// Every way to lose power, every failing call, every flipped bit of a small log.
+    /// Every power cut, I/O error and bit flip in a small WAL.
     Crash,
-    /// Seeds, twice, in two processes.
+    /// Determinism check: each seed in two processes.
     Repeat,
-    /// Inputs for every decoder.
+    /// Decoder fuzzing.
     Fuzz,
     /// Real processes.
     Chaos,
 }
 
 impl Part {
-    /// Its share of the minutes, in hundredths, if all parts are run; those that once failed take what they take, which is little.
+    /// Percentage of the time budget when all stages run. Regressions are quick and always run in full.
     fn share(self) -> u64 {
         match self {
             Part::Regressions => 0,
@@ -40,33 +40,33 @@ impl Part {
     }
 }
 
-/// What `night` is told.
+/// Arguments of `night`.
 #[derive(Args)]
 #[command(
     after_help = "Of the minutes, 35 % are for fresh seeds, 20 % for planted bugs (after they have been built), 25 % for real processes, 10 % for \
                         decoders, 5 % for crash states and 5 % for repeating seeds; where only some stages are chosen, they share in the same proportions."
 )]
 pub struct NightArguments {
-    /// For so long.
+    /// Time budget.
     #[arg(long, default_value_t = 60)]
     minutes: u64,
-    /// The first fresh seed [default: behind all seeds of sim/LEDGER.jsonl]
+    /// The first fresh seed [default: after all seeds in sim/LEDGER.jsonl]
     #[arg(long)]
     from: Option<u64>,
     /// Only these stages.
     #[arg(long, value_delimiter = ',', value_enum)]
     stages: Vec<Part>,
-    /// Appends nothing to the ledger.
+    /// Does not append to the ledger.
     #[arg(long)]
     no_ledger: bool,
 }
 
-/// Seeds in a second, on one core, at least: for how many are repeated.
+/// A lower bound on seeds per second on one core, used to size the `repeat` stage.
 const REPEATED_IN_A_SECOND: u64 = 8;
-/// No night has time for more seeds.
+/// More seeds than any run has time for.
 const SEEDS_MAX: u64 = 100_000_000;
 
-/// Everything, for some minutes; a line of the ledger.
+/// Runs the selected stages and appends the result to the ledger.
 pub fn night(arguments: &NightArguments) -> ExitCode {
     let first = arguments.from.unwrap_or_else(first_fresh_seed);
     let parts = if arguments.stages.is_empty() { Part::value_variants() } else { &arguments.stages };
@@ -79,14 +79,14 @@ pub fn night(arguments: &NightArguments) -> ExitCode {
     end(&line, &[], false)
 }
 
-/// A stage of a night that takes about so many seconds.
+/// Builds a stage that takes about `seconds`.
 fn of_night(part: Part, first: u64, seconds: u64) -> Stage {
     let bound = seconds.to_string();
     let range = |length: u64| format!("{first}..{}", first + length);
     let (name, arguments): (_, &[&str]) = match part {
         Part::Regressions => ("regressions", &["regressions"]),
         Part::Seeds => ("seeds", &["run", "--seeds", &range(SEEDS_MAX), "--seconds", &bound]),
-        // Each night begins with another one, so that short ones come to all of them.
+        // Rotate the first mutant, so that short runs eventually cover all of them.
         Part::Mutants => ("mutants", &["mutants", "--seconds", &bound, "--first", &(first / 1_000).to_string()]),
         Part::Crash => ("crash", &["crash", "--seconds", &bound]),
         Part::Repeat => ("repeat", &["repeat", "--seeds", &range((seconds * REPEATED_IN_A_SECOND).clamp(20, 5_000))]),
@@ -96,7 +96,7 @@ fn of_night(part: Part, first: u64, seconds: u64) -> Stage {
     Stage { name, arguments: arguments.iter().map(ToString::to_string).collect() }
 }
 
-/// The stages of the gate. Nothing in them depends on the time or on the machine: what passes once passes always.
+/// The stages of the gate. None depends on timing or the machine, so the result is reproducible.
 const GATE: [(&str, &str); 5] = [
     ("regressions", "regressions"),
     ("seeds", "run --seeds 0..1000"),
@@ -105,7 +105,7 @@ const GATE: [(&str, &str); 5] = [
     ("mutants", "mutants --quick"),
 ];
 
-/// What must hold of every commit, of what the simulator can say.
+/// Runs the simulator checks that every commit must pass.
 pub fn gate() -> ExitCode {
     let stage =
         |(name, command): &(&'static str, &str)| Stage { name, arguments: command.split(' ').map(str::to_string).collect() };
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shares_of_a_night_are_a_whole() {
+    fn stage_shares_sum_to_100() {
         assert_eq!(Part::value_variants().iter().map(|part| part.share()).sum::<u64>(), 100);
     }
 }

@@ -1,4 +1,4 @@
-//! One peer and what lies under it: its disk, its disk jobs, its clock. The driver's half of "a peer is a function".
+//! A simulated machine: one sans-I/O peer with its disk, disk jobs and clocks.
 
 use crate::dice::Dice;
 use crate::disk::{Fate, Faults, NO_ROOM, SimDisk};
@@ -20,73 +20,73 @@ use std::collections::BTreeMap;
 /// How a peer goes down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Down {
-    /// The process ends; what it has written stays.
+    /// The process is killed; unsynced writes survive.
     Kill,
-    /// The machine loses power; of what is unsynced any part may be lost.
+    /// The machine loses power; any subset of unsynced writes may be lost.
     PowerCut,
-    /// It was asked to stop and has finished its log.
+    /// A graceful stop after flushing the WAL.
     Clean,
 }
 
-/// What became of a start.
+/// The outcome of a startup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Started {
-    /// It is up.
+    /// The peer is running.
     Up,
-    /// The power failed in the middle of it.
+    /// Power failed during startup.
     Crashed,
-    /// A call to the disk failed, and the process has ended with what it says.
+    /// A disk call failed, and the process exited with the error.
     Failed,
-    /// The disk has no room for what a start has to write.
+    /// The disk is too full to start.
     NoRoom,
 }
 
-/// What has happened to a disk.
+/// The kind of damage injected into a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hurt {
-    /// Bytes that were durable have changed.
+    /// Durable bytes are corrupt.
     Damaged,
-    /// It is a copy from some time ago.
+    /// The disk was rolled back to a stale copy.
     Old,
-    /// The same, and others have refused it.
+    /// A stale copy that other peers have rejected.
     Refused,
 }
 
-/// An output that waits for the log.
+/// An output held until the WAL reaches an LSN.
 pub struct Held {
-    /// How far.
+    /// The LSN to wait for.
     pub after: Position,
-    /// What waits.
+    /// The held output.
     pub output: Output,
-    /// What it answers, if it answers a message.
+    /// The peer requests that it responds to, if any.
     pub asked: Vec<Asked>,
 }
 
 /// One peer, up or down.
 pub struct Node {
-    /// What people call it: A, B, C…
+    /// Display name: A, B, C…
     pub name: String,
     /// The peer; none while it is down.
     pub peer: Option<Peer>,
-    /// Its member id; known from its first start on.
+    /// Its member id, set at the first startup.
     pub member: MemberId,
     /// The actor under which it writes.
     pub actor: Actor,
-    /// The number of its present or last start.
+    /// Its current or most recent generation.
     pub start: Start,
-    /// Counts its starts in this run, so that events for an earlier one find nobody.
+    /// Number of startups in this run, used to discard events addressed to an earlier process.
     pub incarnation: u64,
-    /// What has arrived and waits for its next turn.
+    /// Inputs queued for the next batch.
     pub inbox: Vec<Input>,
-    /// Disk jobs under way.
+    /// Disk jobs in flight.
     pub jobs: BTreeMap<u64, DiskJob>,
     /// Outputs that wait for the log, in order.
     pub held: Vec<Held>,
-    /// For when a wake-up is on its way (microseconds).
+    /// Time of the scheduled wake-up (microseconds).
     pub wake_at: Option<u64>,
-    /// It stands still until then (microseconds).
+    /// End of the current process pause (microseconds).
     pub paused_until: u64,
-    /// It was asked to stop, and does nothing but finish its log.
+    /// Whether it is shutting down and only flushing its WAL.
     pub stopping: bool,
     /// It stops as soon as its forwarded requests are finished.
     pub(crate) is_draining: bool,
@@ -94,39 +94,39 @@ pub struct Node {
     pub(crate) restart_delay: Option<u64>,
     /// The clocks of its machine.
     pub clock: MachineClock,
-    /// What it has promised.
+    /// The durability oracle's record of the data that it has acknowledged.
     pub shadow: Shadow,
     /// Messages that it has not answered yet.
     pub asked: Questions,
-    /// It has acknowledged change 0: from then on it has it.
+    /// Whether it has acknowledged bootstrap (membership change 0), which must then be durable.
     pub has_formed: bool,
-    /// The disk as it was after the first start, for a planted bug.
+    /// The identity files after the first startup, for `Plant::OldIdentity`.
     first_identity: Vec<(String, Vec<u8>)>,
-    /// What has happened to its disk that it has not yet come up from.
+    /// Disk damage from which it has not yet recovered.
     pub hurt: Option<Hurt>,
-    /// It stays down when it goes down, until somebody says otherwise.
+    /// Suppresses automatic restarts while set.
     pub is_away: bool,
     /// It is started with `--quarantine`.
     pub(crate) quarantine: bool,
-    /// The disk of some time ago.
+    /// The snapshot for a disk rollback.
     pub(crate) old_disk: Option<SimDisk>,
-    /// The start in which that was made.
+    /// The generation in which `old_disk` was taken.
     pub(crate) old_start: Start,
-    /// What it has believed of the others in this start.
+    /// The membership oracle's state for this generation.
     pub(crate) beliefs: Beliefs,
-    /// When it last woke, by its own clock (milliseconds), and how often in that millisecond.
+    /// Time of the last wake-up on its own clock (milliseconds), and the number of wake-ups in that millisecond.
     pub(crate) woken: (u64, u32),
-    /// All files together have room for so many bytes, if the disk is full.
+    /// Disk capacity in bytes during a full-disk fault.
     pub(crate) capacity: Option<u64>,
-    /// A call of its disk has failed: the process is about to end.
+    /// A fatal I/O error was injected, so the process must exit.
     pub(crate) has_failed: bool,
-    /// The process has ended by itself; nothing reaches the peer any more.
+    /// The process has exited on its own and receives no more inputs.
     pub(crate) is_halted: bool,
-    /// The power fails so long after its next start (microseconds).
+    /// Delay from the next startup to a power cut (microseconds).
     pub(crate) cut_after_start: Option<u64>,
-    /// Bytes of its disk have turned into others at some time.
+    /// Whether this disk has ever been corrupted.
     pub(crate) has_scars: bool,
-    /// Its last start has read images.
+    /// Whether the last startup loaded a checkpoint.
     pub(crate) has_images: bool,
     zone: String,
     tuning: Tuning,
@@ -135,7 +135,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// True while the peer fetches records from the others that its disk has damaged.
+    /// Whether the peer is repairing corrupt records from other replicas.
     pub fn is_healing(&self) -> bool {
         self.peer.as_ref().is_some_and(|peer| peer.load().healings > 0)
     }
@@ -185,12 +185,12 @@ impl Node {
         }
     }
 
-    /// The time as this peer is told it.
+    /// This peer's clock readings at true time `time`.
     pub fn now(&self, time: u64) -> Now {
         self.clock.now(time)
     }
 
-    /// Where others would reach it.
+    /// Its advertised address.
     pub fn address(&self) -> String {
         format!("{}:7400", self.name)
     }
@@ -200,12 +200,12 @@ impl Node {
         &self.zone
     }
 
-    /// From now on the disk's syncs do nothing.
+    /// Turns the disk's syncs into no-ops.
     pub fn make_disk_lie(&self) {
         self.disk.set_faults(Faults { sync_lies: true, ..Faults::default() });
     }
 
-    /// How its log is opened at this time.
+    /// Options for opening the WAL at `time`.
     pub(crate) fn open_options(&self, time: u64, dice: &mut Dice) -> OpenOptions {
         OpenOptions {
             segment_bytes_min: self.tuning.segment_bytes_min,
@@ -215,7 +215,7 @@ impl Node {
         }
     }
 
-    /// Starts it, with what is to go wrong with its disk in the middle of the recovery.
+    /// Starts the peer, injecting `faults` during recovery. Fails if the store cannot be opened or a recovery check fails.
     pub fn start(&mut self, time: u64, sync: SyncMode, faults: Faults, dice: &mut Dice) -> Result<Started, String> {
         let now = self.now(time);
         let log = self.open_options(time, dice);
@@ -242,12 +242,12 @@ impl Node {
             return Ok(Started::NoRoom);
         }
         if opened.is_err() && self.hurt == Some(Hurt::Damaged) && !self.quarantine {
-            // A person has read what it says, and starts it with `--quarantine`.
+            // Act as an operator who reads the error and restarts with `--quarantine`.
             self.quarantine = true;
             return self.start(time, sync, Faults::default(), dice);
         }
         let (mut store, found) = opened.map_err(|error| error.to_string())?;
-        // Once segments are freed there is nothing else to fall back on.
+        // A crash must not invalidate the checkpoint: once segments are freed, there is nothing to fall back on.
         if found.is_checkpoint_hurt && !self.has_scars && !has_failed {
             return Err("its checkpoint is not believed, though nothing has hurt the disk".to_string());
         }
@@ -256,12 +256,12 @@ impl Node {
             comes_to_the_same(&store, &before, &options)?;
         }
         if found.lost_partitions > 0 {
-            // What it has promised of them the other owners have to bring back.
+            // The other owners have to restore the acknowledged data of those partitions.
             self.forget();
         }
         store.set_bounds(self.tuning.bounds);
         if self.hurt.is_some_and(|hurt| hurt != Hurt::Old) {
-            // Whatever it comes up with by that: what it promised before is not asked of it. But it is of one whose damage was healed.
+            // A quarantined peer may lose acknowledged data. A peer whose corruption was repaired may not.
             if self.quarantine || self.hurt != Some(Hurt::Damaged) {
                 self.forget();
             }
@@ -285,12 +285,13 @@ impl Node {
         Ok(Started::Up)
     }
 
-    /// From now on nothing goes wrong with the disk but that it is full, if it is.
+    /// Clears all disk faults except the capacity limit.
     pub(crate) fn settle_disk(&self) {
         self.disk.set_faults(Faults { capacity: self.capacity, ..Faults::default() });
     }
 
-    /// Puts the identity of the first start back, as if no later one had been synced. For a planted bug.
+    /// Implements `Plant::OldIdentity`. The first call saves the identity files; later calls restore them, as if no update had been
+    /// synced.
     pub fn forget_starts(&mut self) {
         let files = self.disk.durable_files().into_iter().filter(|(path, _)| path.starts_with("NODE"));
         if self.first_identity.is_empty() {
@@ -303,14 +304,14 @@ impl Node {
         self.start = Start(0);
     }
 
-    /// It goes down. Its memory is gone; what becomes of its disk depends.
+    /// Ends the process, discarding its memory and, in a power cut, some unsynced writes.
     pub fn go_down(&mut self, how: Down, dice: &mut Dice) {
         self.peer = None;
         self.inbox.clear();
         self.held.clear();
         self.asked.clear();
         for (_, job) in std::mem::take(&mut self.jobs) {
-            // What was under way may have come any way.
+            // A job in flight may have run fully, partly or not at all.
             match job {
                 DiskJob::Read(_) => {}
                 DiskJob::Write(write) if dice.chance(0.7) => {
@@ -329,7 +330,7 @@ impl Node {
         self.files = OpenFiles::default();
     }
 
-    /// Keeps any subset of what is unsynced. Whole files lost and kept are as likely as mixtures.
+    /// Keeps a random subset of the unsynced writes. All-or-nothing outcomes are as likely as mixed ones.
     pub(crate) fn lose_power(&mut self, dice: &mut Dice) {
         let kept = *dice.pick(&[0.0, 0.0, 0.2, 0.5, 0.8, 1.0]);
         self.disk = self.disk.after_power_cut(|_| match dice.unit() {
@@ -341,13 +342,13 @@ impl Node {
         self.settle_disk();
     }
 
-    /// Does a disk job.
+    /// Runs a disk job.
     pub fn execute(&mut self, job: DiskJob) -> DiskDone {
         execute(&self.disk, &mut self.files, job)
     }
 }
 
-/// Whatever a crash has left: whoever looks at the folder finds no damage.
+/// Verifies that `henge check` does not report the effects of a crash as corruption.
 fn looks_sound(disk: &SimDisk) -> Result<(), String> {
     match check(disk) {
         Err(CheckError::NoStore) => Ok(()),
@@ -361,7 +362,7 @@ fn looks_sound(disk: &SimDisk) -> Result<(), String> {
     }
 }
 
-/// A start that reads images comes to what one comes to that reads all of the log, if that can be read.
+/// Verifies that recovery from a checkpoint matches a full WAL replay, if one is still possible.
 fn comes_to_the_same(store: &Store, before: &SimDisk, options: &StoreOptions) -> Result<(), String> {
     before.set_faults(Faults::default());
     for name in before.list("checkpoint").unwrap_or_default() {
@@ -375,7 +376,7 @@ fn comes_to_the_same(store: &Store, before: &SimDisk, options: &StoreOptions) ->
     }
 }
 
-/// True if a start has ended as the disk is full; a log that is begun anew says so in words of its own.
+/// Whether a startup error means a full disk. A log rebuild has its own message for this.
 fn finds_no_room(error: &str) -> bool {
     error.contains(NO_ROOM) || error.contains("there is no room for the new log")
 }

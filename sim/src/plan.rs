@@ -1,8 +1,8 @@
-//! What a seed draws before it begins: the cluster, its faults and how hard they are, the clients.
+//! The parameters drawn from a seed before a run: cluster, fault rates and workload.
 //!
-//! Each kind of fault is off in about half of the seeds (swarm testing: Groce et al., ISSTA 2012): where all of them are always on, some
-//! of them hide others. The budget keeps to what is claimed: under `interval` a crash may lose what a single peer has acknowledged,
-//! so such seeds have faults of the network alone.
+//! Each kind of fault is disabled in about half of the seeds, since faults that are always enabled mask one another (swarm testing:
+//! Groce et al., ISSTA 2012). Faults stay within the documented guarantees: in sync mode `interval` a crash may lose a peer's
+//! acknowledged writes, so those seeds have no crashes.
 
 use crate::dice::Dice;
 use crate::disk_plan::DiskFaultPlan;
@@ -11,30 +11,30 @@ use crate::tally;
 use crate::tuning::Tuning;
 use henge::message::SyncMode;
 
-/// What is planted on purpose, to see that the oracles find it. Everything of it lives in the simulator: the peers are right.
+/// An environment bug, injected to test the oracles. Unlike a mutant, it lives in the simulator and leaves the peers unmodified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Plant {
     /// Nothing.
     #[default]
     None,
-    /// The driver lets promises go before the disk has synced.
+    /// The driver releases acknowledgements before the disk has synced.
     EarlyRelease,
-    /// The disk says that it has synced, and has not.
+    /// Syncs report success but do nothing.
     LyingSync,
-    /// A restart finds an old copy of the identity, as if its sync had been skipped: start numbers come twice.
+    /// A restart finds a stale identity file, as if its sync had been skipped, so generations are reused.
     OldIdentity,
-    /// The network takes the contexts out of the entries on their way.
+    /// The network strips causal contexts from replicated entries.
     LostContext,
-    /// The network answers replicate messages itself, now and then, and delivers nothing.
+    /// The network occasionally acknowledges a replication message without delivering it.
     FalseAck,
-    /// The network takes the expiries out of the answers to fetches.
+    /// The network strips expiry times from fetch responses.
     NoExpiry,
-    /// The network takes the contexts out of what expires: what that had replaced is there again when it is gone.
+    /// The network strips causal contexts from expiring entries, so superseded values reappear on expiry.
     ExpiryUncovers,
 }
 
 impl Plant {
-    /// All of them but none, with the names by which they are called.
+    /// All variants except `None`, with their command-line names.
     pub const ALL: [(&'static str, Plant); 7] = [
         ("early-release", Plant::EarlyRelease),
         ("lying-sync", Plant::LyingSync),
@@ -45,214 +45,214 @@ impl Plant {
         ("expiry-uncovers", Plant::ExpiryUncovers),
     ];
 
-    /// True if it shows only where values expire.
+    /// Whether the bug is observable only with TTLs.
     pub fn is_of_expiry(self) -> bool {
         matches!(self, Plant::NoExpiry | Plant::ExpiryUncovers)
     }
 }
 
-/// Everything that is drawn beforehand. Times are in microseconds, shares from 0 to 1; an interval is the mean time between two faults.
+/// The parameters of a run. Times are in microseconds and probabilities from 0 to 1. An interval is the mean time between faults.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The seed.
     pub seed: u64,
-    /// What is planted.
+    /// The injected environment bug.
     pub plant: Plant,
-    /// Peers.
+    /// Number of peers.
     pub peers: usize,
-    /// N.
+    /// Replication factor (N).
     pub replicas: u8,
-    /// Q.
+    /// Number of partitions (Q).
     pub partitions: u16,
-    /// Zones.
+    /// Number of zones.
     pub zones: u64,
     /// The sync mode of every peer.
     pub sync: SyncMode,
-    /// How long clients and faults work side by side.
+    /// Duration of the fault phase.
     pub chaos: u64,
-    /// After healing a quiet minute is waited for, in which clocks and contexts shrink.
+    /// Whether to idle for a minute after healing, so that partition clocks and causal contexts can shrink.
     pub waits_a_minute: bool,
     /// The network.
     pub network: NetworkPlan,
-    /// The disks.
+    /// Disk latency.
     pub disk: DiskPlan,
-    /// How they fail.
+    /// Disk faults.
     pub disk_faults: DiskFaultPlan,
-    /// Sizes and times of the peers.
+    /// Store and peer settings.
     pub tuning: Tuning,
-    /// The processes.
+    /// Process and clock faults.
     pub process: ProcessPlan,
-    /// Lost and hurt disks.
+    /// Disk loss and corruption.
     pub disasters: DisasterPlan,
     /// The clients.
     pub clients: ClientPlan,
-    /// Values that expire, if there are any.
+    /// The TTL workload, if enabled.
     pub expiry: Option<ExpiryPlan>,
-    /// Faults that wait for a rare moment.
+    /// Triggered faults.
     pub ambush: AmbushPlan,
-    /// Further clients count, and keep sets.
+    /// Whether extra clients exercise counters and sets.
     pub tallies: bool,
 }
 
-/// Faults that wait for a rare moment, and hit just there. Drawn apart from all else, and at run time too.
+/// Faults triggered by rare states. They use separate RNG streams, both here and at run time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AmbushPlan {
-    /// The share of acknowledged writes behind which the coordinator loses power, of those that its own disk does not hold yet.
+    /// Probability that a coordinator loses power after acknowledging a write that it has not yet synced.
     pub behind_acknowledgement: f64,
-    /// The share of writes of the log for which the disk stands still for a while, so that others acknowledge before it.
+    /// Probability that a WAL write stalls, so that other replicas acknowledge first.
     pub stalls: f64,
-    /// The share of hints whose way to the owed peer is cut, for seconds, when they are about to be handed over.
+    /// Probability that the link to a hint target is cut for seconds just before delivery.
     pub before_payment: f64,
-    /// When a disk is hurt in the middle of a comparison, that peer and the one that learns from it can reach nobody else for a while.
+    /// Whether a disaster during an anti-entropy exchange also isolates the two peers from all others for a while.
     pub isolates_learners: bool,
-    /// The share of disasters that are no lost disk, but an owner that drops its copy of one partition.
+    /// Probability that a disaster is an owner dropping one partition instead of a disk fault.
     pub dropped_copies: f64,
 }
 
-/// Disks that are lost. One at a time, and the next only when the cluster is whole again: so W disks of a partition are never lost together.
+/// Disk loss and corruption. Each disaster waits until the previous one is repaired, so a partition never loses W disks at once.
 #[derive(Clone, Debug)]
 pub struct DisasterPlan {
-    /// The mean time between two of them, if there are any.
+    /// Mean time between disasters; `None` disables them.
     pub interval: Option<u64>,
-    /// Which.
+    /// The enabled kinds.
     pub kinds: Vec<Disaster>,
 }
 
-/// What happens to a disk.
+/// A fault that destroys durable data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Disaster {
-    /// It is gone; an empty one takes its member's place.
+    /// The disk is replaced by an empty one.
     Wiped,
-    /// It is that of some time ago.
+    /// The disk is rolled back to a stale copy.
     Old,
-    /// Some bytes of its log are others, found at the next start.
+    /// WAL bytes are corrupted while the peer is down.
     Hole,
-    /// The same, while the peer is up.
+    /// WAL bytes are corrupted while the peer is running.
     BadRecord,
-    /// One bit is another, anywhere on the disk: nothing may notice it.
+    /// One bit flips anywhere on the disk, possibly unnoticed.
     Flip,
-    /// The copy of one partition is dropped, as by an owner that is none any more, and owned again at once.
+    /// An owner drops a partition, as if it had lost ownership, and immediately owns it again.
     DroppedCopy,
 }
 
 impl Disaster {
-    /// Those of disks.
+    /// The kinds drawn for `DisasterPlan::kinds`. The other two have their own probabilities.
     const ALL: [Disaster; 4] = [Disaster::Wiped, Disaster::Old, Disaster::Hole, Disaster::BadRecord];
 }
 
-/// The share of seeds in which disks are lost, of those in which they may.
+/// Fraction of eligible seeds that have disasters.
 const DISASTERS: f64 = 0.5;
 
-/// The network.
+/// Network latency and faults.
 #[derive(Clone, Debug)]
 pub struct NetworkPlan {
     /// The shortest delay.
     pub delay_min: u64,
-    /// The usual longest delay.
+    /// The longest delay, excluding the tail.
     pub delay_max: u64,
-    /// The share of messages that take up to a hundred times as long.
+    /// Probability that a message takes up to 100 times longer.
     pub tail: f64,
-    /// The share that is lost.
+    /// Probability that a message is lost.
     pub loss: f64,
-    /// The share that comes twice.
+    /// Probability that a message is duplicated.
     pub duplicates: f64,
-    /// The share that comes once more, seconds later, restarts or not.
+    /// Probability that a message is redelivered seconds later, even across restarts.
     pub late_duplicates: f64,
-    /// Links are cut.
+    /// Mean time between network partitions.
     pub cut_interval: Option<u64>,
-    /// What cuts look like.
+    /// The enabled shapes of network partitions.
     pub cut_shapes: Vec<CutShape>,
-    /// The share of cuts that come and go.
+    /// Probability that a cut flaps.
     pub flapping: f64,
-    /// The share of cuts that work in one direction alone.
+    /// Probability that a cut is asymmetric.
     pub one_way: f64,
 }
 
-/// The disks.
+/// Disk latency.
 #[derive(Clone, Debug)]
 pub struct DiskPlan {
-    /// The shortest job.
+    /// Minimum job latency.
     pub latency_min: u64,
-    /// The usual longest job.
+    /// Maximum job latency, excluding the tail.
     pub latency_max: u64,
-    /// The share of jobs that take up to a hundred times as long.
+    /// Probability that a job takes up to 100 times longer.
     pub tail: f64,
 }
 
-/// The processes and machines under them.
+/// Process and machine faults.
 #[derive(Clone, Debug)]
 pub struct ProcessPlan {
-    /// One peer stops.
+    /// Mean time between single-peer crashes.
     pub crash_interval: Option<u64>,
-    /// All of them lose power.
+    /// Mean time between cluster-wide power cuts.
     pub blackout_interval: Option<u64>,
-    /// The share of crashes that are only the end of the process: what was written is kept, synced or not.
+    /// Probability that a crash only kills the process, which preserves unsynced writes.
     pub kills: f64,
-    /// The share of clean stops.
+    /// Probability of a clean stop instead of a crash.
     pub clean_stops: f64,
     /// Mean time between jumps of a peer's counters to their limits (microseconds).
     pub uptime_interval: Option<u64>,
-    /// The share of promises and messages behind which the peer loses power at once.
+    /// Probability of a power cut just after sending a message or response.
     pub crash_at_send: f64,
-    /// The share of recoveries that are cut short by the next crash.
+    /// Probability that recovery is interrupted by another crash.
     pub crash_in_recovery: f64,
-    /// A peer stands still for a while.
+    /// Mean time between process pauses.
     pub pause_interval: Option<u64>,
-    /// One peer stands still for that long, minutes, while clients hardly ask for anything and nothing else goes wrong.
+    /// Duration of a single pause of up to minutes, during which clients are nearly idle and other faults are suspended.
     pub long_pause: Option<u64>,
-    /// Something happens to a peer's clocks.
+    /// Mean time between clock faults.
     pub clock_interval: Option<u64>,
-    /// What happens to clocks.
+    /// The enabled clock faults.
     pub clock_faults: Vec<ClockFault>,
-    /// Faults begin while the cluster is being formed.
+    /// Whether faults begin during bootstrap.
     pub while_forming: bool,
 }
 
 /// The clients.
 #[derive(Clone, Debug)]
 pub struct ClientPlan {
-    /// How many.
+    /// Number of clients.
     pub count: u64,
     /// How many keys they share.
     pub keys: u16,
     /// The mean time between two requests of one client.
     pub think: u64,
-    /// The share of writes without a context.
+    /// Fraction of writes without a causal context.
     pub blind: f64,
-    /// The share of puts and gets that come without a context, want none, and are told apart by no number: most requests of real clients do.
+    /// Fraction of puts and gets that neither send nor request a context and have no retry id, like most real requests.
     pub hasty: f64,
-    /// The share of requests that go to a peer that is no owner.
+    /// Fraction of requests sent to a random peer instead of an owner.
     pub stray: f64,
     /// Requests of each client after healing.
     pub healed_requests: u32,
 }
 
-/// Values that expire.
+/// The TTL workload.
 #[derive(Clone, Debug)]
 pub struct ExpiryPlan {
-    /// The share of puts and patches that set such values.
+    /// Fraction of puts and patches with a TTL.
     pub share: f64,
-    /// How long they live at least (milliseconds).
+    /// Minimum TTL (milliseconds).
     pub shortest_ms: u64,
-    /// How long they live at most (milliseconds).
+    /// Maximum TTL (milliseconds).
     pub longest_ms: u64,
-    /// In the end it is waited until all have been dropped.
+    /// Whether the run ends by waiting until expired values are purged.
     pub is_waited_for: bool,
-    /// In the middle of it one peer has no power for so long, while clients hardly ask for anything (microseconds).
+    /// Duration of one peer's mid-run outage, during which clients are nearly idle (microseconds).
     pub absence: Option<u64>,
 }
 
-/// The share of seeds in which values expire.
+/// Fraction of seeds with TTLs.
 const EXPIRIES: f64 = 0.3;
 
-/// What happens to a machine's clocks.
+/// A fault of a machine's clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClockFault {
-    /// The wall clock jumps, by a second or by ten years.
+    /// The wall clock jumps by one second to ten years.
     Jump,
-    /// Both clocks run too fast or too slow, up to twice.
+    /// Both clocks run fast or slow, by up to a factor of two.
     Rate,
-    /// The wall clock stands still.
+    /// The wall clock stops.
     Freeze,
 }
 
@@ -260,20 +260,20 @@ impl ClockFault {
     const ALL: [ClockFault; 3] = [ClockFault::Jump, ClockFault::Rate, ClockFault::Freeze];
 }
 
-/// The share of seeds with each kind of ambush.
+/// Fraction of seeds with each kind of triggered fault.
 const AMBUSHES: f64 = 0.3;
 
 const SECOND: u64 = 1_000_000;
-/// How long a disk stands still at most (microseconds).
+/// Maximum disk stall (microseconds).
 pub const STALL: u64 = SECOND;
-/// How long the way of a hint is cut at most (microseconds): long enough for others to come up, be linked, and close gaps.
+/// Maximum time that hint delivery is blocked (microseconds): long enough for peers to restart, reconnect and seal clock gaps.
 pub const PAYMENT_CUT: u64 = 12 * SECOND;
 
 /// The random stream that decides whether peers run near their counter limits.
 const UPTIME_STREAM: u64 = 40;
 
 impl Plan {
-    /// A plan in which nothing goes wrong by itself: for scenarios that say what does.
+    /// A plan without random faults, for scripted scenarios.
     pub fn calm(seed: u64, peers: usize) -> Plan {
         let plan = Plan::draw(seed, Plant::None);
         Plan {
@@ -316,11 +316,11 @@ impl Plan {
                 ..ProcessPlan::calm()
             };
         } else if plant != Plant::None {
-            // A planted bug shows where peers lose power.
+            // Injected durability bugs only show when peers lose power.
             process.crash_interval = Some(3 * SECOND);
         }
         let mut disasters = DisasterPlan::draw(dice);
-        // With W of 1 there is no disk to spare; and a copy of a folder can be told only where start numbers rise with the time.
+        // With W=1 there is no disk to spare. A stale data directory is detectable only if generations increase with time.
         if sync != SyncMode::Always || plant != Plant::None || replicas.min(peers as u8) < 2 {
             disasters.interval = None;
         } else if disasters.interval.is_some() && disasters.kinds.contains(&Disaster::Old) {
@@ -331,7 +331,7 @@ impl Plan {
             && let Some(absence) = expiry.absence
             && process.long_pause.is_none()
         {
-            // Who stands still, or is away, for so long has slept through all of it.
+            // A peer that is paused or down this long misses both the expiry and the purge.
             process.long_pause = Some(absence);
         }
         let disk_faults = DiskFaultPlan::draw(seed, plant, sync);
@@ -339,7 +339,7 @@ impl Plan {
         let uptime = &mut Dice::of(seed, UPTIME_STREAM);
         process.uptime_interval = (may_crash && uptime.chance(0.25)).then(|| uptime.spread(SECOND, 6 * SECOND));
         let ambush = if may_crash { AmbushPlan::draw(seed) } else { AmbushPlan::default() };
-        // With two owners a stand-in is soon the only one that holds a write.
+        // With two owners a fallback node is more often the only holder of a write.
         let replicas = if ambush.before_payment > 0.0 && seed.is_multiple_of(2) { 2 } else { replicas };
         Plan {
             seed,
@@ -362,7 +362,7 @@ impl Plan {
                 keys: dice.between(3, 8) as u16,
                 think: dice.spread(30_000, 200_000),
                 blind: *dice.pick(&[0.1, 0.3, 0.5, 0.8]),
-                // Drawn apart: a seed without them is what it was before there were any.
+                // A separate stream, so that this draw does not shift the others.
                 hasty: *Dice::of(seed, 7).pick(&[0.0, 0.0, 0.5, 0.9]),
                 stray: *dice.pick(&[0.0, 0.1, 0.3]),
                 healed_requests: 6,
@@ -375,7 +375,7 @@ impl Plan {
 }
 
 fn half<T>(dice: &mut Dice, on: impl FnOnce(&mut Dice) -> T) -> Option<T> {
-    // Drawn whether it is used or not, so that the other draws stay where they are.
+    // Always draw the value, so that later draws do not shift.
     let value = on(dice);
     dice.chance(0.5).then_some(value)
 }
@@ -403,7 +403,7 @@ impl NetworkPlan {
         }
     }
 
-    /// A network without faults, only with its delays.
+    /// The same delays without faults.
     pub fn calm(&self) -> NetworkPlan {
         NetworkPlan {
             tail: 0.0,
@@ -416,7 +416,7 @@ impl NetworkPlan {
         }
     }
 
-    /// How long one message is under way, if nothing is slow.
+    /// Draws a message delay, excluding the tail.
     pub fn usual_delay(&self, dice: &mut Dice) -> u64 {
         dice.between(self.delay_min, self.delay_max)
     }
@@ -427,7 +427,7 @@ impl DisasterPlan {
         let interval = dice.spread(200_000, 4 * SECOND);
         let mut kinds: Vec<Disaster> = Disaster::ALL.into_iter().filter(|_| dice.chance(0.5)).collect();
         if kinds.is_empty() || dice.chance(0.5) {
-            // The same again and again meets itself.
+            // Repeating a single kind tests how it interacts with itself.
             kinds = vec![*dice.pick(&Disaster::ALL)];
         }
         DisasterPlan { interval: dice.chance(DISASTERS).then_some(interval), kinds }
@@ -449,7 +449,7 @@ impl AmbushPlan {
 }
 
 impl ExpiryPlan {
-    /// Drawn apart from all else, so that a seed without expiries is what it was before there were any.
+    /// Uses a separate stream, so that seeds without TTLs are unaffected.
     fn draw(seed: u64, plant: Plant) -> Option<ExpiryPlan> {
         let dice = &mut Dice::of(seed, 4);
         let is_drawn = dice.chance(EXPIRIES);
@@ -475,7 +475,7 @@ impl DiskPlan {
         }
     }
 
-    /// How long one job takes, if nothing is slow.
+    /// Draws a job latency, excluding the tail.
     pub fn usual_latency(&self, dice: &mut Dice) -> u64 {
         dice.between(self.latency_min, self.latency_max)
     }
@@ -505,7 +505,7 @@ impl ProcessPlan {
         }
     }
 
-    /// Nothing happens to any process.
+    /// A plan without process faults.
     pub fn calm() -> ProcessPlan {
         ProcessPlan {
             crash_interval: None,

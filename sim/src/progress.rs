@@ -1,17 +1,17 @@
-//! How far a long command is: one line, written again and again, on a terminal only.
+//! A one-line progress bar, shown only on a terminal.
 
 use std::io::{IsTerminal, Write};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// The line is written anew after this long.
+/// Redraw interval.
 const EVERY: Duration = Duration::from_millis(500);
-/// Letters of the line.
+/// Line width in characters.
 const WIDTH: usize = 100;
-/// Letters of the bar in it.
+/// Bar width in characters.
 const BAR: usize = 24;
 
-/// A line on standard error.
+/// A progress bar on standard error.
 pub struct Progress {
     is_shown: bool,
     begin: Instant,
@@ -19,18 +19,18 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Shown if that is wanted, and standard error is a terminal.
+    /// The bar is shown if `is_wanted` is set and standard error is a terminal.
     pub fn new(is_wanted: bool) -> Progress {
         let now = Instant::now();
         Progress { is_shown: is_wanted && std::io::stderr().is_terminal(), begin: now, shown: Mutex::new(now) }
     }
 
-    /// How long it has been going on.
+    /// Time since creation.
     pub fn elapsed(&self) -> Duration {
         self.begin.elapsed()
     }
 
-    /// So much of it is done, from 0 to 1. `words` are asked for only when the line is written.
+    /// Reports progress from 0 to 1. `words` is called only on a redraw.
     pub fn show(&self, share: f64, words: impl FnOnce() -> String) {
         if !self.is_shown {
             return;
@@ -43,7 +43,7 @@ impl Progress {
         }
     }
 
-    /// A line that stays, wherever standard error goes: long before the end somebody may want to know.
+    /// Prints a permanent line, even without a terminal, so that failures are visible before a long run ends.
     pub fn tell(&self, words: &str) {
         let wiped = if self.is_shown { format!("\r{:WIDTH$}\r", "") } else { String::new() };
         eprintln!("{wiped}{words}");
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_never_is_wider_than_what_wipes_it_out() {
+    fn line_fits_the_erased_width() {
         for share in [0.0, 0.5, 1.0, 7.0] {
             assert!(line(share, &"x".repeat(500)).chars().count() <= WIDTH);
         }

@@ -1,4 +1,4 @@
-//! What a peer has been asked by messages, and has not answered yet: the oracles know by that what an answer promises.
+//! Tracks a peer's unanswered requests, so that the oracles can determine what each response guarantees.
 
 use bytes::Bytes;
 use henge::message::{Apply, Message, OperationId, Request};
@@ -7,22 +7,22 @@ use henge::vclock::{Entry, unpack};
 use std::collections::{BTreeMap, VecDeque};
 use std::slice;
 
-/// What has been asked of a peer by a message, and will be answered.
+/// A request from another peer.
 #[derive(Debug)]
 pub enum Asked {
-    /// To take in an entry.
+    /// Apply an entry.
     Apply(Bytes, Entry),
-    /// To keep an entry for members that are down.
+    /// Store an entry as a hint for these targets.
     Keep(Bytes, Entry, Vec<MemberId>),
-    /// To tell what it holds.
+    /// Return the local entry of a key.
     Fetch(Bytes),
-    /// To answer a read of a key, in the place of who was asked.
+    /// Coordinate a forwarded read.
     Get(Bytes),
 }
 
 impl Asked {
-    /// A member has what was kept for it until now: what is not owed to it any more is not promised to be kept for it, though the answer that
-    /// says so may still wait for the disk.
+    /// Removes `to` from the hint targets if its hint was delivered. That can happen while the acknowledgement of the hint is still
+    /// waiting for the disk.
     pub fn hand_over(&mut self, to: MemberId, is_owed: impl Fn(&Bytes) -> bool) {
         if let Asked::Keep(key, _, owed) = self
             && !is_owed(key)
@@ -32,25 +32,25 @@ impl Asked {
     }
 }
 
-/// The questions that one peer has not answered yet.
+/// One peer's unanswered requests.
 ///
-/// One operation can ask a member twice for different things: to keep an entry for one owner, and, as soon as another one turns out to be
-/// down, for both. A peer answers what concerns one key in the order in which it came, so each answer belongs to the question that has waited
-/// longest; it may wait for the disk for long after that.
+/// An operation can send a member two different requests: a hint for one owner, then for two when another turns out to be down. A
+/// peer handles a key's requests in order, so each response matches the oldest one. The response may then be held for the disk for
+/// much longer.
 #[derive(Default, Debug)]
 pub struct Questions(BTreeMap<(MemberId, OperationId), VecDeque<Asked>>);
 
 impl Questions {
-    /// A message has reached the peer.
+    /// Records the requests in an incoming message.
     pub fn ask(&mut self, from: MemberId, message: &Message) {
         let applies = message.applies().iter().filter_map(asked_of);
-        // All that nobody waits for has this number: two such questions cannot be told apart by their answers.
+        // Fire-and-forget requests all use id 0, so their responses cannot be matched.
         for (operation, asked) in applies.chain(asked_by(message)).filter(|(operation, _)| *operation != OperationId(0)) {
             self.0.entry((from, operation)).or_default().push_back(asked);
         }
     }
 
-    /// The peer answers, if this is an answer: to what.
+    /// Removes and returns the requests that an outgoing message responds to.
     pub fn answer(&mut self, to: MemberId, message: &Message) -> Vec<Asked> {
         let operations = match message {
             Message::Applied(applied) => &applied.operations[..],
@@ -70,13 +70,12 @@ impl Questions {
         asked
     }
 
-    /// It has lost its memory.
+    /// Discards all requests when the process ends.
     pub fn clear(&mut self) {
         self.0.clear();
     }
 }
 
-/// What it asks to take an entry in.
 fn asked_of(apply: &Apply) -> Option<(OperationId, Asked)> {
     let entry = unpack(&apply.entry).ok()?;
     let asked = match apply.owed.is_empty() {
@@ -86,7 +85,7 @@ fn asked_of(apply: &Apply) -> Option<(OperationId, Asked)> {
     Some((apply.operation, asked))
 }
 
-/// What any other message asks for, if its answer is a promise.
+/// The request in a message other than an apply, if the oracles check its response.
 fn asked_by(message: &Message) -> Option<(OperationId, Asked)> {
     match message {
         Message::Fetch(fetch) => Some((fetch.operation, Asked::Fetch(fetch.key.clone()))),
@@ -128,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_belongs_to_the_question_that_has_waited_longest() {
+    fn response_matches_the_oldest_request() {
         let mut questions = Questions::default();
         let coordinator = MemberId(9);
         for message in [keep(5, &[1]), keep(5, &[1, 2]), keep(6, &[3]), keep(0, &[4])] {
@@ -143,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_handed_over_before_the_answer_left_is_promised_to_nobody() {
+    fn hint_delivered_before_its_ack_is_not_tracked() {
         let mut asked = Asked::Keep(KEY, Entry::default(), members(&[1, 2]));
         asked.hand_over(MemberId(1), |_| true);
         assert!(matches!(&asked, Asked::Keep(_, _, owed) if owed.len() == 2), "it owes that member something all the same");

@@ -1,26 +1,25 @@
-//! Seeds that once found something: `sim/regressions.txt`, always run.
+//! The regression seeds in `sim/regressions.txt`.
 
 use crate::batch::replay_line;
 use crate::plan::Plant;
 use crate::run::Case;
 use crate::schedule::{Listed, Selection};
 
-/// The file.
 const LINES: &str = include_str!("../regressions.txt");
 
-/// One line of it.
+/// One entry of the file.
 #[derive(Clone, Debug)]
 pub struct Regression {
-    /// What is run.
+    /// The case to run.
     pub case: Case,
-    /// What it once found.
+    /// A description of the original failure.
     pub words: String,
 }
 
-/// All of them.
+/// Parses all entries.
 ///
 /// # Panics
-/// If a line is none: the file is part of the program.
+/// If a line is malformed. The file is compiled in, so that is a bug.
 pub fn all() -> Vec<Regression> {
     let lines = LINES.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#'));
     lines.map(|line| read(line).unwrap_or_else(|error| panic!("regressions.txt: {error}: {line}"))).collect()
@@ -43,13 +42,13 @@ fn read(line: &str) -> Result<Regression, String> {
     Ok(Regression { case: Case { selection, ..Case::of(seed, Plant::None) }, words: words.trim().to_string() })
 }
 
-/// The line that keeps a case for ever.
+/// Formats a case as a line of the file.
 pub fn line(case: &Case, words: &str) -> String {
     format!("{}{} # {}", case.seed, case.selection.options(), words.replace('\n', " "))
 }
 
 impl Regression {
-    /// What it says when it fails again.
+    /// The message reported when this case fails again.
     pub fn objection(&self, violation: &str) -> String {
         format!("{violation}; replay it with: {} (it once found: {})", replay_line(&self.case), self.words)
     }
@@ -60,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_read_as_it_is_written() {
+    fn line_round_trips() {
         let text = "12 --only crash:3,loss:1-2 --without client:1 # a write was lost";
         let regression = read(text).expect("it is a line");
         assert_eq!(line(&regression.case, &regression.words), text);
@@ -70,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn every_line_of_the_file_is_one() {
+    fn regressions_file_parses() {
         assert!(!all().is_empty());
     }
 }

@@ -16,57 +16,56 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// What `chaos` is told.
+/// Arguments of `chaos`.
 #[derive(Args)]
 pub struct ChaosArguments {
-    /// What is played: storm (clients at work, faults of all kinds, round after round), or halves (two of five peers are cut off from the
-    /// others, both parts go on, and are joined again)
+    /// Scenario: storm (a nemesis run: rounds of mixed faults under client load) or halves (two of five peers are partitioned away,
+    /// both sides keep serving, then the partition heals)
     #[arg(long, value_parser = ["storm", "halves"], default_value = "storm")]
     scenario: String,
-    /// storm: for so long
+    /// storm: duration
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
     /// storm: kinds of faults [default: all that the machine allows]
     #[arg(long, value_delimiter = ',', value_parser = Kind::named)]
     faults: Vec<Kind>,
-    /// storm: decides which faults hit whom, and when [default: drawn]
+    /// storm: seed of the fault schedule [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// storm: peers
+    /// storm: number of peers
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(2..=16))]
     peers: u16,
     /// storm: replicas of each key
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
     replicas: u8,
-    /// storm: partitions
+    /// storm: number of partitions
     #[arg(long, default_value_t = 32)]
     partitions: u16,
-    /// storm: when the peers' logs are synced: always, interval:MS, never
+    /// storm: WAL sync mode: always, interval:MS, never
     #[arg(long, default_value = "always", value_parser = sync)]
     sync: SyncMode,
-    /// What is between the peers: namespaces (a cut is loss of packets), proxy (a cut holds up what is said), auto (namespaces where the
-    /// machine allows them)
+    /// Network between the peers: namespaces (a cut drops packets), proxy (a cut stalls traffic), auto (namespaces if available)
     #[arg(long, default_value = "auto", value_parser = network)]
     network: Network,
     /// storm: the last line on stdout is one JSON object
     #[arg(long)]
     json: bool,
-    /// storm: a line for each round, with what was done
+    /// storm: print the actions of each round
     #[arg(long)]
     verbose: bool,
-    /// storm: peers that are broken on purpose, and are to be found out: lying-sync (no sync is done), or a bug of src/broken.rs
+    /// storm: inject a bug that the run must detect: lying-sync (syncs are skipped), or a mutant from src/broken.rs
     #[arg(long)]
     control: Option<String>,
     /// halves: kinds of cuts: halves, one-way, partial
     #[arg(long, value_delimiter = ',', value_parser = cut, default_value = "halves,one-way,partial")]
     cut: Vec<Cut>,
-    /// halves: keys of each run
+    /// halves: keys per run
     #[arg(long, default_value_t = 360)]
     keys: u16,
-    /// halves: so many runs of each kind
+    /// halves: runs per kind of cut
     #[arg(long, default_value_t = 1)]
     times: u32,
-    /// The program to try [default: built from these sources, in the profile of this one]
+    /// The henge binary to test [default: built from these sources, in the profile of this program]
     #[arg(long)]
     program: Option<PathBuf>,
 }
@@ -90,10 +89,10 @@ fn sync(text: &str) -> Result<SyncMode, String> {
     }
 }
 
-/// Plays the scenario, says how it went, and fails if anything was wrong.
+/// Runs the scenario and reports its result.
 pub fn chaos(arguments: ChaosArguments) -> ExitCode {
     let played = program(&arguments).and_then(|program| {
-        // Behind the program's building, for which cargo may need the network.
+        // Enter the namespace after the build, since cargo may need the network.
         if arguments.network != Network::Proxy {
             begin_anew_in_user_namespace();
         }
@@ -143,7 +142,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, String> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| format!("no runtime: {error}"))
 }
 
-/// True if all is well; under a control: if it was found.
+/// Returns true if there were no violations or, with `--control`, if the bug was detected.
 fn play_storm(arguments: &ChaosArguments, program: Program) -> Result<bool, String> {
     let lies = arguments.control.as_deref() == Some("lying-sync");
     let program = if lies { program.with_lying_syncs() } else { program };
@@ -165,7 +164,7 @@ fn play_storm(arguments: &ChaosArguments, program: Program) -> Result<bool, Stri
     };
     eprintln!("seed {}", options.seed);
     let summary = runtime()?.block_on(async {
-        // In either case everything that was started ends with the cluster.
+        // In both branches, dropping the cluster stops everything that it started.
         tokio::select! {
             summary = storm::run(&program, &options, |summary| show_progress(summary, arguments.verbose)) => Ok(summary),
             _ = tokio::signal::ctrl_c() => Err("interrupted".to_string()),
@@ -205,12 +204,12 @@ fn show_progress(summary: &Summary, is_verbose: bool) {
         summary.violations.len()
     );
     let mut out = std::io::stderr();
-    // A terminal that is gone wants no line.
+    // Ignore errors: the terminal may have been closed.
     let _ = if out.is_terminal() { write!(out, "\r\x1b[K{line}") } else { Ok(()) };
     let _ = out.flush();
 }
 
-/// True if every run was accepted.
+/// Returns true if every run passed.
 fn play_halves(arguments: &ChaosArguments, program: &Program) -> Result<bool, String> {
     let runtime = runtime()?;
     let namespaces = match arguments.network {

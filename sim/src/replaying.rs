@@ -13,21 +13,21 @@ use sim::shrink::{Limit, shrink};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// A seed, and what is different from its ordinary run.
+/// A seed and overrides for its run.
 #[derive(Args)]
 pub struct CaseArguments {
     /// The seed.
     pub seed: u64,
-    /// Only these faults: kinds, or some of them by number, as in `crash:3,cut:1+4-6,loss`; `none` for no fault. Clients can be chosen too.
+    /// Injects only these faults, by kind or number, as in `crash:3,cut:1+4-6,loss`, or `none`. Clients can be selected too.
     #[arg(long)]
     only: Option<Listed>,
-    /// Not these faults.
+    /// Skips these faults.
     #[arg(long)]
     without: Option<Listed>,
-    /// Something planted on purpose.
+    /// Injects this environment bug.
     #[arg(long, value_parser = plant)]
     plant: Option<Plant>,
-    /// A bug in the store itself, by the name of its mutant.
+    /// Enables this mutant of the store.
     #[arg(long)]
     pub mutant: Option<String>,
 }
@@ -39,42 +39,42 @@ impl CaseArguments {
         Case { selection: Selection { only, without }, ..Case::of(self.seed, self.plant.unwrap_or_default()) }
     }
 
-    /// What names the mutant in a line that replays the case.
+    /// The `--mutant` option for a replay command, or an empty string.
     fn planted(&self) -> String {
         self.mutant.as_ref().map(|name| format!(" --mutant {name}")).unwrap_or_default()
     }
 }
 
-/// What `replay` is told.
+/// Arguments of `replay`.
 #[derive(Args)]
 pub struct ReplayArguments {
     #[command(flatten)]
     pub case: CaseArguments,
-    /// The directed run for that mutant, from this seed.
+    /// Replays the mutant's directed run with this seed.
     #[arg(long, requires = "mutant")]
     pub directed: bool,
-    /// Tells what concerns this key, by its number [default: the key that the oracle names]
+    /// Traces only the key with this number [default: the key in the first violation]
     #[arg(long)]
     key: Option<u16>,
-    /// Tells of all keys, of timers, disks and gossip, and what was drawn before the run.
+    /// Prints the plan and traces all keys, timers, disk jobs and gossip.
     #[arg(long, conflicts_with = "key")]
     everything: bool,
 }
 
-/// What `shrink` is told.
+/// Arguments of `shrink`.
 #[derive(Args)]
 pub struct ShrinkArguments {
     #[command(flatten)]
     pub case: CaseArguments,
-    /// At most so many runs.
+    /// Maximum number of runs.
     #[arg(long, default_value_t = Limit::default().runs)]
     runs: u32,
-    /// At most so long.
+    /// Time limit.
     #[arg(long, default_value_t = Limit::default().time.as_secs())]
     seconds: u64,
 }
 
-/// Runs a case and prints it as a conversation, which ends with what the oracles say.
+/// Runs a case and prints its trace and any violations.
 pub fn replay(arguments: &ReplayArguments) -> ExitCode {
     let case = arguments.case.case();
     name_the_seed_in_panics(case.plant);
@@ -85,7 +85,7 @@ pub fn replay(arguments: &ReplayArguments) -> ExitCode {
             println!("{plan:#?}");
             Telling::All
         }
-        // What it ends with says what of it is worth telling.
+        // Run silently first, to find the key worth tracing.
         None => match case.run(Telling::Nothing).violations.first().and_then(|violation| violation.key()) {
             Some(key) => Telling::of_key(key),
             None => Telling::Conversation,
@@ -117,7 +117,7 @@ fn is_of_messages(kind: Kind) -> bool {
     matches!(kind, Kind::Loss | Kind::Duplicate | Kind::LateDuplicate | Kind::SlowMessage | Kind::SlowDisk)
 }
 
-/// Makes a failing case small, and says what is left of it.
+/// Shrinks a failing case and prints the result.
 pub fn shrink_one(arguments: &ShrinkArguments) -> ExitCode {
     let case = arguments.case.case();
     name_the_seed_in_panics(case.plant);
@@ -129,7 +129,7 @@ pub fn shrink_one(arguments: &ShrinkArguments) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Makes a case small and tells what is left. False if it breaks no promise. `planted` stands behind the line that replays it.
+/// Shrinks a case and prints the result, appending `planted` to the replay command. Returns false if the case does not fail.
 pub fn tell_shrunk(case: &Case, limit: Limit, planted: &str) -> bool {
     let begin = Instant::now();
     let Some(shrunk) = shrink(case, limit) else { return false };

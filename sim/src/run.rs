@@ -1,4 +1,4 @@
-//! One seed from beginning to end: form, chaos, heal, read everything with R=all, judge.
+//! The phases of a run: bootstrap, inject faults, heal, read every key with R=all, check.
 
 use crate::client::Stats;
 use crate::conversation::{Telling, writes_of};
@@ -18,66 +18,66 @@ use henge::message::{FetchMode, Get, Quorum, Request};
 use henge::vclock::{Entry, Path, render};
 use std::collections::VecDeque;
 
-/// The one who reads everything in the end.
+/// First client id for the final reads.
 const AUDITOR: u64 = 1 << 33;
-/// Whatever is mended must be whole again, and whatever is asked after that must be answered, within this (microseconds).
+/// Timeout for each recovery step and for requests after healing (microseconds).
 const PATIENCE: u64 = 120_000_000;
-/// Within this after healing all owners hold the same (microseconds).
+/// Timeout for replica convergence after healing (microseconds).
 const CONVERGENCE: u64 = 120_000_000;
-/// Within this everybody has probed everybody (microseconds).
+/// Time for every peer to probe every other (microseconds).
 const MEASURED_AGAIN: u64 = 15_000_000;
-/// Within this all owners have dropped what one of them has (microseconds).
+/// Maximum lag between owners purging the same expired value (microseconds).
 const DROPPED_WITHIN: u64 = 10_000_000;
-/// A quiet minute.
+/// Idle time for partition clocks and causal contexts to shrink (microseconds).
 const QUIET: u64 = 60_000_000;
-/// Rounds of reading everything: the first repairs, the later ones meet what arrived meanwhile.
+/// Rounds of final reads. The first triggers read repair; later ones see the effect of delayed messages.
 const ROUNDS: u32 = 3;
 
-/// What became of a seed.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The seed.
     pub seed: u64,
-    /// The fingerprint of all that happened.
+    /// The fingerprint of the trace.
     pub hash: u64,
-    /// How many events there were.
+    /// Number of events.
     pub events: u64,
     /// Simulated time (microseconds).
     pub time: u64,
-    /// Figures.
+    /// Request and fault counts.
     pub stats: Stats,
-    /// Dots that peers have promised.
+    /// Dots tracked by the durability oracle.
     pub promises: u64,
-    /// Reads that were judged.
+    /// Reads checked.
     pub reads: u64,
     /// Keys with several versions at one path in the end.
     pub siblings: u64,
-    /// Broken promises.
+    /// Oracle violations.
     pub violations: Vec<Violation>,
-    /// What went wrong, in order.
+    /// Injected faults and started clients, in order.
     pub schedule: Vec<Occurrence>,
-    /// The writes of the key that the first violation names: what the oracles knew of them. Only where a conversation is told.
+    /// The recorded writes of the key in the first violation. Filled only when the trace is printed.
     pub writes: Vec<String>,
 }
 
-/// A seed, and what is different from its ordinary run.
+/// A seed and overrides for its run.
 #[derive(Clone, Debug)]
 pub struct Case {
     /// The seed.
     pub seed: u64,
-    /// Something planted on purpose.
+    /// The injected environment bug.
     pub plant: Plant,
-    /// What is let happen.
+    /// The enabled faults and clients.
     pub selection: Selection,
 }
 
 impl Case {
-    /// A seed as it is.
+    /// A case with all faults and clients enabled.
     pub fn of(seed: u64, plant: Plant) -> Case {
         Case { seed, plant, selection: Selection::default() }
     }
 
-    /// Runs it, and tells of it what is wanted, on the standard output.
+    /// Runs the case and prints the events selected by `telling` to standard output.
     pub fn run(&self, telling: Telling) -> Report {
         let plan = Plan::draw(self.seed, self.plant);
         let mut world = World::of(plan, self.selection.clone(), Trace::telling(telling));
@@ -87,24 +87,24 @@ impl Case {
 }
 
 impl Report {
-    /// The share of the requests during chaos that were answered as they should be.
+    /// Fraction of requests that succeeded during the fault phase.
     pub fn share_answered(&self) -> f64 {
         self.stats.answered as f64 / self.stats.asked.max(1) as f64
     }
 }
 
-/// Runs a seed. `prints`: as a conversation on the standard output.
+/// Runs a seed, printing the trace to standard output if `prints` is set.
 pub fn run(seed: u64, plant: Plant, prints: bool) -> Report {
     run_plan(Plan::draw(seed, plant), prints)
 }
 
-/// Runs a plan. `prints`: as a conversation on the standard output.
+/// Runs a plan, printing the trace to standard output if `prints` is set.
 pub fn run_plan(plan: Plan, prints: bool) -> Report {
     World::new(plan, prints).report()
 }
 
 impl World {
-    /// The run from beginning to end, and what became of it.
+    /// Runs to completion and builds the report.
     fn report(mut self) -> Report {
         let siblings = self.live();
         let promises = self.nodes.iter().map(|node| node.shadow.len() as u64).sum();
@@ -124,7 +124,7 @@ impl World {
         }
     }
 
-    /// Everything from the first start to the judgement. Answers how many keys had siblings in the end.
+    /// Runs all phases. Returns the number of keys that end with siblings.
     fn live(&mut self) -> u64 {
         self.set_up();
         if !self.is_chaotic {
@@ -138,7 +138,7 @@ impl World {
         self.end()
     }
 
-    /// Starts all peers and forms them.
+    /// Starts all peers and bootstraps the cluster.
     pub(crate) fn set_up(&mut self) {
         (0..self.nodes.len()).for_each(|n| self.start_node(n));
         if self.plan.process.while_forming {
@@ -147,7 +147,8 @@ impl World {
         self.form();
     }
 
-    /// Heals everything, waits until the cluster is whole again by itself, and judges. Answers how many keys have siblings.
+    /// Heals all faults, waits for the cluster to recover unaided, and runs the final checks. Returns the number of keys with
+    /// siblings.
     pub(crate) fn end(&mut self) -> u64 {
         self.stop_faults();
         self.find_bad_images();
@@ -157,7 +158,7 @@ impl World {
         self.expect("every peer notices that its disk has room", World::has_room);
         if self.plan.expiry.is_some() {
             if self.clocks_jumped {
-                // What was measured of the others' clocks before they were set right is not true any more.
+                // Offsets measured before the clocks were corrected are stale.
                 self.idle_until = self.time + MEASURED_AGAIN;
                 self.run_to(self.idle_until);
             }
@@ -179,7 +180,7 @@ impl World {
         if self.violations.is_empty() { self.judge(&finals) } else { 0 }
     }
 
-    /// Among many peers there is always a pair that compares what it holds, so that never all are at rest. They have compared enough.
+    /// Disables anti-entropy in a large cluster, where some exchange is always running and would prevent quiescence.
     fn let_many_rest(&mut self) {
         if self.nodes.len() > FEW_PEERS {
             let peers = self.nodes.iter_mut().filter_map(|node| node.peer.as_mut());
@@ -187,8 +188,7 @@ impl World {
         }
     }
 
-    /// Oracle c: nobody reads anything, and within a bound all owners of every partition hold the same. A quiet minute later they have
-    /// forgotten how that came about.
+    /// Oracle c: replicas converge within a time limit without read repair. After an idle minute their causal metadata is minimal.
     fn converge(&mut self) {
         self.expect_slowly(CONVERGENCE, "c", "all owners hold the same", World::roots_are_equal);
         let minute = if self.plan.waits_a_minute { self.time + QUIET } else { self.time };
@@ -204,7 +204,8 @@ impl World {
         }
     }
 
-    /// Keys that nobody has asked for may lie in an image alone, and bad bytes may have hit just that: whoever finds out ends, and starts anew.
+    /// Loads every key on disks that were corrupted. An unloaded key may exist only in a corrupt checkpoint file, and a peer that
+    /// detects this restarts.
     fn find_bad_images(&mut self) {
         for n in (0..self.nodes.len()).filter(|n| self.nodes[*n].has_scars).collect::<Vec<_>>() {
             for key in self.keys().chain(crate::tally::KEYS).collect::<Vec<_>>() {
@@ -214,15 +215,15 @@ impl World {
         self.run_to(self.time + 1);
     }
 
-    /// Where something expires in these seconds, one owner may drop it before another.
+    /// Waits for matching Merkle roots, since owners may purge a recently expired value at different times.
     fn expect_roots(&mut self) {
         if self.plan.expiry.is_some() {
             self.expect_slowly(DROPPED_WITHIN, "c", "all owners have dropped the same", World::roots_are_equal);
         }
     }
 
-    /// A bad record that nobody has read yet is fetched from others when an oracle reads it. What is still in memory says nothing of the
-    /// disk: but when every key has been read, either all of them are in memory and stay there, or the next round reads each of them from the disk.
+    /// Reads every record to trigger repair of latent corruption. Cached records hide the disk's state, so this needs two clean
+    /// rounds: after the first, either all keys stay cached or the second reads each from disk.
     fn heal_all_records(&mut self) {
         let end = self.time + PATIENCE;
         let mut sound_rounds = 0;
@@ -238,7 +239,7 @@ impl World {
         }
     }
 
-    /// Waits until nothing is under way anywhere, no operation is open, and no owner has dropped what another has not.
+    /// Waits until no messages, jobs or operations are in flight and all owners have purged the same expired values.
     fn come_to_rest(&mut self) {
         self.expect("every operation and every pull comes to its end", World::is_idle);
         if let Some(violation) = self.violations.last_mut().filter(|violation| violation.oracle == "i") {
@@ -252,7 +253,7 @@ impl World {
         });
     }
 
-    /// Looks ten times a second, where looking is dear.
+    /// Like `expect`, but polls every 100 ms, for expensive conditions.
     fn expect_slowly(&mut self, limit: u64, oracle: &'static str, what: &str, holds: impl Fn(&World) -> bool) {
         let end = self.time + limit;
         while self.violations.is_empty() && !holds(self) {
@@ -271,8 +272,8 @@ impl World {
         }
     }
 
-    /// Waits until all peers have acknowledged change 0. Where faults happen meanwhile, no longer than a while after the first: the others
-    /// learn of it among all else.
+    /// Waits until all peers acknowledge bootstrap. With faults active, waits at most a second after the first acknowledgement; the
+    /// other peers finish during the run.
     fn form(&mut self) {
         self.begin_forming();
         self.expect("somebody acknowledges change 0", |world| world.formed() > 0);
@@ -280,8 +281,8 @@ impl World {
         self.run_until(limit, |world| world.formed() == world.nodes.len());
     }
 
-    /// Reads every key with R=all, several times, at any peer; in the end lists them. Between the rounds everything that is still under
-    /// way arrives, duplicates from long ago included.
+    /// Reads every key with R=all in several rounds and returns the last results. All messages in flight, including late
+    /// duplicates, are delivered between rounds.
     fn read_everything(&mut self) -> Vec<(KeyId, Values)> {
         let mut finals = Vec::new();
         for round in 0..ROUNDS {
@@ -338,13 +339,13 @@ impl World {
         self.nothing_expired_is_kept();
         let least = if self.disks_lost > 0 { replicas / 2 + 1 } else { 1 };
         let misses = reads::judge(&self.history, replicas, least);
-        // Who runs from an old copy does not know it before it meets others.
+        // A peer on a rolled-back disk cannot detect that it is stale until it contacts another peer.
         let is_claimed = |violation: &Violation| !self.old_disk_back || violation.oracle != "e";
         self.violations.extend(misses.into_iter().filter(is_claimed).collect::<Vec<_>>());
         siblings
     }
 
-    /// Oracle n, of what every owner holds in the end, and of all that was answered.
+    /// Oracle n: checks every owner's final counters and sets, and all reads of them.
     fn judge_tallies(&mut self) {
         if !self.plan.tallies && self.tallies.writes.is_empty() {
             return;
@@ -367,7 +368,7 @@ impl World {
         self.stats.counted += self.tallies.writes.iter().filter(|done| self.history.write(done.write).is_acked()).count() as u64;
     }
 
-    /// Oracle c: all owners hold the same live dots, and what was read is what they hold.
+    /// Oracle c: all owners hold the same live dots, and these match the final read.
     fn converged(&mut self, key: KeyId, live: &Values) {
         let partition = self.partition(key);
         let mut owners = Vec::new();

@@ -1,4 +1,4 @@
-//! Directed runs: a story each, in which nothing goes wrong but what it tells. The oracles judge its end like that of any seed.
+//! Scripted scenarios without random faults. The oracles check the final state as for any seed.
 
 use crate::dice::Dice;
 use crate::network::CutShape;
@@ -7,10 +7,10 @@ use crate::oracle::Violation;
 use crate::plan::Plan;
 use crate::world::World;
 
-/// A story and its name.
+/// A scenario's description and entry point.
 pub type Scenario = (&'static str, fn(u64) -> Vec<Violation>);
 
-/// All of them.
+/// All scenarios.
 pub const SCENARIOS: [Scenario; 3] = [
     ("a thousand kills with writes between them leave one interval an actor, and deleted keys cost nothing", a_thousand_kills),
     ("a peer that was away, and for which nobody kept a hint, is made whole, and brings nothing back", a_peer_was_away),
@@ -18,7 +18,7 @@ pub const SCENARIOS: [Scenario; 3] = [
 ];
 
 const SECOND: u64 = 1_000_000;
-/// What a story draws itself comes from this stream.
+/// RNG stream for the scenarios' own draws.
 const STORY: u64 = 2;
 
 fn a_thousand_kills(seed: u64) -> Vec<Violation> {
@@ -37,7 +37,7 @@ fn a_thousand_kills(seed: u64) -> Vec<Violation> {
     world.violations
 }
 
-/// Of three peers one is away; there is nobody who could stand in.
+/// One of three peers is down, so there is no fallback node.
 fn a_peer_was_away(seed: u64) -> Vec<Violation> {
     let mut world = World::new(Plan::calm(seed, 3), false);
     world.set_up();

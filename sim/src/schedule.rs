@@ -1,63 +1,63 @@
-//! What goes wrong in a run, each occurrence with a name: its kind, and the how-manieth of its kind it is.
+//! The fault schedule. Each occurrence of a fault is identified by its kind and a sequence number.
 //!
-//! Every kind draws *when* from a stream of its own, and every occurrence draws *how* from one that belongs to it alone. So one that is left out
-//! shifts nothing but what follows from it, and a run can be told again with only some of them: that is how a failing seed is made small.
+//! Each kind draws its timing from its own RNG stream, and each occurrence draws its parameters from another. Omitting an
+//! occurrence therefore changes only its consequences, which lets the shrinker replay a run with a subset of its faults.
 
 use crate::dice::Dice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
-/// Kinds of what can be left out of a run.
+/// The kinds of occurrence that can be omitted from a run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
-    /// A client, with all that it asks for. Not a fault, but a run may do without.
+    /// A client and all its requests. Not a fault, but it can be omitted in the same way.
     Client,
-    /// A peer stops, or is asked to.
+    /// A peer crashes or stops cleanly.
     Crash,
     /// All peers lose power.
     Blackout,
     /// A peer loses power just after it has sent something.
     CrashAtSend,
-    /// A start is cut short.
+    /// Power fails during startup.
     CrashInRecovery,
-    /// The making of an empty disk is cut short.
+    /// Power fails while a replacement disk is initialized.
     CrashInReplacement,
-    /// A peer stands still.
+    /// A process is paused.
     Pause,
-    /// A peer stands still, or has no power, for minutes.
+    /// A peer is paused or powered off for minutes.
     LongPause,
-    /// Something happens to a machine's clocks.
+    /// A machine's clocks jump, drift or freeze.
     Clock,
     /// Links are cut.
     Cut,
-    /// A disk is lost, hurt, put back, or a copy is dropped.
+    /// A disk is wiped, corrupted or rolled back, or a partition is dropped.
     Disaster,
     /// A message is lost.
     Loss,
-    /// A message comes twice.
+    /// A message is duplicated.
     Duplicate,
-    /// A message comes once more, much later.
+    /// A message is redelivered much later.
     LateDuplicate,
-    /// A message takes very long.
+    /// A message is delayed.
     SlowMessage,
-    /// A disk job takes very long.
+    /// A disk job is delayed.
     SlowDisk,
-    /// A disk stands still when it is to write.
+    /// A WAL write stalls.
     StalledDisk,
-    /// A coordinator loses power behind an acknowledgement.
+    /// A coordinator loses power just after acknowledging a write.
     CutAcknowledgement,
-    /// The way of a hint is cut when it is about to be handed over.
+    /// The link to a hint target is cut just before delivery.
     CutPayment,
-    /// One that learns from a peer whose disk is hurt meanwhile is cut off with it.
+    /// Two peers in an anti-entropy exchange are isolated while a disaster hits the source.
     IsolatedLearner,
     /// A record cannot be read.
     FailedRead,
-    /// A write of a disk goes wrong in its middle.
+    /// A disk write fails partway.
     FailedWrite,
-    /// A sync fails, and what it should have made durable is gone.
+    /// A sync fails and discards the pending writes.
     FailedSync,
-    /// A call of a start fails.
+    /// A disk call fails during startup.
     FailedStart,
     /// A disk is full for a while.
     FullDisk,
@@ -66,7 +66,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them, with the names by which they are called.
+    /// All kinds, with their command-line names.
     pub const ALL: [(&'static str, Kind); 26] = [
         ("client", Kind::Client),
         ("crash", Kind::Crash),
@@ -96,34 +96,34 @@ impl Kind {
         ("uptime", Kind::Uptime),
     ];
 
-    /// Its name.
+    /// The command-line name.
     pub fn name(self) -> &'static str {
         Kind::ALL.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
     }
 }
 
-/// Streams of the kinds lie behind this number, and so far apart.
+/// First RNG stream number for faults. Each kind has a block of `STREAMS_OF_A_KIND` streams.
 const STREAMS: u64 = 1 << 48;
 const STREAMS_OF_A_KIND: u64 = 1 << 40;
 
-/// The name of an occurrence: its kind, and its number, from 1.
+/// Identifies an occurrence by kind and one-based sequence number.
 pub type Name = (Kind, u64);
 
-/// Which occurrences are let happen.
+/// Selects the occurrences that are enabled.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Selection {
-    /// Only these; all if there is no such list. Where no client is named, all of them are there.
+    /// The allow list; `None` allows everything. If it lists no client, all clients are allowed.
     pub only: Option<BTreeMap<Kind, Numbers>>,
-    /// Not these.
+    /// The deny list.
     pub without: BTreeMap<Kind, Numbers>,
 }
 
 /// Some occurrences of a kind.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Numbers {
-    /// Every one.
+    /// All occurrences.
     All,
-    /// Those with these numbers.
+    /// The occurrences with these sequence numbers.
     These(BTreeSet<u64>),
 }
 
@@ -137,7 +137,7 @@ impl Numbers {
 }
 
 impl Selection {
-    /// Only these.
+    /// A selection whose allow list is `names`.
     pub fn only(names: impl IntoIterator<Item = Name>) -> Selection {
         let mut only: BTreeMap<Kind, Numbers> = BTreeMap::new();
         for (kind, number) in names {
@@ -154,12 +154,12 @@ impl Selection {
         Selection::only([])
     }
 
-    /// True if everything happens.
+    /// Whether everything is enabled.
     pub fn is_everything(&self) -> bool {
         *self == Selection::default()
     }
 
-    /// True if this one is let happen.
+    /// Whether an occurrence is enabled.
     pub fn lets(&self, (kind, number): Name) -> bool {
         let is_chosen = self.only.as_ref().is_none_or(|only| match only.get(&kind) {
             Some(numbers) => numbers.contains(number),
@@ -168,7 +168,7 @@ impl Selection {
         is_chosen && !self.without.get(&kind).is_some_and(|numbers| numbers.contains(number))
     }
 
-    /// What is handed to `replay` and `shrink` to choose the same, with a blank before it; nothing if everything happens.
+    /// The equivalent options for `replay` and `shrink`, with a leading space. Empty if everything is enabled.
     pub fn options(&self) -> String {
         let only = self.only.as_ref().map(|only| format!(" --only {}", listed(only))).unwrap_or_default();
         let without = if self.without.is_empty() { String::new() } else { format!(" --without {}", listed(&self.without)) };
@@ -176,7 +176,7 @@ impl Selection {
     }
 }
 
-/// `crash:3,cut:1+4-6,loss`; `none` for nothing.
+/// Formats a list as `crash:3,cut:1+4-6,loss`, or `none` if it is empty.
 fn listed(list: &BTreeMap<Kind, Numbers>) -> String {
     if list.is_empty() {
         return "none".to_string();
@@ -200,11 +200,11 @@ fn ranges(numbers: &BTreeSet<u64>) -> String {
     written.collect::<Vec<_>>().join("+")
 }
 
-/// A list of occurrences as people write it: `crash:3,cut:1+4-6,loss`, or `none`.
+/// A list of occurrences, parsed from text such as `crash:3,cut:1+4-6,loss` or `none`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listed(pub BTreeMap<Kind, Numbers>);
 
-/// So many numbers of one range are believed at most.
+/// Maximum span of a parsed range.
 const RANGE_MAX: u64 = 1_000_000;
 
 impl FromStr for Listed {
@@ -238,14 +238,14 @@ fn numbers_in(text: &str) -> Result<Numbers, String> {
     Ok(Numbers::These(numbers))
 }
 
-/// Something that went wrong in a run.
+/// A record of an injected fault or a started client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Occurrence {
-    /// Its name.
+    /// Its kind and sequence number.
     pub name: Name,
-    /// When (simulated microseconds).
+    /// Simulated time (microseconds).
     pub time: u64,
-    /// What it was, in few words.
+    /// A short description.
     pub words: String,
 }
 
@@ -256,47 +256,47 @@ impl fmt::Display for Occurrence {
     }
 }
 
-/// The schedule of a run: the streams of all kinds, what has happened, and what is not to.
+/// A run's fault RNG streams, selection and log of occurrences.
 #[derive(Debug)]
 pub struct Schedule {
     seed: u64,
     selection: Selection,
     streams: Vec<Dice>,
     counts: [u64; Kind::ALL.len()],
-    /// Says in words too what has happened.
+    /// Whether to record descriptions.
     pub tells: bool,
-    /// What has happened, in order.
+    /// The occurrences so far, in order.
     pub occurrences: Vec<Occurrence>,
 }
 
-/// An occurrence that happens. Whatever it draws comes from here.
+/// An enabled occurrence that is about to be injected.
 #[derive(Debug)]
 pub struct Strike {
-    /// Its name.
+    /// Its kind and sequence number.
     pub name: Name,
-    /// Its own stream.
+    /// The RNG stream for all of its parameters.
     pub dice: Dice,
 }
 
 impl Schedule {
-    /// Before anything has happened.
+    /// An empty schedule.
     pub fn new(seed: u64, selection: Selection) -> Schedule {
         let streams = Kind::ALL.iter().map(|(_, kind)| Dice::of(seed, stream((*kind, 0)))).collect();
         Schedule { seed, selection, streams, counts: [0; Kind::ALL.len()], tells: false, occurrences: Vec::new() }
     }
 
-    /// The stream from which a kind draws when it occurs.
+    /// The RNG stream that decides when `kind` occurs.
     pub fn dice(&mut self, kind: Kind) -> &mut Dice {
         &mut self.streams[kind as usize]
     }
 
-    /// True, with this probability, if one of this kind is to occur now: drawn from its own stream.
+    /// Returns true with the given probability, drawing from the stream of `kind`.
     pub fn chance(&mut self, kind: Kind, probability: f64) -> bool {
         self.dice(kind).chance(probability)
     }
 
-    /// The one gate that everything passes that goes wrong: gives it its number; none if it is not to happen. Whoever asks says afterwards
-    /// what became of it ([`Schedule::note`]).
+    /// Numbers the next occurrence of `kind` and returns it if it is enabled. Every fault must pass through here. The caller
+    /// records the injected fault with [`Schedule::note`].
     pub fn strikes(&mut self, kind: Kind) -> Option<Strike> {
         let count = &mut self.counts[kind as usize];
         *count += 1;
@@ -304,7 +304,7 @@ impl Schedule {
         self.selection.lets(name).then(|| Strike { name, dice: Dice::of(self.seed, stream(name)) })
     }
 
-    /// It has happened.
+    /// Records an occurrence.
     pub fn note(&mut self, name: Name, time: u64, words: String) {
         self.occurrences.push(Occurrence { name, time, words });
     }
@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_selection_is_read_as_it_is_written() {
+    fn selection_round_trips() {
         for text in ["none", "loss", "client:1+3,crash:3,cut:1+4-6,loss:17", "late-duplicate:2-3"] {
             let listed: Listed = text.parse().expect("it is a list");
             assert_eq!(Selection { only: Some(listed.0), ..Selection::default() }.options(), format!(" --only {text}"));
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selection_lets_what_it_names_and_all_clients_unless_it_names_some() {
+    fn selection_enables_listed_faults_and_defaults_to_all_clients() {
         let selection = Selection::only([(Kind::Cut, 2)]);
         assert!(selection.lets((Kind::Cut, 2)) && !selection.lets((Kind::Cut, 1)) && !selection.lets((Kind::Loss, 2)));
         assert!(selection.lets((Kind::Client, 4)) && !Selection::only([(Kind::Client, 1)]).lets((Kind::Client, 4)));
@@ -339,13 +339,13 @@ mod tests {
     }
 
     #[test]
-    fn what_an_occurrence_draws_does_not_depend_on_those_before_it() {
+    fn occurrence_rng_is_independent_of_earlier_occurrences() {
         let third = |selection| {
             let mut schedule = Schedule::new(5, selection);
             let strikes: Vec<Option<Strike>> = (0..3)
                 .map(|_| {
                     let mut strike = schedule.strikes(Kind::Crash)?;
-                    // However much each of them draws.
+                    // This draw must not affect later occurrences.
                     strike.dice.number();
                     Some(strike)
                 })
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_stands_at_its_place_and_has_a_name_of_its_own() {
+    fn kinds_are_in_discriminant_order_with_unique_names() {
         Kind::ALL.iter().enumerate().for_each(|(at, (_, kind))| assert_eq!(at, *kind as usize));
         assert_eq!(Kind::ALL.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len(), Kind::ALL.len());
     }

@@ -1,8 +1,8 @@
-//! A failing seed made small: of all that goes wrong in it, the few faults without which the same oracle does not object.
+//! Shrinks a failing seed to a minimal set of faults that fails the same oracle.
 //!
-//! That is delta debugging (ddmin: Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing Input, IEEE TSE 28(2), 2002): whole kinds are left
-//! out first, then parts of what is left, in halves, quarters, and so on, until nothing can be left out any more, or too much has been
-//! tried. Every try is a whole run, in which only what is chosen happens.
+//! Uses delta debugging (ddmin: Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing Input, IEEE TSE 28(2), 2002). It
+//! removes whole kinds first, then halves, quarters and so on of the rest, until nothing can be removed or the budget runs out.
+//! Each trial is a full run with only the selected faults.
 
 use crate::conversation::Telling;
 use crate::run::{Case, Report};
@@ -10,12 +10,12 @@ use crate::schedule::{Kind, Name, Numbers, Occurrence, Selection};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// How much is tried.
+/// The budget for shrinking.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limit {
-    /// So many runs at most.
+    /// Maximum number of runs.
     pub runs: u32,
-    /// So long at most: no run is begun after that.
+    /// Time limit for starting new runs.
     pub time: Duration,
 }
 
@@ -25,20 +25,20 @@ impl Default for Limit {
     }
 }
 
-/// A failing seed, and what is left of it.
+/// The result of shrinking.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// The seed with what is left.
+    /// The shrunk case.
     pub case: Case,
-    /// What becomes of that.
+    /// The report of the shrunk case.
     pub report: Report,
-    /// The faults that went wrong before: how many, clients not among them.
+    /// Number of faults before shrinking, excluding clients.
     pub faults_before: usize,
-    /// The clients before.
+    /// Number of clients before shrinking.
     pub clients_before: usize,
     /// How many runs it took.
     pub runs: u32,
-    /// False if nothing more can be left out: each fault that is left is needed. True if the limit was reached.
+    /// Whether the budget ran out before the search finished.
     pub is_cut_short: bool,
 }
 
@@ -54,7 +54,7 @@ impl Shrunk {
     }
 }
 
-/// Makes a case small that breaks a promise; none if it breaks none.
+/// Shrinks a case, or returns `None` if it does not fail.
 pub fn shrink(case: &Case, limit: Limit) -> Option<Shrunk> {
     let begin = Instant::now();
     let report = case.run(Telling::Nothing);
@@ -64,7 +64,7 @@ pub fn shrink(case: &Case, limit: Limit) -> Option<Shrunk> {
     let clients_before = names.iter().filter(|name| is_client(name)).count();
     let faults_before = names.len() - clients_before;
     let mut search = Search { case, oracle, limit, begin, runs: 1, best: (case.selection.clone(), report), is_cut_short: false };
-    // Only what has happened is let happen again; if that is another story, because something happens now that did not, all is left as it was.
+    // Start from exactly the recorded occurrences. If they do not reproduce the failure, leave the case unchanged.
     if search.fails(&names).is_some() {
         search.without_whole_kinds();
         search.without_parts();
@@ -74,7 +74,7 @@ pub fn shrink(case: &Case, limit: Limit) -> Option<Shrunk> {
     if report.schedule.iter().filter(is_client).count() == clients_before
         && let Some(only) = &mut selection.only
     {
-        // All of them are there where none is named.
+        // Listing no clients enables all of them.
         only.remove(&Kind::Client);
     }
     let case = Case { selection, ..case.clone() };
@@ -97,7 +97,8 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// True if the same oracle objects when only these happen. Then they are the best that is known, but for those that did not happen at all.
+    /// Runs with only `names` enabled. If the same oracle fails, keeps the run as the best so far and returns the occurrences that
+    /// fired.
     fn fails(&mut self, names: &[Name]) -> Option<Vec<Name>> {
         if self.runs >= self.limit.runs || self.begin.elapsed() > self.limit.time {
             self.is_cut_short = true;
@@ -110,7 +111,7 @@ impl Search<'_> {
             return None;
         }
         let happened = names_of(&report);
-        // What has not happened is not named: the run is the same without it.
+        // Occurrences that never fired do not affect the run.
         self.best = (selection_of(&happened), report);
         Some(happened)
     }
@@ -119,7 +120,7 @@ impl Search<'_> {
         names_of(&self.best.1)
     }
 
-    /// No fault at all; then without one kind after the other, those first that occur most often.
+    /// Tries with no faults, then removes one kind at a time, most frequent first.
     fn without_whole_kinds(&mut self) {
         let clients: Vec<Name> = self.best_names().into_iter().filter(|name| name.0 == Kind::Client).collect();
         if self.fails(&clients).is_some() {
@@ -138,7 +139,7 @@ impl Search<'_> {
         }
     }
 
-    /// Complements of smaller and smaller parts.
+    /// Tries removing progressively smaller chunks.
     fn without_parts(&mut self) {
         let mut parts = 2;
         loop {
@@ -171,7 +172,7 @@ impl Search<'_> {
     }
 }
 
-/// Only these. Where none of them is a client, there is none: that must be said, as otherwise all of them are there.
+/// Selects exactly `names`. Clients are enabled by default, so they must be denied explicitly if none is listed.
 fn selection_of(names: &[Name]) -> Selection {
     let mut selection = Selection::only(names.iter().copied());
     if !names.iter().any(|name| name.0 == Kind::Client) {

@@ -1,5 +1,5 @@
-//! A stage of a night or of the gate: a command of this very program in a process of its own, which ends with a line of JSON. So a stage that
-//! runs into an assertion is a violation of that stage, and the others go on.
+//! Stages of `night` and `gate`. Each runs a subcommand of this binary in a child process and parses its final JSON line, so a
+//! failed assertion fails only that stage.
 
 use serde::Deserialize;
 use sim::ledger::Line;
@@ -10,13 +10,13 @@ use std::time::Instant;
 
 /// A stage.
 pub struct Stage {
-    /// What people call it.
+    /// Display name.
     pub name: &'static str,
     /// The command and its options, without `--json`.
     pub arguments: Vec<String>,
 }
 
-/// What `chaos` says at its end.
+/// The JSON summary of `chaos`.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Chaos {
@@ -28,7 +28,7 @@ struct Chaos {
 }
 
 impl Stage {
-    /// Runs it, lets it say what it says, and answers with its figures.
+    /// Runs the stage, relays its output and returns its summary.
     pub fn run(&self) -> Line {
         let begin = Instant::now();
         println!("\n== {}: cargo sim {}", self.name, self.arguments.join(" "));
@@ -40,19 +40,19 @@ impl Stage {
         line
     }
 
-    /// The last line on its standard output, and whether it ended well.
+    /// Runs the child process. Returns its last line of output and whether it succeeded.
     fn said(&self) -> std::io::Result<(String, bool)> {
         let program = std::env::current_exe()?;
         let mut child = Command::new(program).args(&self.arguments).arg("--json").stdout(Stdio::piped()).spawn()?;
         let mut last: Option<String> = None;
         for line in BufReader::new(child.stdout.take().expect("it is a pipe")).split(b'\n') {
-            // The last one is for this program alone.
+            // Withhold the last line, which is the JSON summary.
             last.replace(String::from_utf8_lossy(&line?).into_owned()).inspect(|line| println!("{line}"));
         }
         Ok((last.unwrap_or_default(), child.wait()?.success()))
     }
 
-    /// What its last line says it has tried. A stage that does not say so, or ends badly without a reason, is a violation.
+    /// Parses the summary. A missing summary or an unexplained failure counts as a violation.
     fn figures(&self, last: &str, is_well: bool) -> Line {
         let line = match self.name {
             "chaos" => serde_json::from_str(last).map(of_chaos),
@@ -93,7 +93,7 @@ fn of_chaos(chaos: Chaos) -> Line {
     line
 }
 
-/// Runs one after the other, and tells of them in a table. Answers with all figures together.
+/// Runs the stages in order, prints a table and returns the combined summary.
 pub fn run_all(stages: &[Stage]) -> Line {
     let begin = Instant::now();
     let mut all = Line::default();
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_chaos_says_becomes_figures_of_real_processes() {
+    fn chaos_summary_maps_to_real_process_counts() {
         let said = r#"{"minutes":3,"seed":7,"rounds":4,"asked":100,"acked":80,"unknown":2,"reads":30,
             "faults":{"kill":5,"restarts":1,"power":2,"power of all":1,"pause":9},"skipped":{"full-disk":"no root"},"violations":["one"]}"#;
         let line = stage("chaos").figures(said, false);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stage_that_does_not_say_what_it_tried_or_fails_without_a_reason_is_a_violation() {
+    fn missing_summary_or_unexplained_failure_is_a_violation() {
         assert_eq!(stage("seeds").figures(r#"{"acked":3,"seconds":1}"#, true).violations, 0);
         for (said, is_well) in [("", true), ("thread panicked", false), (r#"{"acked":3}"#, false)] {
             assert_eq!(stage("seeds").figures(said, is_well).violations, 1, "{said}");

@@ -1,7 +1,7 @@
-//! Counters and sets: what a few further clients ask for in some of the seeds, beside all else, under keys of their own.
+//! The counter and set workload, run in some seeds by extra clients on separate keys.
 //!
-//! Each client adds to a digit of its own, and puts members of its own into a set: so what a counter shows tells how many of the increments of
-//! each client it holds. How many may be missing is what its client was told: the acknowledged count, the unknown may.
+//! Each client increments its own bit field ("digit") of a counter and adds its own members to the set, so a counter's value
+//! reveals how many increments it holds per client. Acknowledged increments must be included; unknown ones may be.
 
 use crate::dice::Dice;
 use crate::history::{KeyId, Scope, WriteId};
@@ -12,27 +12,27 @@ use henge::message::{Get, PatchBody, Quorum, Request, Update, Value};
 use henge::vclock::Dot;
 use std::collections::BTreeSet;
 
-/// The clients that count.
+/// Number of clients in this workload.
 pub const CLIENTS: u64 = 3;
-/// Their ids begin here.
+/// The id of the first of these clients.
 pub const FIRST_CLIENT: u64 = 700;
-/// A counter that is all of its key.
+/// A counter at the root of its key.
 pub const PLAIN: KeyId = KeyId(60_000);
 /// A counter in a document.
 pub const INNER: KeyId = KeyId(60_001);
 /// A set.
 pub const SET: KeyId = KeyId(60_002);
-/// All of them.
+/// All keys of this workload.
 pub const KEYS: [KeyId; 3] = [PLAIN, INNER, SET];
 
-/// The share of seeds in which they are at work.
+/// Fraction of seeds that run this workload.
 const SHARE: f64 = 0.25;
-/// The stream of that draw.
+/// RNG stream for that decision.
 const CONCERN: u64 = 23;
-/// Bits of a digit: more increments than a client makes in a run.
+/// Bits per digit, enough for all of a client's increments in a run.
 const DIGIT: u32 = 20;
 
-/// True if clients count in this seed.
+/// Whether `seed` runs this workload.
 pub fn is_drawn(seed: u64) -> bool {
     Dice::of(seed, CONCERN).chance(SHARE)
 }
@@ -42,72 +42,72 @@ pub fn is_tally(key: KeyId) -> bool {
     KEYS.contains(&key)
 }
 
-/// Where the counter stands in its key.
+/// The path of the counter or set within `key`.
 pub fn path_of(key: KeyId) -> &'static str {
     if key == INNER { "a.n" } else { "" }
 }
 
-/// What a write does.
+/// A counter or set operation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Deed {
     /// Adds one to its client's digit.
     Add,
-    /// Puts this member in.
+    /// Adds a member to the set.
     PutIn(u64),
-    /// Takes this member out.
+    /// Removes a member from the set.
     TakeOut(u64),
 }
 
 /// A write.
 #[derive(Clone, Copy, Debug)]
 pub struct Done {
-    /// Its outcome stands in the history.
+    /// Its entry in the history, which holds the outcome.
     pub write: WriteId,
-    /// The place of its client.
+    /// The index of its client.
     pub digit: usize,
     /// The key.
     pub key: KeyId,
-    /// What it does.
+    /// The operation.
     pub deed: Deed,
 }
 
-/// What an answer shows.
+/// A decoded counter or set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Shown {
-    /// How many increments of each client.
+    /// Increments per client.
     Digits([u64; CLIENTS as usize]),
-    /// These members.
+    /// The members of the set.
     Members(BTreeSet<u64>),
 }
 
-/// An answer to a read.
+/// A completed read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Look {
     /// The key.
     pub key: KeyId,
-    /// How many owners that have lost nothing answered.
+    /// Number of complete owners that responded.
     pub r: usize,
-    /// When the client asked (microseconds).
+    /// Invocation time (microseconds).
     pub invoked: u64,
-    /// When the answer came (microseconds).
+    /// Response time (microseconds).
     pub ended: u64,
-    /// The place of the client, and how many of its own increments its session has surely seen.
+    /// The client's index, and a lower bound on its own increments seen by its session.
     pub own: (usize, u64),
-    /// What it shows.
+    /// The value returned.
     pub shown: Shown,
 }
 
-/// All that clients counted in a run.
+/// The history of this workload.
 #[derive(Clone, Default, Debug)]
 pub struct Tallies {
-    /// Writes, in the order in which they were asked for.
+    /// Writes, in invocation order.
     pub writes: Vec<Done>,
-    /// Answers.
+    /// Completed reads.
     pub looks: Vec<Look>,
 }
 
 impl Shown {
-    /// How many increments of a client an answer shows; 0 of a set.
+    /// The increment count of a client; 0 for a set.
     pub fn digit(&self, digit: usize) -> u64 {
         match self {
             Shown::Digits(digits) => digits[digit],
@@ -116,7 +116,7 @@ impl Shown {
     }
 }
 
-/// What a value of a key shows; what is wrong with it otherwise. No value: nothing is there.
+/// Decodes the value of `key`, treating a missing value as zero or empty. Fails if this workload cannot have produced it.
 pub fn read(key: KeyId, value: Option<&Value>) -> Result<Shown, String> {
     match (key, value) {
         (SET, None) => Ok(Shown::Members(BTreeSet::new())),
@@ -136,14 +136,14 @@ pub fn read(key: KeyId, value: Option<&Value>) -> Result<Shown, String> {
     }
 }
 
-/// True if an answer may show an increment twice: of an amount and of the fold that took it up, where those who answered have both. Only what
-/// the same start of a peer has made can be folded into each other.
+/// Whether a response may count an increment twice, by including both an amount and the compacted amount that absorbed it. Only
+/// amounts of the same actor and generation are compacted together.
 pub fn may_count_twice(dots: &[Dot]) -> bool {
     let starts: BTreeSet<_> = dots.iter().map(|dot| (dot.actor, dot.start())).collect();
     starts.len() < dots.len()
 }
 
-/// What a request of a client does, if it counts.
+/// The counter or set operation in a request, if any.
 pub fn deed_of(request: &Request) -> Option<Deed> {
     let Request::Update(update) = request else { return None };
     let member = |members: &[Bytes]| std::str::from_utf8(members.first()?).ok()?.parse().ok();
@@ -154,25 +154,25 @@ pub fn deed_of(request: &Request) -> Option<Deed> {
     }
 }
 
-/// Draws what one client asks for.
+/// Generates one client's requests.
 #[derive(Debug)]
 pub struct Counting {
     digit: usize,
-    /// Members that it has asked to be put in and not to be taken out.
+    /// Members that it has tried to add and not yet tried to remove.
     members: Vec<u64>,
     number: u64,
 }
 
 impl Counting {
-    /// That of the client at this place.
+    /// The generator for the client with index `digit`.
     pub fn of(digit: usize) -> Counting {
         Counting { digit, members: Vec::new(), number: 0 }
     }
 
-    /// The next wish.
+    /// The next request.
     pub fn wish(&mut self, dice: &mut Dice) -> Wish {
         let key = *dice.pick(&[PLAIN, PLAIN, INNER, SET]);
-        // No write is content with one owner: of what one alone has seen nothing is claimed.
+        // Avoid W=1: there is no guarantee for a write that only one owner has seen.
         let quorum = *dice.pick(&[Quorum::Default, Quorum::Default, Quorum::Default, Quorum::All]);
         if dice.chance(0.35) {
             let r = *dice.pick(&[Quorum::Default, Quorum::Default, Quorum::Exactly(1), Quorum::All]);

@@ -1,4 +1,4 @@
-//! The run as a conversation that a person can read, and its fingerprint.
+//! A run's readable event trace and its fingerprint.
 
 use crate::conversation::{About, Telling};
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use std::fmt::{self, Write};
 use std::hash::Hasher;
 use twox_hash::XxHash3_64;
 
-/// Hashes every event; prints it too if somebody looks on.
+/// Hashes every event and optionally prints it.
 pub struct Trace {
     hasher: XxHash3_64,
     events: u64,
@@ -21,7 +21,7 @@ impl Trace {
         Trace::telling(if prints { Telling::All } else { Telling::Nothing })
     }
 
-    /// One that prints this.
+    /// A trace that prints the events selected by `telling`.
     pub fn telling(telling: Telling) -> Trace {
         Trace { hasher: XxHash3_64::with_seed(0), events: 0, telling }
     }
@@ -31,12 +31,12 @@ impl Trace {
         self.telling.tells()
     }
 
-    /// An event at this time (microseconds). `what` is hashed as it stands; `words` are for people alone.
+    /// Records an event at `time` (microseconds). `what` is hashed; `words` is only printed.
     pub fn event(&mut self, time: u64, what: fmt::Arguments<'_>, words: impl FnOnce() -> String) {
         self.event_about(&About::Everything, time, what, words);
     }
 
-    /// An event about something: it may be that nobody wants to hear of that.
+    /// Like `event`, with a category for filtering.
     pub fn event_about(&mut self, about: &About<'_>, time: u64, what: fmt::Arguments<'_>, words: impl FnOnce() -> String) {
         self.events += 1;
         self.hasher.write_u64(time);
@@ -53,7 +53,7 @@ impl Trace {
         self.event_about(about, time, what, words);
     }
 
-    /// How many events there were.
+    /// Number of events so far.
     pub fn events(&self) -> u64 {
         self.events
     }
@@ -73,7 +73,7 @@ impl fmt::Write for Sink<'_> {
     }
 }
 
-/// A message in few words.
+/// Summarizes a message.
 pub fn message(message: &Message) -> String {
     match message {
         Message::Apply(_) | Message::ApplyAll(_) => message.applies().iter().map(applied).collect::<Vec<_>>().join(", and "),
@@ -122,7 +122,7 @@ fn applied(apply: &Apply) -> String {
     format!("take {} {}{naming} #{}", text(&apply.key), packed(&apply.entry), short(apply.operation.0))
 }
 
-/// What is said in a comparison, in few words.
+/// Summarizes an anti-entropy message.
 fn compared(comparing: &Comparing) -> String {
     let keys = |keys: &[Bytes]| keys.iter().map(|key| text(key)).collect::<Vec<_>>().join(" ");
     match comparing {
@@ -141,7 +141,7 @@ fn compared(comparing: &Comparing) -> String {
     }
 }
 
-/// A request in few words.
+/// Summarizes a request.
 pub fn request(request: &Request) -> String {
     let context = |context: &[u8]| if context.is_empty() { " without a context" } else { " with a context" };
     match request {
@@ -173,7 +173,7 @@ pub fn request(request: &Request) -> String {
     }
 }
 
-/// An answer in few words.
+/// Summarizes a response.
 pub fn reply(reply: &Reply) -> String {
     match reply {
         Reply::Written(receipt) => {
@@ -205,7 +205,7 @@ fn packed(bytes: &Bytes) -> String {
     }
 }
 
-/// An entry in few words.
+/// Summarizes an entry.
 pub fn entry(entry: &Entry) -> String {
     let versions = entry.versions().iter().map(|version| {
         let path = version.path.to_text();

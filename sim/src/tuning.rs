@@ -1,25 +1,25 @@
-//! What a seed draws of the sizes and times that a store and a peer can be told: so that bounds are met in a run of seconds.
+//! Randomized store and peer settings, scaled down so that a run of seconds reaches their limits.
 
 use crate::dice::Dice;
 use henge::storage::StoreBounds;
 
-/// The stream of these draws.
+/// RNG stream for settings that have no stream of their own.
 const CONCERN: u64 = 21;
-/// The stream of how fast the disk is looked through.
+/// RNG stream for the scrub rate.
 const SCRUBBING: u64 = 26;
-/// The stream of how often images are made.
+/// RNG stream for the checkpoint threshold.
 const IMAGES: u64 = 24;
-/// The stream of how much garbage is let be.
+/// RNG stream for the compaction threshold.
 const GARBAGE: u64 = 25;
 
-/// The stream of how busy peers are.
+/// RNG stream for the batching delay.
 const TURNS: u64 = 27;
-/// The stream of how much compaction looks at, at a time.
+/// RNG stream for the compaction chunk size.
 const PIECES: u64 = 28;
-/// The stream of how soon keys go from memory.
+/// RNG stream for the delay before idle partitions are unloaded.
 const UNLOADING: u64 = 29;
 
-/// Sizes and times of all peers of a seed.
+/// Settings shared by all peers of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tuning {
     /// The size of the first segment after a start (bytes).
@@ -28,18 +28,18 @@ pub struct Tuning {
     pub segment_bytes_max: u64,
     /// Bytes of records kept in memory for reads.
     pub cache_bytes: usize,
-    /// What a store keeps for others, and lets wait for a full disk, at most.
+    /// Store limits, such as those on hints and on writes queued for a full disk.
     pub bounds: StoreBounds,
-    /// A round of comparisons takes so long (milliseconds); none: as long as it usually does.
+    /// Duration of an anti-entropy round (milliseconds); `None` for the default.
     pub compare_round_ms: Option<u64>,
-    /// Reads that wait longer than usual ask one replica more.
+    /// Whether slow reads are hedged to another replica.
     pub hedges: bool,
-    /// Peers are busy: what arrives waits for up to so long (microseconds), and is taken together with what comes meanwhile. None: at once, alone.
+    /// Maximum time that an input waits for its batch, modelling a busy peer (microseconds). `None` handles each input immediately.
     pub turn: Option<u64>,
 }
 
 impl Tuning {
-    /// That of stories: small segments, so that a run goes through several of them, and a small cache, so that reads go to the disk.
+    /// Settings for scripted runs: small segments to force rotation, and a small cache to force disk reads.
     pub fn calm() -> Tuning {
         Tuning {
             segment_bytes_min: 32 << 10,
@@ -52,7 +52,7 @@ impl Tuning {
         }
     }
 
-    /// That of a seed. `fills_up`: there are disks that are full for a while, which small segments notice sooner.
+    /// Draws the settings for a seed. `fills_up` marks a run with full-disk faults, which smaller segments hit sooner.
     pub fn draw(seed: u64, fills_up: bool) -> Tuning {
         let dice = &mut Dice::of(seed, CONCERN);
         let smallest = *dice.pick(&[8, 16, 32, 32, 64_u64]);
@@ -65,7 +65,7 @@ impl Tuning {
         let compare_round_ms = *dice.pick(&[None, None, Some(5_000), Some(20_000), Some(2_000)]);
         let hedges = dice.chance(0.8);
         let usual = StoreBounds::default();
-        // Apart from the others, which were there before.
+        // Separate streams, so that these draws do not shift the others.
         let of_images = &mut Dice::of(seed, IMAGES);
         let bytes = of_images.spread(500, 50_000);
         let checkpoint_bytes_min = if of_images.chance(0.6) { bytes } else { usual.checkpoint_bytes_min };
@@ -73,7 +73,7 @@ impl Tuning {
         let bytes = of_garbage.spread(500, 25_000);
         let compaction_bytes_min = if of_garbage.chance(0.6) { bytes } else { usual.compaction_bytes_min };
         let of_unloading = &mut Dice::of(seed, UNLOADING);
-        // A peer looks at one partition after the other in this time: with less it would do little else.
+        // A peer visits every partition in this period, so a shorter one would dominate the run.
         let unload_after_ms = of_unloading.spread(200, 20_000);
         let unloads = of_unloading.chance(0.5);
         let smallest = if fills_up { smallest.min(16) } else { smallest };

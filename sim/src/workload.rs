@@ -1,4 +1,4 @@
-//! What clients ask for: few keys, so that they meet; values and documents; with contexts read before, or blindly.
+//! The random workload: plain values and documents on a few contended keys, written with an earlier causal context or blindly.
 
 use crate::dice::Dice;
 use crate::history::{KeyId, Scope, Target, ValueId};
@@ -8,26 +8,26 @@ use crate::world::key_name;
 use bytes::Bytes;
 use henge::message::{Body, Get, List, PatchBody, Put, Quorum, Remove, Request, Typed, Update};
 
-/// The leaves of the documents. `c` is now a leaf, now an object: so a scalar meets a map.
+/// Document paths. `c` is sometimes a leaf and sometimes an object, to produce conflicts between scalars and maps.
 const LEAVES: [&str; 5] = ["a", "b", "c", "c.x", "c.y"];
 
-/// A request that is about to be made, without what only its client knows: contexts, deadlines, retries.
+/// A generated request. The client adds the causal context, deadline and retry id.
 #[derive(Clone, Debug)]
 pub struct Wish {
-    /// The key; none for a list.
+    /// The key; a placeholder for a list request.
     pub key: KeyId,
     /// The request.
     pub request: Request,
-    /// What a write replaces; none for a read.
+    /// The part of the key that a write replaces; `None` for a read.
     pub scope: Option<Scope>,
-    /// What a write sets.
+    /// Path and value of each leaf that a write sets.
     pub values: Vec<(String, ValueId)>,
     /// R or W.
     pub quorum: Quorum,
 }
 
 impl Wish {
-    /// How long what it sets is to live (milliseconds); 0: for ever.
+    /// The TTL in milliseconds; 0 for none.
     pub fn ttl_ms(&self) -> u64 {
         match &self.request {
             Request::Put(put) => put.ttl_ms,
@@ -37,47 +37,47 @@ impl Wish {
     }
 }
 
-/// Draws wishes; hands out the values.
+/// Generates requests with unique values.
 #[derive(Debug)]
 pub struct Workload {
     dice: Dice,
     keys: u16,
     values: u64,
-    /// Writes ask for no less than a majority.
+    /// Whether writes require at least a majority.
     is_careful: bool,
-    /// Some of what is written expires. Drawn apart, so that all else is what it would be without.
+    /// TTLs use a separate RNG stream, so that they do not change the other draws.
     expiry: Option<(Dice, ExpiryPlan)>,
-    /// It counts, and asks for nothing else.
+    /// If set, only counter and set requests are generated.
     counting: Option<Counting>,
 }
 
 impl Workload {
-    /// Over so many keys.
+    /// A workload over `keys` keys.
     pub fn new(dice: Dice, keys: u16) -> Workload {
         Workload { dice, keys, values: 0, is_careful: false, expiry: None, counting: None }
     }
 
-    /// The values that are handed out begin behind this number.
+    /// Starts value ids after `number`.
     pub fn begin_values_at(&mut self, number: u64) {
         self.values = number;
     }
 
-    /// From now on no write is content with one replica: where disks are lost, that would be too few.
+    /// Disables W=1, which cannot survive a lost disk.
     pub fn write_with_care(&mut self) {
         self.is_careful = true;
     }
 
-    /// From now on some of what is put and patched expires.
+    /// Enables TTLs on some puts and patches.
     pub fn let_expire(&mut self, dice: Dice, plan: ExpiryPlan) {
         self.expiry = Some((dice, plan));
     }
 
-    /// From now on it counts, as the client at this place.
+    /// Switches to the counter and set workload, as the client with index `digit`.
     pub fn count(&mut self, digit: usize) {
         self.counting = Some(Counting::of(digit));
     }
 
-    /// The next wish.
+    /// The next request.
     pub fn wish(&mut self) -> Wish {
         if let Some(counting) = &mut self.counting {
             return counting.wish(&mut self.dice);
@@ -103,7 +103,7 @@ impl Workload {
 
     fn any_wish(&mut self) -> Wish {
         let key = KeyId(self.dice.below(u64::from(self.keys)) as u16);
-        // A third of the keys hold plain values alone, a third documents alone, a third both.
+        // A third of the keys hold only plain values, a third only documents, and a third both.
         let (plain, documents) = (key.0 % 3 != 1, !key.0.is_multiple_of(3));
         let quorum =
             *self.dice.pick(&[Quorum::Default, Quorum::Default, Quorum::Default, Quorum::Default, Quorum::Exactly(1), Quorum::All]);
@@ -127,7 +127,7 @@ impl Workload {
         }
     }
 
-    /// Reads a key whole.
+    /// Reads `path`, or the whole key if it is empty.
     pub fn get(&self, key: KeyId, path: &str, quorum: Quorum) -> Wish {
         let request = Request::Get(Get {
             key: key_name(key),
@@ -222,7 +222,7 @@ impl Workload {
     }
 }
 
-/// A JSON object of these leaves, and of nulls. Requires: those of `c.` stand together.
+/// Builds a JSON object from leaves and null members. Leaves under `c.` are grouped into a nested object.
 fn object(values: &[(String, ValueId)], nulls: &[&str]) -> String {
     let member = |name: &str, value: &ValueId| format!("\"{name}\":\"{value}\"");
     let mut members: Vec<String> =
@@ -264,7 +264,7 @@ fn update(key: KeyId, patch: PatchBody, targets: Vec<Target>, values: Vec<(Strin
     Wish { key, request, scope: Some(Scope::Paths(targets)), values, quorum }
 }
 
-/// Removes a key, or a path of it.
+/// Deletes a key or a path.
 pub fn remove(key: KeyId, path: &str, quorum: Quorum) -> Wish {
     let scope = match path {
         "" => Scope::Whole,
@@ -282,8 +282,8 @@ pub fn remove(key: KeyId, path: &str, quorum: Quorum) -> Wish {
     Wish { key, request, scope: Some(scope), values: Vec::new(), quorum }
 }
 
-/// Bytes; every other one of a content type, which names the value too, so that it is noticed if it comes with the bytes of another. It is as long as it would
-/// be without one, and costs no dice: what happens to either is the same.
+/// Builds a byte value. Even ids get a content type that repeats the id, to detect a type paired with the wrong bytes. The type
+/// replaces padding and needs no RNG draw, so it does not otherwise change the run.
 fn bytes(value: ValueId, text: String) -> Body {
     let (content_type, bare) = (format!("text/{value}"), value.to_string().len());
     match text.len().checked_sub(1 + content_type.len()) {
@@ -300,7 +300,7 @@ mod tests {
     use crate::history::{typed_values, values_in};
 
     #[test]
-    fn what_a_wish_says_it_writes_is_what_its_request_holds() {
+    fn recorded_values_match_the_request_body() {
         let mut workload = Workload::new(Dice::of(1, 1), 6);
         let mut typed = 0;
         for _ in 0..500 {
