@@ -1,4 +1,4 @@
-//! Ambushes: faults that wait for a rare moment, and hit just there. What they wait for happens by itself, only hardly ever together.
+//! Triggered faults, injected in specific states that random timing would rarely hit.
 
 use super::{Event, World, key_name};
 use crate::dice::Dice;
@@ -9,11 +9,11 @@ use crate::schedule::Kind;
 use henge::message::{Message, Reply};
 use henge::ring::{MemberId, PartitionId};
 
-/// How long a peer that learns, and the one whose disk is hurt meanwhile, can reach nobody else (microseconds): that one is up again by then.
+/// Maximum isolation of an anti-entropy pair (microseconds), long enough for the damaged peer to restart.
 const ISOLATION: u64 = 8_000_000;
 
 impl World {
-    /// A coordinator has acknowledged a write. If its own disk does not hold all that it has taken in, it may lose power now.
+    /// May cut a coordinator's power if it acknowledges a write while its own WAL is unsynced.
     pub(super) fn wait_for_acknowledgement(&mut self, n: usize, reply: &Reply) {
         let is_unsynced =
             |world: &World| world.nodes[n].peer.as_ref().is_some_and(|peer| peer.released() < peer.store().appended());
@@ -32,7 +32,7 @@ impl World {
         }
     }
 
-    /// How much longer a write of the log takes than it would by itself (microseconds): now and then a disk stands still.
+    /// Draws the extra latency of a WAL write (microseconds); 0 unless the disk stalls.
     pub(super) fn stall(&mut self, n: usize) -> u64 {
         if !self.is_chaotic || !self.schedule.chance(Kind::StalledDisk, self.plan.ambush.stalls) {
             return 0;
@@ -44,13 +44,13 @@ impl World {
         length
     }
 
-    /// True once the disks have done all that they began while faults happened.
+    /// Whether all disk jobs started during the fault phase have finished.
     pub(crate) fn has_done_slow_jobs(&self) -> bool {
         self.nodes.iter().all(|node| node.jobs.keys().all(|job| *job > self.slow_jobs))
     }
 
-    /// A stand-in hands over what it owes. After a coordinator has lost power behind an acknowledgement the way there may be cut now; nothing
-    /// else goes wrong meanwhile, so that gaps are closed.
+    /// May cut the link just before a hint is delivered, if a coordinator has lost power after an acknowledgement. Other faults are
+    /// suspended meanwhile, so that clock gaps get sealed.
     pub(super) fn waylay_hint(&mut self, n: usize, to: MemberId, message: &Message) {
         if self.is_chaotic
             && self.is_payment_awaited
@@ -71,7 +71,7 @@ impl World {
         }
     }
 
-    /// One that learns, and the peer whose disk is about to be hurt, may be cut off together from everybody else.
+    /// May isolate a pulling peer (`learner`) and its source (`teacher`), whose disk is about to be damaged, from all other peers.
     pub(super) fn isolate_learner(&mut self, learner: usize, teacher: usize) {
         if self.plan.ambush.isolates_learners
             && let Some(mut strike) = self.schedule.strikes(Kind::IsolatedLearner)
@@ -89,13 +89,13 @@ impl World {
         }
     }
 
-    /// A peer drops its copy of one of the partitions that it owns, if there is one about which nobody asks it at this moment.
+    /// Makes a peer drop an owned partition that no peer is pulling from it. Returns whether it did.
     pub(super) fn drop_copy(&mut self, n: usize, dice: &mut Dice) -> bool {
         let member = self.nodes[n].member;
         let is_asked = |world: &World, partition: PartitionId| {
             world.nodes.iter().filter_map(|node| node.peer.as_ref()).any(|peer| peer.is_learning(partition, member))
         };
-        // What it has promised and not said yet, or counts for a write that it coordinates, would be said of a copy that is not there any more.
+        // Held acknowledgements, and local ones counted for writes in progress, would refer to the dropped copy.
         let is_at_rest = |node: &Node| node.held.is_empty() && node.peer.as_ref().is_some_and(|peer| peer.load().operations == 0);
         let is_up = is_at_rest(&self.nodes[n]) && !self.nodes[n].stopping;
         let owned: Vec<PartitionId> = self
@@ -112,7 +112,7 @@ impl World {
         true
     }
 
-    /// A peer drops its copy of a partition and owns it again at once. Requires: nobody asks it about that partition at this moment.
+    /// Makes a peer drop a partition and immediately own it again. No peer may be pulling that partition from it.
     pub(crate) fn begin_anew(&mut self, n: usize, partition: PartitionId) {
         if let Some(peer) = self.nodes[n].peer.as_mut() {
             peer.begin_anew(partition);

@@ -1,4 +1,5 @@
-//! Oracles c, f and h, as far as they look into the stores: what owners hold, what deleted keys cost, what grows.
+//! The oracles that inspect peers directly: convergence (c), space used by deleted keys (f), resource bounds (h) and membership
+//! (m).
 
 use super::World;
 use crate::oracle::Violation;
@@ -11,15 +12,15 @@ use henge::ring::PartitionId;
 use henge::vclock::{Actor, Seen};
 use std::collections::BTreeMap;
 
-/// Outputs that one peer holds back at most: far more than a run of this size has reason for.
+/// Maximum held outputs per peer, far above what a run of this size needs.
 const HELD_MAX: usize = 20_000;
-/// Bytes that wait for the log of one peer at most.
+/// Maximum bytes queued for one peer's WAL.
 const PENDING_BYTES_MAX: usize = 16 << 20;
-/// Operations of one peer at most: each client has one request, tried a few times, and a list reads each key.
+/// Maximum operations per peer. Each client has one request with a few retries, and a list may read every key.
 const OPERATIONS_MAX: usize = 200;
-/// Times that a peer wakes within one millisecond of its clock at most: each has something to do.
+/// Maximum wake-ups per millisecond of a peer's clock. More indicates a busy loop.
 const WAKES_MAX: u32 = 50;
-/// Bytes that a hint for one key takes at most: some siblings of the largest values here.
+/// Maximum hint size per key: several siblings of the workload's largest value.
 const HINT_BYTES_OF_KEY_MAX: u64 = 64 << 10;
 
 impl World {
@@ -33,13 +34,13 @@ impl World {
         self.placement.iter().flat_map(|placement| placement.partition_ids()).collect()
     }
 
-    /// Count and sum of what a peer holds of a partition.
+    /// Key count and Merkle root of a peer's copy of a partition.
     pub(super) fn summary(&self, n: usize, partition: PartitionId) -> Option<(u64, u64)> {
         let peer = self.nodes[n].peer.as_ref().filter(|peer| !peer.founders().is_empty())?;
         Some(peer.store().summary(partition))
     }
 
-    /// True if all owners of every partition hold the same, by its sums.
+    /// Whether the owners of every partition have equal Merkle roots.
     pub(crate) fn roots_are_equal(&self) -> bool {
         self.partitions().into_iter().all(|partition| {
             let owners = self.owners_of(partition);
@@ -48,13 +49,13 @@ impl World {
         })
     }
 
-    /// True if no explicit context is left anywhere, and every clock is one interval an actor.
+    /// Whether causal metadata is minimal: no explicit contexts, and one interval per actor in every partition clock.
     pub(crate) fn has_forgotten(&self) -> bool {
         self.leftovers().next().is_none()
     }
 
-    /// What owners remember beyond one interval an actor: clocks with gaps, and explicit contexts. Gaps of a start that goes on are no
-    /// leftovers: a dot that its author drew up and that no owner ever got is closed when that start is over.
+    /// Describes the remaining clock gaps and explicit contexts. Gaps in a running generation are exempt: a dot that was issued but
+    /// reached no owner is sealed only after its generation ends.
     pub(crate) fn leftovers(&self) -> impl Iterator<Item = String> {
         self.partitions().into_iter().flat_map(move |partition| {
             self.owners_of(partition).into_iter().filter_map(move |owner| {
@@ -76,13 +77,13 @@ impl World {
         })
     }
 
-    /// Where the present start of an actor begins; the end of all counters for one that nobody has any more.
+    /// The base counter of the actor's current generation; `u64::MAX` for a retired actor.
     fn base_of(&self, actor: Actor) -> u64 {
         self.nodes.iter().find(|node| node.actor == actor).map_or(u64::MAX, |node| node.start.base())
     }
 
-    /// Oracle c: the roots of all owners are equal, so that the oracle that looks at every entry and the sums check each other. Oracle f:
-    /// what is deleted takes no place in any trie.
+    /// Oracle c: all owners have equal Merkle roots, which cross-checks the per-entry comparison. Oracle f: deleted keys take no
+    /// space in any trie.
     pub(crate) fn same_roots(&mut self) {
         let mut live: BTreeMap<(usize, u16), u64> = BTreeMap::new();
         for key in self.keys().chain(crate::tally::KEYS).collect::<Vec<_>>() {
@@ -112,13 +113,13 @@ impl World {
         }
     }
 
-    /// True if nobody has anything under way, and nobody keeps anything for others.
+    /// Whether all peers are up with no operations, pulls or hints.
     pub(crate) fn is_idle(&self) -> bool {
         let is_idle = |load: Load| (load.operations, load.pulls, load.settling, load.hints, load.hint_bytes) == (0, 0, 0, 0, 0);
         self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| is_idle(peer.load())))
     }
 
-    /// Oracle m: what a peer believes of the others is not older than it was.
+    /// Oracle m: a peer's membership view never goes backwards.
     pub(super) fn check_beliefs(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         let Some(view) = node.peer.as_ref().map(|peer| peer.view()) else { return };
@@ -132,7 +133,7 @@ impl World {
         }
     }
 
-    /// Oracle m: how the first belief differs that is wrong.
+    /// Oracle m: finds the first view that disagrees with a member's own record.
     pub(crate) fn wrong_belief(&self) -> Option<Violation> {
         let peers = || self.nodes.iter().filter_map(|node| node.peer.as_ref());
         let pairs = peers().flat_map(|peer| peers().map(move |other| (peer, other.own_record())));
@@ -145,12 +146,12 @@ impl World {
         })
     }
 
-    /// More clients and keys have more operations under way.
+    /// Scales with the cluster, since larger ones have more clients and keys.
     fn operations_max(&self) -> u64 {
         (OPERATIONS_MAX * (1 + self.plan.peers / 8)).min(REQUESTS_IN_FLIGHT_MAX) as u64
     }
 
-    /// Oracle h: nobody wakes again and again for something that does not come of it.
+    /// Oracle h: detects timer busy loops.
     pub(super) fn check_wakes(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         let now_ms = node.clock.now(self.time).monotonic_ms;
@@ -162,7 +163,7 @@ impl World {
         }
     }
 
-    /// Oracle h: nothing grows beyond what this run has reason for.
+    /// Oracle h: resource use stays within what the workload justifies.
     pub(super) fn check_bounds(&mut self, n: usize) {
         self.check_beliefs(n);
         let node = &self.nodes[n];

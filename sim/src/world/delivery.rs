@@ -1,4 +1,4 @@
-//! Messages, requests and replies on their way: as frames, written and read by the real codec.
+//! Delivery of messages, requests and responses, as frames passed through the real codec.
 
 use super::{Event, World, frames};
 use crate::conversation::About;
@@ -29,7 +29,7 @@ impl World {
         let network: &NetworkPlan = &self.plan.network;
         let usual = network.usual_delay(self.network_dice.of(from, to));
         let usual_again = network.usual_delay(self.network_dice.of(from, to));
-        // A forwarded request is as good as the request itself: twice would be two writes.
+        // Duplicating a forwarded request, like duplicating a client request, would cause two writes.
         let may_repeat = !matches!(message, Message::Forward(_));
         let is_open = self.network.believes(from, to) && self.network.link(from, to).is_up && !self.network.is_cut(from, to);
         let (loss, duplicates, late_duplicates) = (network.loss, network.duplicates, network.late_duplicates);
@@ -84,14 +84,14 @@ impl World {
         self.after(delay, Event::Deliver { from, start, to, session, frame });
     }
 
-    /// How long something is under way that usually takes so long (microseconds): now and then much longer.
+    /// Returns the `usual` delay (microseconds), occasionally multiplied by a slow-message fault.
     pub(crate) fn delay(&mut self, usual: u64, words: impl FnOnce(&World) -> String) -> u64 {
         let Some(mut strike) = self.message_fault(Kind::SlowMessage, self.plan.network.tail) else { return usual };
         self.note(strike.name, words);
         usual * strike.dice.spread(1, 100)
     }
 
-    /// With this probability something of this kind happens to a message.
+    /// Draws a message fault with probability `share`.
     fn message_fault(&mut self, kind: Kind, share: f64) -> Option<Strike> {
         if self.schedule.chance(kind, share) { self.schedule.strikes(kind) } else { None }
     }
@@ -126,7 +126,7 @@ impl World {
         self.arrive(to, Input::Message { from: member, start, message });
     }
 
-    /// Bugs that are planted where values expire.
+    /// Applies the injected expiry bug, if any.
     fn tamper_with_expiry(&self, message: &mut Message) {
         match (self.plan.plant, message) {
             (Plant::NoExpiry, Message::Fetched(fetched)) if fetched.mode == FetchMode::Full => {
@@ -144,7 +144,7 @@ impl World {
         }
     }
 
-    /// A client's request is on its way to a peer, to this start of it.
+    /// Sends a client request to the peer's current process.
     pub(crate) fn send_request(&mut self, delay: u64, node: usize, origin: Origin, request: &Request) {
         match frames::of_request(origin.request, request) {
             Ok(frame) => {
@@ -171,7 +171,7 @@ impl World {
         self.arrive(n, Input::Request { from: origin, request });
     }
 
-    /// A reply is on its way to a client.
+    /// Sends a response to a client.
     pub(crate) fn send_reply(&mut self, delay: u64, origin: Origin, reply: &Reply) {
         match frames::of_reply(origin.request, reply) {
             Ok(frame) => self.after(delay, Event::Answer { origin, frame }),
@@ -187,7 +187,7 @@ impl World {
     }
 }
 
-/// Lets an entry travel without its context, if it is such a one.
+/// Strips the entry's causal context if `is_it` matches.
 fn lose_context(apply: &mut Apply, is_it: impl Fn(&Entry) -> bool) {
     if let Ok(entry) = unpack(&apply.entry)
         && is_it(&entry)

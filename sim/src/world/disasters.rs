@@ -1,8 +1,8 @@
-//! Disks that are lost, come back as old copies, or rot: one at a time, and the next only when the cluster is whole again.
+//! Disasters: disks that are wiped, rolled back or corrupted, one at a time.
 //!
-//! Loss is excluded only while fewer than W disks of a partition are destroyed between two repairs. So a disaster waits until every owner
-//! is complete, all owners of every partition hold the same, and nobody owes anything: then whatever was acknowledged lies on N disks. From
-//! then on one disk may be lost at any moment, whatever has been begun meanwhile: whatever is acknowledged lies on W.
+//! Durability holds only if fewer than W disks of a partition are destroyed between repairs. A disaster therefore waits until all
+//! owners are complete and in sync and no hints are pending, so that every acknowledged write is on N disks. After that one disk
+//! may be lost at any time, since newer acknowledged writes are on W disks.
 
 use super::{Event, Fault, Stream, World, key_name};
 use crate::history::KeyId;
@@ -15,7 +15,7 @@ use henge::ring::{MemberId, PartitionId};
 use henge::storage::Store;
 use henge::vclock::Dot;
 
-/// How long a disaster waits for the cluster to be whole (microseconds), before it looks again.
+/// Polling interval while a disaster waits for the cluster to recover (microseconds).
 const WAIT: u64 = 250_000;
 
 impl World {
@@ -37,8 +37,8 @@ impl World {
         })
     }
 
-    /// Ends what a hurt disk would otherwise keep open for ever: bad bytes that nobody looks at until the next start, and a copy that
-    /// everybody has taken in, as there is nothing that it lacks.
+    /// Resolves damage that would block further disasters forever: corruption that only a restart would detect, and a rolled-back
+    /// disk that all peers accepted because it lacks nothing.
     fn settle_hurt(&mut self) {
         for n in 0..self.nodes.len() {
             let node = &self.nodes[n];
@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    /// If the next disaster waits for that: it hits a peer that another one, which knows less, has begun to learn from.
+    /// Fires an armed disaster at `teacher` when `learner` starts walking its Merkle trie.
     pub(super) fn strike(&mut self, learner: usize, teacher: MemberId, message: &Message) {
         if self.strike.is_some()
             && let Message::Comparing(comparing) = message
@@ -89,7 +89,7 @@ impl World {
         }
     }
 
-    /// The disk of a peer is hurt. Requires: since all were whole, no other was.
+    /// Injects a disaster. No other may have occurred since the cluster was last fully repaired.
     pub(super) fn on_disaster_at(&mut self, n: usize, kind: Disaster, mut strike: Box<Strike>) {
         if !self.is_chaotic {
             return;
@@ -132,7 +132,7 @@ impl World {
         self.schedule(Fault::Disaster);
     }
 
-    /// The disk of some time ago is put back.
+    /// Rolls a disk back to its snapshot.
     pub(super) fn on_old_disk(&mut self, n: usize, name: Name) {
         if !self.is_chaotic {
             return;
@@ -141,11 +141,11 @@ impl World {
             return self.after(WAIT, Event::OldDisk { node: n, name });
         }
         if self.nodes[n].old_start >= self.nodes[n].start {
-            // A copy from the same start cannot be told.
+            // A rollback within one generation is undetectable.
             self.go_down(n, Down::Kill);
             return self.after(WAIT, Event::OldDisk { node: n, name });
         }
-        // Nor can one that begins under a number that was used: starts that follow each other faster than seconds run ahead of the clock.
+        // So is one that reuses a generation number, which can happen when several restarts per second run ahead of the clock.
         if u64::from(self.nodes[n].start.0) >= self.nodes[n].now(self.time).wall_ms / 1_000 {
             return self.after(WAIT, Event::OldDisk { node: n, name });
         }
@@ -155,12 +155,12 @@ impl World {
         self.schedule(Fault::Disaster);
     }
 
-    /// The disk of a peer is gone, and an empty one takes its place.
+    /// Replaces a peer's disk with an empty one.
     pub(crate) fn lose_disk(&mut self, n: usize) {
         self.lose_disk_in(n, None);
     }
 
-    /// A peer's record of a key turns into other bytes. False if that cannot be, or nobody could tell it from a torn write.
+    /// Corrupts a peer's record of `key`. Returns false if that is impossible or would look like a torn write.
     pub(crate) fn damage_record_of(&mut self, n: usize, key: KeyId) -> bool {
         let (partition, mut dice) = (self.partition(key), self.dice_of(Stream::Downs, n));
         let is_done = self.nodes[n].damage_record_of(partition, &key_name(key), &mut dice);
@@ -176,21 +176,21 @@ impl World {
         self.replace_disk(n);
     }
 
-    /// An empty disk takes the place of a peer's. Requires: it is down.
+    /// Initializes an empty replacement disk. The peer must be down.
     fn replace_disk(&mut self, n: usize) {
         self.note_what_is_lost(n);
         let Some(change) = self.change.clone() else { return };
-        // The peer that is asked for the list of members knows the lost start, as soon as it has heard of it.
+        // The peer that supplies the member list also supplies the newest generation that it knows for this member.
         let member = self.nodes[n].member;
         let known = self.nodes.iter().filter_map(|node| node.peer.as_ref()?.newest_start(member)).max();
-        // Where all are down, a person starts another peer first; what it remembers of this one is the last start that it met.
+        // If all are down, an operator first starts another peer, which has stored the last generation that it saw.
         let last = known.unwrap_or(self.nodes[n].start);
         self.nodes[n].wipe();
         if self.schedule.chance(Kind::CrashInReplacement, self.plan.process.crash_in_recovery)
             && let Some(mut strike) = self.schedule.strikes(Kind::CrashInReplacement)
         {
             let call = strike.dice.below(30);
-            // Whatever it says: it is done again.
+            // The result is irrelevant: the replacement is repeated below.
             let _ = self.nodes[n].replace(self.time, (&change, last), Some(call), &mut strike.dice);
             self.stats.count_fault("crash in a replacement");
             self.note(strike.name, |world| format!("the replacement of {} is cut short", world.nodes[n].name));
@@ -202,7 +202,8 @@ impl World {
         }
     }
 
-    /// A peer does not start. If that is because its disk was hurt, and it says so, it is done: an empty disk takes its place.
+    /// Handles a failed startup. Replaces the disk if it was corrupted and the error recommends `--replace`; anything else is a
+    /// violation.
     pub(super) fn take_over(&mut self, n: usize, reason: String) {
         if self.nodes[n].hurt != Some(Hurt::Damaged) || !reason.contains("--replace") {
             return self.cannot_start(n, reason);
@@ -225,9 +226,10 @@ impl World {
         });
     }
 
-    /// What a peer holds is lost, or some of it: notes the values that nobody else holds for sure.
+    /// When peer `n` loses data, records the values that have no guaranteed copy elsewhere.
     ///
-    /// Another one does if it has promised so. Or it is an owner that has seen the dot, and all that it has is durable.
+    /// Another peer's copy is guaranteed if that peer has acknowledged it, or is an owner that has seen the dot and has a fully
+    /// synced WAL.
     pub(super) fn note_what_is_lost(&mut self, n: usize) {
         let others: Vec<(usize, &Node, Option<&Store>)> = (0..self.nodes.len())
             .zip(&self.nodes)
@@ -246,7 +248,7 @@ impl World {
         lost.into_iter().for_each(|value| self.history.note_lost(value, self.time));
     }
 
-    /// Others have refused a peer as an old copy: it stops, and goes on empty under another actor.
+    /// Stops a peer that was rejected as a stale copy. It restarts empty under a new actor.
     pub(super) fn on_refused_as_old(&mut self, n: usize, reason: &str) {
         if self.nodes[n].hurt != Some(Hurt::Old) {
             return self.violations.push(Violation::new("i", format!("{} is refused: {reason}", self.nodes[n].name)));
@@ -254,7 +256,7 @@ impl World {
         self.stats.count_fault("refused as an old copy");
         self.note_what_is_lost(n);
         self.go_down(n, Down::Kill);
-        // Whoever finds the process ended with no room for its last words makes some.
+        // Free disk space, as an operator would, so that the rejection can be recorded.
         self.make_room(n);
         if let Err(error) = self.nodes[n].note_refusal(reason) {
             self.violations.push(Violation::new("i", format!("{} cannot note why it was refused: {error}", self.nodes[n].name)));
@@ -262,7 +264,7 @@ impl World {
     }
 }
 
-/// What a peer that is up holds, if all of it is durable.
+/// The store of a running peer whose WAL is fully synced.
 fn durable_store(node: &Node) -> Option<&Store> {
     let store = node.peer.as_ref()?.store();
     (store.durable() >= store.appended()).then_some(store)

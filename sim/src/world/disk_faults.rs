@@ -1,8 +1,8 @@
-//! Disks that fail: a call that goes wrong, a disk that is full for a while, a bit that flips.
+//! Injection of I/O errors, full disks and bit flips.
 //!
-//! A sync that fails drops what it should have made durable, and the next one says that all is well: so the process must end, and its next
-//! start must not believe what it reads before it has written it again. What is lost by that was never promised: it needs no budget. A flipped bit
-//! does, and is a disaster like others (`disasters`).
+//! A failed sync discards the pending writes, and the next sync succeeds. The process must therefore exit, and recovery must
+//! rewrite the data that it reads before trusting it. Only unacknowledged data is lost, so these faults need no budget. A bit flip
+//! can destroy acknowledged data and is scheduled by `disasters`.
 
 use super::{Event, World};
 use crate::disk::Faults;
@@ -12,20 +12,19 @@ use crate::plan::Disaster;
 use crate::schedule::{Kind, Strike};
 use henge::storage::{Call, DiskJob};
 
-/// Syncs and writes beside those of the log are so many times as likely to fail: there are few of them.
+/// Failure rate multiplier for writes and syncs outside the WAL, which are rare.
 const RARE: f64 = 10.0;
-/// Calls of a start among which one fails.
+/// A failing startup fails within this many disk calls.
 const FIRST_CALLS: u64 = 60;
-/// A process that has found no room is started again after so long (microseconds).
+/// Retry delay after a startup fails on a full disk (microseconds).
 const NO_ROOM_WAIT: u64 = 300_000;
 
 impl World {
-    /// From now on disks fail.
     pub(super) fn start_disk_faults(&mut self) {
         self.schedule_full_disk();
     }
 
-    /// All disks have room again, and none fails any more.
+    /// Restores free space on all disks and cancels pending power cuts.
     pub(super) fn stop_disk_faults(&mut self) {
         for n in 0..self.nodes.len() {
             self.nodes[n].cut_after_start = None;
@@ -37,7 +36,7 @@ impl World {
         self.is_chaotic && self.time >= self.idle_until
     }
 
-    /// Decides whether a call of this job fails, and which. True if one is to.
+    /// May arm an I/O error for this job. Returns whether it did.
     pub(super) fn fail_job(&mut self, n: usize, job: &DiskJob) -> bool {
         let call = match job {
             DiskJob::Read(_) | DiskJob::Survey(_) | DiskJob::Scrub(_) | DiskJob::Gather(_) | DiskJob::Load(_) => {
@@ -59,7 +58,7 @@ impl World {
         call.is_some()
     }
 
-    /// A fault of this kind, with this probability, if disks may fail now. `what`: for the schedule and the figures.
+    /// Draws a fault, if disk faults are active. `what` labels it in the schedule and statistics.
     fn draw_disk_fault(&mut self, kind: Kind, probability: f64, n: usize, what: &str) -> Option<Strike> {
         if !self.schedule.chance(kind, probability) || !self.disks_may_fail() {
             return None;
@@ -70,14 +69,15 @@ impl World {
         Some(strike)
     }
 
-    /// The process must end by it, unless nothing came of it: a disk that was full before, a file that could not even be opened.
+    /// Disarms a fault that the job never reached, for example because the disk was full or an open failed. The process then need
+    /// not exit.
     pub(super) fn note_failure(&mut self, n: usize, is_to_fail: bool) {
         if is_to_fail && self.nodes[n].disk.fail_next(None) {
             self.nodes[n].has_failed = false;
         }
     }
 
-    /// Oracle a′: whoever goes on after its disk has failed does not know what it holds.
+    /// Oracle a′: a peer must halt after a failed write or sync, since its disk state is unknown.
     pub(super) fn expect_halt(&mut self, n: usize) {
         let node = &self.nodes[n];
         if node.has_failed && !node.is_halted && node.peer.is_some() {
@@ -86,17 +86,15 @@ impl World {
         }
     }
 
-    /// A record cannot be read.
     fn draw_failed_read(&mut self, n: usize) -> Option<Call> {
         self.draw_disk_fault(Kind::FailedRead, self.plan.disk_faults.failed_reads, n, "failed read").map(|_| Call::Read)
     }
 
-    /// A part of something is written.
     fn draw_failed_write(&mut self, n: usize, times: f64) -> Option<Call> {
         self.draw_disk_fault(Kind::FailedWrite, times * self.plan.disk_faults.failed_writes, n, "failed write").map(|_| Call::Write)
     }
 
-    /// What was written is dropped, and not synced. Behind that the power may fail, some time after the next start.
+    /// Also draws whether a power cut follows the restart.
     fn draw_failed_sync(&mut self, n: usize, times: f64, is_synced: bool) -> Option<Call> {
         let share = if is_synced { times * self.plan.disk_faults.failed_syncs } else { 0.0 };
         let mut strike = self.draw_disk_fault(Kind::FailedSync, share, n, "failed sync")?;
@@ -106,7 +104,7 @@ impl World {
         Some(Call::Sync)
     }
 
-    /// A peer's disk has failed, and its process ends.
+    /// Ends a peer's process after a disk failure.
     pub(super) fn halt(&mut self, n: usize) {
         self.nodes[n].is_halted = true;
         let incarnation = self.nodes[n].incarnation;
@@ -119,7 +117,7 @@ impl World {
         }
     }
 
-    /// A peer whose last sync failed has come up again: now the power fails, if that was drawn.
+    /// On restart, schedules the power cut that was drawn with a failed sync, if any.
     pub(super) fn cut_after_start(&mut self, n: usize) {
         if let Some(delay) = self.nodes[n].cut_after_start.take() {
             self.stats.count_fault("power cut behind a failed sync");
@@ -128,7 +126,8 @@ impl World {
         }
     }
 
-    /// Starts a peer whose disk fails in one of the first calls; the process ends, and is started again, now and then after a power cut.
+    /// May attempt a startup in which an early disk call fails, sometimes followed by a power cut. The caller then starts the peer
+    /// again.
     pub(super) fn fail_starts(&mut self, n: usize) {
         if self.nodes[n].peer.is_some() || !self.violations.is_empty() {
             return;
@@ -156,7 +155,7 @@ impl World {
         }
     }
 
-    /// A disk is full for a while, but for a little.
+    /// Temporarily leaves a random disk with little or no free space.
     pub(super) fn fill_disk(&mut self) {
         if !self.is_chaotic {
             return;
@@ -178,7 +177,7 @@ impl World {
         self.after(length, Event::Room { node: n });
     }
 
-    /// A disk has room again.
+    /// Ends a full-disk fault.
     pub(super) fn make_room(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         if node.capacity.take().is_some() {
@@ -187,18 +186,17 @@ impl World {
         }
     }
 
-    /// True if no peer takes its disk for full.
+    /// Whether all peers are up and none considers its disk full.
     pub(crate) fn has_room(&self) -> bool {
         self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| !peer.store().is_full()))
     }
 
-    /// A process that has found no room to start is started again later.
+    /// Schedules another startup after one failed on a full disk.
     pub(super) fn wait_for_room(&mut self, n: usize) {
         self.stats.count_fault("no room to start");
         self.after(NO_ROOM_WAIT, Event::Start { node: n });
     }
 
-    /// A bit of a peer's disk flips.
     pub(super) fn flip_bit(&mut self, n: usize, strike: &mut Strike) {
         match self.nodes[n].flip_bit(&mut strike.dice) {
             Some(true) => self.note_disaster(n, Disaster::Flip, Some(strike.name)),

@@ -1,4 +1,4 @@
-//! What has expired, at the end: dropped everywhere, and nowhere before its time.
+//! End-of-run checks that expired values are purged everywhere, and never early.
 
 use super::{World, key_name};
 use crate::history::{KeyId, Outcome, Values, Write};
@@ -8,19 +8,19 @@ use henge::limits::{EXPIRED_KEPT_MS, EXPIRY_GRACE_MS};
 use henge::message::FetchMode;
 use std::collections::BTreeSet;
 
-/// A store looks once a second for what it has to drop, and drops some keys at a time (milliseconds).
+/// Allowance for the expiry sweep, which runs once a second on a limited number of keys (milliseconds).
 const LOOKS_WITHIN_MS: u64 = 3_000;
-/// No longer than this is waited for what has not expired yet (milliseconds): a clock that was years ahead has said when.
+/// Maximum wait for a future expiry (milliseconds). Later ones were set by a clock that was years ahead.
 const WAITED_FOR_MS: u64 = 200_000;
 
 impl World {
-    /// True if no peer takes its own clock for wrong.
+    /// Whether all peers are up and none distrusts its own clock.
     pub(crate) fn clocks_are_believed(&self) -> bool {
         self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| peer.clock_trouble().is_none()))
     }
 
-    /// The moment (microseconds) at which all that expires in a while is to be dropped; now, if that is not waited for. Requires: all clocks are
-    /// right.
+    /// The time (microseconds) by which all values that expire soon must be purged, or now if the plan does not wait for that. All
+    /// clocks must be correct.
     pub(crate) fn when_all_is_dropped(&self) -> u64 {
         if !self.plan.expiry.as_ref().is_some_and(|expiry| expiry.is_waited_for) {
             return self.time;
@@ -32,7 +32,7 @@ impl World {
         self.time.max(dropped_ms.saturating_sub(EPOCH_MS) * 1_000)
     }
 
-    /// Oracle x: what expired a while ago is in no store, and no hint. Requires: all clocks have been right for some seconds.
+    /// Oracle x: no owner holds a value past its purge time. All clocks must have been correct for several seconds.
     pub(crate) fn nothing_expired_is_kept(&mut self) {
         if self.plan.expiry.is_none() {
             return;
@@ -56,8 +56,8 @@ impl World {
         self.stats.dropped = due.filter(|(_, value)| !kept.contains(value)).count() as u64;
     }
 
-    /// True if a later write may have covered a value that had expired by then: its context covers what is held, and its client was not shown
-    /// what of that had expired.
+    /// Whether a later write may have superseded this expired value. A causal context includes stored values that were hidden from
+    /// the client because they had expired.
     fn may_be_covered_unseen(&self, expired: &Write, path: &str) -> bool {
         let by = |later: &Write| if self.clocks_jumped { u64::MAX } else { EPOCH_MS + later.invoked / 1_000 + 1 };
         let covers = |later: &&Write| {
@@ -70,10 +70,11 @@ impl World {
         self.history.of_key(expired.key).any(|later| covers(&later))
     }
 
-    /// Oracle x: what no clock has ever called over for a while is held by some owner, though nobody shows it any more, or was replaced.
+    /// Oracle x: until some clock passes its purge time, an acknowledged value is either superseded or held by an owner, even if
+    /// hidden.
     fn nothing_was_dropped_early(&mut self, key: KeyId, held: &Values) {
         let wall_ms = self.latest_wall().saturating_sub(EXPIRED_KEPT_MS.min(EXPIRY_GRACE_MS));
-        // What had expired and was covered unseen explains what it had replaced itself.
+        // An expired value that was superseded while hidden still explains the absence of the values that it superseded.
         let written = self.history.of_key(key).flat_map(|write| write.values.iter().map(move |value| (write, value)));
         let unseen = written.filter(|(write, (path, _))| self.may_be_covered_unseen(write, path)).map(|(_, (_, value))| *value);
         let gone: Values = held.iter().copied().chain(unseen).collect();

@@ -1,4 +1,4 @@
-//! What goes wrong, when, and how it is mended.
+//! Scheduling, injection and healing of random faults.
 
 use super::{Event, World};
 use crate::dice::Dice;
@@ -8,29 +8,28 @@ use crate::plan::{ClockFault, ProcessPlan};
 use crate::schedule::{Kind, Name, Strike};
 use henge::message::SyncMode;
 
-/// A kind of fault that comes again and again.
+/// A randomly scheduled fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Fault {
     /// One peer goes down.
     Crash,
     /// All peers lose power.
     Blackout,
-    /// A peer stands still.
+    /// A process is paused.
     Pause,
-    /// A peer stands still for minutes.
+    /// A process is paused for minutes.
     LongPause,
-    /// Something happens to a machine's clocks.
+    /// A machine's clocks jump, drift or freeze.
     Clock,
     /// Links are cut.
     Cut,
-    /// A disk is lost, hurt, or put back from an earlier time.
+    /// A disk is wiped, corrupted or rolled back.
     Disaster,
     /// A peer's counters approach their limits.
     Uptime,
 }
 
 impl Fault {
-    /// What it is in a schedule.
     fn kind(self) -> Kind {
         match self {
             Fault::Crash => Kind::Crash,
@@ -46,13 +45,13 @@ impl Fault {
 }
 
 impl World {
-    /// Something has gone wrong: it has a place in the schedule.
+    /// Records an occurrence in the schedule.
     pub(crate) fn note(&mut self, name: Name, words: impl FnOnce(&World) -> String) {
         let words = if self.schedule.tells { words(self) } else { String::new() };
         self.schedule.note(name, self.time, words);
     }
 
-    /// From now on faults happen.
+    /// Starts the fault phase.
     pub(crate) fn start_faults(&mut self) {
         self.is_chaotic = true;
         for fault in [
@@ -70,7 +69,7 @@ impl World {
         self.start_disk_faults();
     }
 
-    /// Nothing goes wrong any more, and what is wrong is mended.
+    /// Ends the fault phase and heals all active faults.
     pub(crate) fn stop_faults(&mut self) {
         self.is_chaotic = false;
         self.idle_until = self.time;
@@ -87,7 +86,7 @@ impl World {
             self.nodes[n].clock.set_rate(self.time, TRUE_RATE);
             self.nodes[n].clock.freeze(self.time, false);
             if self.plan.expiry.is_some() {
-                // Where clocks differ for ever, nothing is dropped by those that are wrong.
+                // A peer whose clock stays skewed would never purge expired values.
                 self.nodes[n].clock.set_wall_off(self.time, 0);
             }
             if self.nodes[n].restart_delay.is_some() {
@@ -103,7 +102,7 @@ impl World {
         }
     }
 
-    /// A peer that stands still goes on at once, with all that has waited for it.
+    /// Resumes a paused peer and delivers its deferred events.
     fn resume(&mut self, n: usize) {
         let until = self.nodes[n].paused_until;
         if until > self.time {
@@ -183,7 +182,7 @@ impl World {
         }
     }
 
-    /// True if whoever is away for a long time has no power, and does not only stand still: where a crash may be, in half of the seeds.
+    /// Whether a long absence is a power cut instead of a pause. True in half of the seeds that allow crashes.
     fn has_no_power_for(&self, length: u64) -> bool {
         let is_absence = self.plan.expiry.as_ref().is_some_and(|expiry| expiry.absence == Some(length));
         is_absence && self.plan.sync == SyncMode::Always && self.plan.seed.is_multiple_of(2)
@@ -237,7 +236,7 @@ impl World {
         self.set_timer_anew(n);
     }
 
-    /// A machine's clocks have changed: its next timer is due at another time.
+    /// Reschedules a peer's timer after its clocks have changed.
     fn set_timer_anew(&mut self, n: usize) {
         self.nodes[n].wake_at = None;
         self.settle(n);
@@ -257,7 +256,7 @@ impl World {
         self.cut_these(directions, length, flaps - 1, dice);
     }
 
-    /// Cuts these directions for a while, and so many times again.
+    /// Cuts `directions` for `length` microseconds, and repeats the cut `again` more times.
     pub(crate) fn cut_these(&mut self, directions: Vec<(usize, usize)>, length: u64, again: u64, mut dice: Dice) {
         if !self.is_chaotic {
             return;
@@ -281,7 +280,7 @@ impl World {
     }
 }
 
-/// Directions in few words: `A→B`, or `A↔B` for both.
+/// Formats directions as `A→B`, or `A↔B` for both.
 pub(super) fn told(nodes: &[Node], directions: &[(usize, usize)]) -> String {
     let name = |n: usize| &nodes[n].name;
     let told = directions.iter().filter_map(|(from, to)| match directions.contains(&(*to, *from)) {

@@ -1,7 +1,7 @@
-//! Forming: change 0 is handed to every founder again and again, until each has acknowledged it.
+//! Cluster bootstrap: sends membership change 0 to every founder until it acknowledges.
 //!
-//! A founder that has acknowledged it has it for ever; one that lost power before has promised nothing, and is handed it once more,
-//! in the middle of everything else if need be.
+//! An acknowledged change is durable. A founder that loses power before acknowledging is sent it again, if necessary while the
+//! workload runs.
 
 use super::{Event, World};
 use crate::dice::Dice;
@@ -11,9 +11,9 @@ use henge::message::{Form, Reply, Request};
 use henge::peer::Origin;
 use henge::ring::{Change, Placement};
 
-/// Forming is asked for under these client numbers: this one and those that follow it, one for each peer.
+/// First client id for bootstrap requests, which use one id per peer.
 const FORMER: u64 = 1 << 32;
-/// How long one waits for an acknowledgement (microseconds).
+/// Resend interval (microseconds).
 const PATIENCE: u64 = 200_000;
 
 impl World {
@@ -47,7 +47,7 @@ impl World {
         self.after(PATIENCE, Event::Form { node: n });
     }
 
-    /// True if an answer was one to a peer's forming.
+    /// Handles a bootstrap response. Returns false for any other response.
     pub(crate) fn is_answer_to_forming(&mut self, origin: Origin, reply: &Reply) -> bool {
         let Some(n) = origin.client.checked_sub(FORMER).filter(|n| *n < self.nodes.len() as u64) else { return false };
         match reply {

@@ -1,4 +1,4 @@
-//! Frames: whatever is said passes through the real codec, as it does on a socket.
+//! Passes all simulated traffic through the real wire codec.
 
 use bytes::{Bytes, BytesMut};
 use henge::limits::FRAME_BYTES_MAX;
@@ -7,32 +7,32 @@ use henge::wire::{
     Frame, WireError, decode_message, decode_reply, decode_request, encode_message, encode_reply, encode_request, take_frame,
 };
 
-/// The frame of a message.
+/// Encodes a message.
 pub(super) fn of_message(message: &Message) -> Result<Bytes, String> {
     written(|out| encode_message(message, out))
 }
 
-/// The frame of a request.
+/// Encodes a request.
 pub(super) fn of_request(id: u64, request: &Request) -> Result<Bytes, String> {
     written(|out| encode_request(id, request, out))
 }
 
-/// The frame of a reply.
+/// Encodes a response.
 pub(super) fn of_reply(id: u64, reply: &Reply) -> Result<Bytes, String> {
     written(|out| encode_reply(id, reply, out))
 }
 
-/// The message of a frame.
+/// Decodes a message.
 pub(super) fn message(frame: Bytes) -> Result<Message, String> {
     decode_message(&taken(frame)?).map_err(|error| error.to_string())
 }
 
-/// The request of a frame.
+/// Decodes a request.
 pub(super) fn request(frame: Bytes) -> Result<Request, String> {
     decode_request(&taken(frame)?).map_err(|error| error.to_string())
 }
 
-/// The reply of a frame.
+/// Decodes a response.
 pub(super) fn reply(frame: Bytes) -> Result<Reply, String> {
     decode_reply(&taken(frame)?).map_err(|error| error.to_string())
 }
@@ -44,7 +44,7 @@ fn written(write: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Result
 }
 
 fn taken(frame: Bytes) -> Result<Frame, String> {
-    // Nobody else holds these bytes but a duplicate that is still under way: then they are copied.
+    // Copies only if a duplicate in flight shares the buffer.
     let mut buffer = BytesMut::from(frame);
     match take_frame(&mut buffer, FRAME_BYTES_MAX) {
         Ok(Some(frame)) if buffer.is_empty() => Ok(frame),

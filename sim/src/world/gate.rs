@@ -1,27 +1,27 @@
-//! A gate before the network, for stories: it loses messages, keeps them back until the story goes on, or keeps a copy.
+//! A message filter for directed runs, which can drop, hold or copy messages before they enter the network.
 
 use super::{Event, World};
 use bytes::Bytes;
 use henge::message::Message;
 use henge::vclock::Start;
 
-/// What becomes of a message at the gate.
+/// The gate's action for a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Passage {
-    /// It goes its way.
+    /// Send it.
     Goes,
-    /// It is lost.
+    /// Drop it.
     Lost,
-    /// It is kept back.
+    /// Hold it.
     Kept,
-    /// It goes its way, and a copy is kept back.
+    /// Send it and hold a copy.
     Copied,
 }
 
-/// Decides about a message from one peer to another one.
+/// Chooses an action from the sender, recipient and message.
 pub(crate) type Gate = Box<dyn Fn(usize, usize, &Message) -> Passage>;
 
-/// A message that was kept back.
+/// A held message.
 #[derive(Debug)]
 pub(crate) struct KeptBack {
     pub from: usize,
@@ -31,17 +31,17 @@ pub(crate) struct KeptBack {
 }
 
 impl World {
-    /// From now on every message is decided about here.
+    /// Installs a filter for all peer messages.
     pub(crate) fn set_gate(&mut self, gate: impl Fn(usize, usize, &Message) -> Passage + 'static) {
         self.gate = Some(Box::new(gate));
     }
 
-    /// Everything goes its way again. What was kept back stays so.
+    /// Removes the filter without releasing held messages.
     pub(crate) fn open_gate(&mut self) {
         self.gate = None;
     }
 
-    /// False if a message does not go its way.
+    /// Applies the filter and returns whether to send the message.
     pub(super) fn passes_gate(&mut self, from: usize, to: usize, message: &Message, frame: &Bytes) -> bool {
         let passage = self.gate.as_ref().map_or(Passage::Goes, |gate| gate(from, to, message));
         if matches!(passage, Passage::Kept | Passage::Copied) {
@@ -51,12 +51,12 @@ impl World {
         matches!(passage, Passage::Goes | Passage::Copied)
     }
 
-    /// What was kept back, taken out; to be told which of it goes.
+    /// Removes and returns the held messages, for use with `let_arrive`.
     pub(crate) fn take_kept_back(&mut self) -> Vec<KeptBack> {
         std::mem::take(&mut self.kept_back)
     }
 
-    /// Lets messages arrive that were kept back, in this order, whatever has become of the links on which they were sent.
+    /// Delivers held messages in order, regardless of link state.
     pub(crate) fn let_arrive(&mut self, messages: Vec<KeptBack>) {
         for KeptBack { from, to, start, frame } in messages {
             self.after(0, Event::Deliver { from, start, to, session: None, frame });

@@ -1,4 +1,4 @@
-//! Links between peers: dialled, refused, up, gone.
+//! The lifecycle of peer links: dial, handshake and disconnect.
 
 use super::{Event, World};
 use crate::node::Node;
@@ -66,7 +66,7 @@ impl World {
         }
     }
 
-    /// A peer that has stood still for very long closes all its connections, with what lies in them.
+    /// Closes all of a peer's connections and discards their unread data, as the peer requests after a long pause.
     pub(super) fn hang_up(&mut self, n: usize) {
         self.trace.event(self.time, format_args!("hang up {n}"), || format!("{} closes all its connections", self.nodes[n].name));
         self.break_connections(n);
@@ -88,7 +88,7 @@ impl World {
         }
     }
 
-    /// A link is gone; each side that believes in it notices within `limit` (microseconds).
+    /// Breaks a link. Each side that considers it up notices within `limit` (microseconds).
     pub(crate) fn break_link(&mut self, a: usize, b: usize, limit: u64) {
         let link = self.network.link_mut(a, b);
         link.is_up = false;

@@ -1,8 +1,7 @@
-//! The world of one seed: one heap of events, and everything that they happen to.
+//! The discrete-event simulation of one seed: an event queue and all simulated state.
 //!
-//! An event is taken, handled, and leads to others; nothing else makes the time go on. The rooms: `process` is a peer as its driver sees
-//! it, `links` and `delivery` are the network between them, `faults` is what goes wrong, `notes` is what the oracles are told at the
-//! moment in which it leaves a peer.
+//! Time advances from event to event, and each event may schedule others. `process` is the peers' driver, `links` and `delivery`
+//! are the network, `faults` injects faults, and `notes` reports peer outputs to the oracles as they are sent.
 
 mod ambush;
 mod convergence;
@@ -42,45 +41,45 @@ use henge::ring::{Change, MemberId, PartitionId, Placement};
 use henge::vclock::{Seen, Start};
 use std::collections::BTreeMap;
 
-/// A run that has more events than this is stuck in a circle.
+/// A run with more events is considered livelocked. Scaled up for large clusters.
 const EVENTS_MAX: u64 = 3_000_000;
 
-/// With more peers than this it is not looked behind every event whether what is waited for holds.
+/// Above this cluster size, wait conditions are polled periodically instead of after every event.
 pub(crate) const FEW_PEERS: usize = 8;
 
-/// A client hangs up when a peer has stood still for so long (microseconds).
+/// A client disconnects from a peer that is paused for longer than this (microseconds).
 const HANG_UP: u64 = 60_000_000;
 
-/// Something that happens.
+/// A scheduled event.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A message arrives, as the bytes of its frame. `session` is that of the link; none for a duplicate from the past.
+    /// A message frame arrives. `session` identifies the connection; `None` marks a late duplicate.
     Deliver { from: usize, start: Start, to: usize, session: Option<u64>, frame: Bytes },
-    /// Somebody dials.
+    /// Two peers try to connect.
     Dial { a: usize, b: usize },
     /// A peer notices that a link is gone.
     Hangup { node: usize, other: usize, session: u64 },
     /// A disk job is finished.
     Job { node: usize, incarnation: u64, job: u64 },
-    /// A peer's timer.
+    /// A peer's timer fires.
     Wake { node: usize, incarnation: u64, at: u64 },
-    /// A request arrives at the start of a peer to which it was sent.
+    /// A client request arrives at the process to which it was sent.
     Ask { node: usize, incarnation: u64, origin: Origin, frame: Bytes },
-    /// An answer arrives at a client.
+    /// A response arrives at a client.
     Answer { origin: Origin, frame: Bytes },
-    /// A peer takes what has arrived.
+    /// A peer handles its queued inputs as a batch.
     Turn { node: usize, incarnation: u64 },
     /// A client notices that its connection is gone.
     Broken { origin: Origin },
-    /// A client loses its patience.
+    /// A client's attempt times out.
     Patience { origin: Origin },
-    /// A client turns to its next request.
+    /// A client starts its next request.
     Next { client: usize },
-    /// A client tries its request again.
+    /// A client retries its request.
     Again { origin: Origin },
     /// A fault.
     Fault(Fault),
-    /// A peer goes down, if this is still the same start of it.
+    /// A peer goes down, unless it has restarted since.
     Down { node: usize, incarnation: u64, how: Down },
     /// A peer starts a graceful stop.
     Drain { node: usize, incarnation: u64 },
@@ -88,27 +87,27 @@ pub(crate) enum Event {
     Stop { node: usize, incarnation: u64 },
     /// A peer is started.
     Start { node: usize },
-    /// Change 0 is handed to a peer, if it has not acknowledged it.
+    /// The bootstrap request is sent to a peer, unless it has acknowledged it.
     Form { node: usize },
-    /// A peer's process has ended by itself.
+    /// A peer's process has exited on its own.
     Halted { node: usize, incarnation: u64 },
-    /// A disk is full for a while, and another one some time later.
+    /// A full-disk fault begins, and the next is scheduled.
     FillDisk,
-    /// A disk has room again.
+    /// A full-disk fault ends.
     Room { node: usize },
-    /// A cut is mended.
+    /// A network partition heals.
     Mend { directions: Vec<(usize, usize)> },
-    /// A peer learns that it runs from an old copy of its folder.
+    /// A peer detects that its data directory is a stale copy.
     Refused { node: usize, incarnation: u64, reason: String },
-    /// The disk of a peer is hurt.
+    /// A disaster hits a peer's disk.
     Disaster { node: usize, kind: Disaster, strike: Box<Strike> },
-    /// The disk of some time ago is put back under a peer.
+    /// A peer's disk is rolled back to its snapshot.
     OldDisk { node: usize, name: Name },
-    /// A cut that flaps comes once more.
+    /// A flapping cut recurs.
     CutAgain { directions: Vec<(usize, usize)>, length: u64, again: u64, dice: Box<Dice> },
 }
 
-/// Everything.
+/// All state of one simulation.
 pub struct World {
     pub(crate) plan: Plan,
     pub(crate) time: u64,
@@ -118,10 +117,10 @@ pub struct World {
     pub(crate) network: Network,
     pub(crate) network_dice: LinkDice,
     disk_dice: Vec<Dice>,
-    /// The same for images and manifests, so that those who make none draw as ever.
+    /// Latency RNG for checkpoint and compaction jobs, separate so that they do not shift other jobs' latencies.
     image_dice: Vec<Dice>,
     scrub_dice: Vec<Dice>,
-    /// When busy peers take what has arrived.
+    /// RNG for batching delays.
     turn_dice: Vec<Dice>,
     plant_dice: Dice,
     pub(crate) schedule: Schedule,
@@ -134,35 +133,35 @@ pub struct World {
     pub(crate) placement: Option<Placement>,
     pub(crate) clients: Vec<Client>,
     pub(crate) stats: Stats,
-    /// Change 0.
+    /// The bootstrap membership change (change 0).
     change: Option<Change>,
-    /// Faults happen.
+    /// Whether the fault phase is active.
     pub(crate) is_chaotic: bool,
-    /// Everything has been mended: from now on every request must be answered.
+    /// Whether healing is complete, after which every request must succeed.
     pub(crate) is_settled: bool,
-    /// Until then clients hardly ask for anything, and nothing else goes wrong: somebody stands still for minutes.
+    /// Until this time clients are nearly idle and new faults are suspended, for example during a long pause.
     pub(crate) idle_until: u64,
-    /// A request may wait for long before it is begun: peers stand still, or their clocks run slowly.
+    /// Whether pauses or slow clocks can delay the start of a request indefinitely.
     pub(crate) requests_may_wait: bool,
-    /// When a record was last being fetched from others that a disk had damaged.
+    /// The last time that a corruption repair was in progress.
     pub(crate) healed_at: u64,
-    /// How many disks have been lost, hurt, or put back from an earlier time.
+    /// Number of disks wiped, corrupted or rolled back.
     pub(crate) disks_lost: u64,
-    /// The next disaster waits for somebody who learns from another one.
+    /// A disaster armed to fire during the next anti-entropy walk.
     strike: Option<(Disaster, Box<Strike>)>,
-    /// A coordinator has lost power behind an acknowledgement: a stand-in may have the only copy, and is about to hand it over.
+    /// Set when a coordinator loses power after an acknowledgement, so that an undelivered hint may be the only copy.
     is_payment_awaited: bool,
-    /// A disk was put back from an earlier time.
+    /// Whether any disk was rolled back.
     pub(crate) old_disk_back: bool,
-    /// A clock was wrong at some time.
+    /// Whether any clock fault was injected.
     pub(crate) clocks_jumped: bool,
-    /// The latest that any wall clock has said (milliseconds since 1970).
+    /// The highest wall-clock reading so far (Unix milliseconds).
     latest_wall_ms: u64,
-    /// For stories alone.
+    /// Used only by directed runs.
     gate: Option<gate::Gate>,
     pub(crate) kept_back: Vec<gate::KeptBack>,
     jobs: u64,
-    /// The last of them that was begun while faults happened.
+    /// The number of the last disk job started during the fault phase.
     slow_jobs: u64,
     outbox: Vec<Output>,
 }
@@ -175,24 +174,24 @@ pub(crate) fn key_name(key: KeyId) -> Bytes {
     }
 }
 
-/// The key of a name in the store.
+/// Parses a key name of the main workload.
 pub(crate) fn key_of(name: &[u8]) -> Option<KeyId> {
     std::str::from_utf8(name.strip_prefix(b"key")?).ok()?.parse().ok().map(KeyId)
 }
 
-/// The streams of peers' images lie behind this number, and those of what is looked through for damage behind the next one.
+/// First RNG stream numbers for the latency of checkpoint jobs and, below, scrub jobs.
 const IMAGES: u64 = 1 << 56;
 const SCRUBBING: u64 = 1 << 55;
-/// And those of when they take what has arrived.
+/// First RNG stream number for batching delays.
 const TURNS: u64 = 1 << 54;
 
 impl World {
-    /// The world of a plan before anything has happened.
+    /// Creates the initial state for a plan.
     pub fn new(plan: Plan, prints: bool) -> World {
         World::of(plan, Selection::default(), Trace::new(prints))
     }
 
-    /// The same, if only some of what would go wrong does.
+    /// Like `new`, with only the selected faults enabled.
     pub fn of(plan: Plan, selection: Selection, trace: Trace) -> World {
         let seed = plan.seed;
         World {
@@ -241,13 +240,13 @@ impl World {
         }
     }
 
-    /// Lets something happen after a while (microseconds).
+    /// Schedules an event in `delay` microseconds.
     pub(crate) fn after(&mut self, delay: u64, event: Event) {
         self.sequence += 1;
         self.heap.insert((self.time + delay, self.sequence), event);
     }
 
-    /// Handles events until one would come after `time`, or a promise is broken.
+    /// Handles events up to `time`, stopping at the first violation.
     pub(crate) fn run_to(&mut self, time: u64) {
         while self.violations.is_empty() && self.heap.first_key_value().is_some_and(|((at, _), _)| *at <= time) {
             self.take_event();
@@ -255,7 +254,7 @@ impl World {
         self.time = self.time.max(time);
     }
 
-    /// Handles events until something holds. False if it does not within `limit` (microseconds), or a promise is broken.
+    /// Handles events until `holds` is true. Returns false after `limit` microseconds or on a violation.
     pub(crate) fn run_until(&mut self, limit: u64, holds: impl Fn(&World) -> bool) -> bool {
         let end = self.time + limit;
         let mut next_look = 0;
@@ -263,7 +262,7 @@ impl World {
             if self.time >= next_look && holds(self) {
                 return true;
             }
-            // To look at many peers behind every event would take longer than all else.
+            // In a large cluster, checking after every event would dominate the run time.
             if self.nodes.len() > FEW_PEERS && self.time >= next_look {
                 next_look = self.time + 1_000;
             }
@@ -293,7 +292,7 @@ impl World {
         {
             let rest = self.nodes[node].paused_until - self.time;
             return match event {
-                // Its client has long hung up, and what is left in the socket is not read any more.
+                // The client disconnects before the peer resumes, so the request is never read.
                 Event::Ask { origin, .. } if rest > HANG_UP => self.after(HANG_UP, Event::Broken { origin }),
                 event => self.after(rest, event),
             };
@@ -370,7 +369,7 @@ impl World {
         self.nodes.iter().position(|node| node.member == member)
     }
 
-    /// The latest that any wall clock has ever said (milliseconds since 1970). Requires: it is asked before any of them is set back.
+    /// The highest wall-clock reading so far (Unix milliseconds). Must be called before any clock is set back.
     pub(crate) fn latest_wall(&mut self) -> u64 {
         let now = self.nodes.iter().map(|node| node.now(self.time).wall_ms).max();
         self.latest_wall_ms = self.latest_wall_ms.max(now.unwrap_or_default());
@@ -383,12 +382,12 @@ impl World {
         self.nodes.iter().all(is_up) && self.network.pairs().iter().all(|(a, b)| self.network.link(*a, *b).is_up)
     }
 
-    /// True if nobody keeps anything for others any more.
+    /// Whether all peers are up and have no pending hints.
     pub(crate) fn owes_nothing(&self) -> bool {
         self.nodes.iter().all(|node| node.peer.as_ref().is_some_and(|peer| peer.store().hints() == 0))
     }
 
-    /// True if no message from the past is under way any more.
+    /// Whether no messages, batches or disk jobs are in flight.
     pub(crate) fn is_quiet(&self) -> bool {
         !self.heap.values().any(|event| {
             matches!(
@@ -400,7 +399,7 @@ impl World {
 }
 
 impl Event {
-    /// Whom it happens to, if that is a process, which may stand still.
+    /// The peer whose pause would defer this event, if any.
     fn node(&self) -> Option<usize> {
         match self {
             Event::Deliver { to, .. } => Some(*to),

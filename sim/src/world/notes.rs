@@ -1,4 +1,4 @@
-//! What the oracles note of what leaves a peer, and what they ask it.
+//! Reports peer outputs to the oracles, and queries peers on their behalf.
 
 use super::{World, key_name, key_of};
 use crate::history::KeyId;
@@ -12,7 +12,7 @@ use henge::ring::MemberId;
 use henge::storage::DiskJob;
 use henge::vclock::{Dot, Entry, Seen, unpack};
 
-/// The operation under which oracles ask peers.
+/// Operation id of oracle queries.
 const AUDIT: OperationId = OperationId(u64::MAX);
 
 impl World {
@@ -42,7 +42,7 @@ impl World {
             }),
             Message::Fetched(fetched) => {
                 if let ([Asked::Fetch(name)], Ok(entry)) = (&asked[..], unpack(&fetched.entry)) {
-                    // What a stand-in tells it may have handed over and forgotten a moment later.
+                    // A fallback node may deliver and discard this data at any time, so its response guarantees nothing.
                     if !key_of(name).is_some_and(|key| self.owners(key).contains(&n)) {
                         return;
                     }
@@ -64,7 +64,7 @@ impl World {
 
     pub(super) fn note_receipt(&mut self, n: usize, to: Origin, reply: &Reply) {
         let Some(key) = self.key_of_request(to).filter(|key| self.owners(*key).contains(&n)) else { return };
-        // Whoever is no owner hands on what another one has answered.
+        // Only owners are checked; other peers just relay the coordinator's response.
         self.check_shown(n, key, reply);
         let Reply::Written(receipt) = reply else { return };
         let member = self.nodes[n].member;
@@ -73,7 +73,7 @@ impl World {
         }
     }
 
-    /// Oracle x: nothing is shown that has expired by the clock of whoever answers. Requires: this is the moment of its answer.
+    /// Oracle x: a response contains no value that has expired on the responder's clock. Must be called as the response is sent.
     fn check_shown(&mut self, n: usize, key: KeyId, reply: &Reply) {
         let Reply::Found(found) = reply else { return };
         let wall_ms = self.nodes[n].now(self.time).wall_ms;
@@ -81,7 +81,7 @@ impl World {
         self.violations.extend(expiry::shown(&self.history, (&self.nodes[n].name, wall_ms), key, &values));
     }
 
-    /// Oracle a″ and the phantoms of b, for every version in any message.
+    /// Checks each version in a message against oracle a″ and the phantom check of oracle b.
     pub(crate) fn note_versions(&mut self, key: KeyId, entry: &Entry) {
         let partition = self.partition(key);
         for version in entry.versions() {
@@ -98,14 +98,14 @@ impl World {
         }
     }
 
-    /// What a peer would answer if it were asked for a key at this moment: its entry with the context filled. None if it is down, or
-    /// is no owner, or is waiting for its disk.
+    /// Synchronously fetches a peer's entry for `key`, with its full causal context. Returns `None` if the peer gives no immediate
+    /// response, for example because it is down or waiting for its disk.
     pub(crate) fn ask(&mut self, n: usize, key: &Bytes, mode: FetchMode) -> Option<Entry> {
-        // A peer that has just come up may take another one for what it was before its disk was lost, and not listen to it.
+        // Try each sender: a freshly restarted peer may ignore a member that it knows only from before that member's disk was lost.
         (1..self.nodes.len()).find_map(|next| self.ask_as((n + next) % self.nodes.len(), n, key, mode))
     }
 
-    /// What a peer keeps of a key for others, and for whom. None if it is down, or is waiting for its disk.
+    /// A peer's hint for `key` and its targets. Returns `None` if the peer is down or waiting for its disk.
     pub(super) fn ask_kept(&mut self, n: usize, key: &Bytes) -> Option<(Entry, Vec<MemberId>)> {
         let held = self.ask(n, key, FetchMode::Dots)?;
         let partition = key_of(key).map(|key| self.partition(key))?;
@@ -113,7 +113,7 @@ impl World {
         Some((held, owed))
     }
 
-    /// A member has acknowledged something to a peer, perhaps what was kept for it.
+    /// Stops tracking delivered hints after peer `n` receives an acknowledgement from `to`.
     pub(super) fn note_handed_over(&mut self, n: usize, to: MemberId) {
         let (mut shadow, mut held) = (std::mem::take(&mut self.nodes[n].shadow), std::mem::take(&mut self.nodes[n].held));
         if let Some(peer) = &self.nodes[n].peer {

@@ -1,4 +1,5 @@
-//! A peer as its driver sees it: inputs handed in, outputs held until the log allows them, disk jobs, timers, going down and coming up.
+//! The simulated driver: feeds inputs to peers, holds outputs until the WAL releases them, and handles disk jobs, timers, crashes
+//! and restarts.
 
 use super::{Event, Stream, World};
 use crate::conversation::About;
@@ -14,7 +15,7 @@ use henge::peer::{Input, Output};
 use henge::storage::DiskJob;
 
 impl World {
-    /// A message or a request has arrived at a peer: it takes it at once, or in its next turn, with all that has come by then.
+    /// Queues a message or request for the peer's next batch, which runs immediately if there is no batching delay.
     pub(super) fn arrive(&mut self, n: usize, input: Input) {
         let node = &mut self.nodes[n];
         node.inbox.push(input);
@@ -25,7 +26,7 @@ impl World {
         }
     }
 
-    /// A peer takes what has arrived, and settles all of it together.
+    /// Handles a peer's queued inputs as one batch.
     pub(super) fn take_turn(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         let now = node.now(self.time);
@@ -42,7 +43,7 @@ impl World {
             let found = found.next_of(&input);
             peer.take(now, &mut input, found, &mut outbox);
             if let Some(from) = answers {
-                // At once: the same may be kept for it anew before the turn ends.
+                // Record the delivery now: a later input in this batch may store the same hint again.
                 self.note_handed_over(n, from);
                 have_answered.push(from);
             }
@@ -53,11 +54,11 @@ impl World {
         outbox.drain(..).for_each(|output| self.route(n, output));
         self.outbox = outbox;
         self.settle(n);
-        // And again: what the turn has answered waits for the disk only now.
+        // Repeat for this batch's responses, which have only now been added to `held`.
         have_answered.into_iter().for_each(|member| self.note_handed_over(n, member));
     }
 
-    /// Hands any other input to a peer that is up, behind what has arrived before, and does what it wants done.
+    /// Handles a running peer's queued inputs, then `input`, and dispatches the outputs.
     pub(crate) fn step(&mut self, n: usize, input: Input) {
         self.take_turn(n);
         let node = &mut self.nodes[n];
@@ -92,7 +93,7 @@ impl World {
             Output::StartAnew { .. } if let Some(delay) = self.nodes[n].restart_delay => {
                 self.after(delay, Event::Drain { node: n, incarnation: self.nodes[n].incarnation });
             }
-            // Bad bytes have hit the image that alone had these keys.
+            // Corruption hit a checkpoint file that held the only local copy of some keys.
             Output::StartAnew { .. } if self.nodes[n].has_scars => self.halt(n),
             Output::StartAnew { reason } | Output::Halt { reason } | Output::Refused { reason } => {
                 self.violations.push(Violation::new("halt", format!("{} stops: {reason}", self.nodes[n].name)));
@@ -100,7 +101,7 @@ impl World {
         }
     }
 
-    /// Starts the next log write, lets go what may leave, sets the timer.
+    /// Starts the next WAL write, sends released outputs and sets the timer.
     pub(super) fn settle(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         let now = node.now(self.time);
@@ -138,11 +139,11 @@ impl World {
         }
     }
 
-    /// An output leaves its peer: from here on it is a promise of what it was asked for.
+    /// Sends a released output. From here on the oracles treat it as a guarantee about the requests in `asked`.
     pub(super) fn leave(&mut self, n: usize, output: Output, asked: Vec<Asked>) {
         match output {
             Output::Send { to, message, .. } => {
-                // Each recipient was given an output of his own.
+                // `route` created one output per recipient.
                 let to = to[0];
                 self.note_promise(n, &message, asked);
                 self.strike(n, to, &message);
@@ -183,7 +184,7 @@ impl World {
     pub(super) fn start_job(&mut self, n: usize, job: DiskJob) {
         self.jobs += 1;
         let number = self.jobs;
-        // What nobody waits for has dice of its own: other jobs take as long as without it.
+        // Background jobs use separate RNG streams, so that they do not shift other jobs' latencies.
         let is_image = matches!(
             job,
             DiskJob::StoreImage(_) | DiskJob::StoreManifest(_) | DiskJob::Gather(_) | DiskJob::Copy(_) | DiskJob::Drop(_)
@@ -195,7 +196,7 @@ impl World {
         };
         let mut latency = self.plan.disk.usual_latency(dice);
         if is_image {
-            // Many syncs, and nobody who waits: now and then it takes long.
+            // These jobs sync many times in the background and can be slow.
             latency *= self.image_dice[n].spread(1, 200);
         } else if self.schedule.chance(Kind::SlowDisk, self.plan.disk.tail)
             && let Some(mut strike) = self.schedule.strikes(Kind::SlowDisk)
@@ -246,14 +247,14 @@ impl World {
         self.expect_halt(n);
     }
 
-    /// A peer goes down, for a while that is drawn.
+    /// Takes a peer down for a random duration.
     pub(crate) fn go_down(&mut self, n: usize, how: Down) {
         if self.nodes[n].peer.is_some() {
             self.go_down_and_wait(n, how, None);
         }
     }
 
-    /// A peer goes down, for just so long (microseconds).
+    /// Takes a peer down for `away` microseconds.
     pub(crate) fn go_down_for(&mut self, n: usize, how: Down, away: u64) {
         if self.nodes[n].peer.is_some() {
             self.go_down_and_wait(n, how, Some(away));
@@ -285,7 +286,7 @@ impl World {
         self.after(away, Event::Start { node: n });
     }
 
-    /// Starts a peer; its recovery may be cut short by the next crash, twice.
+    /// Starts a peer. Up to two further crashes may interrupt its recovery.
     pub(crate) fn start_node(&mut self, n: usize) {
         if self.nodes[n].peer.is_some() || self.nodes[n].is_away {
             return;
@@ -320,7 +321,7 @@ impl World {
         }
         let node = &self.nodes[n];
         if hurt.is_some_and(|hurt| hurt != Hurt::Old) && node.actor != actor {
-            // It goes on with what could be read, and what it has come to hold since it was hurt is lost, too.
+            // A new actor means partial recovery, which may also lose data received since the damage.
             self.note_what_is_lost(n);
         }
         let node = &self.nodes[n];

@@ -1,31 +1,31 @@
-//! Streams of draws that belong to one place each, so that what happens there does not shift with what happens elsewhere.
+//! Per-link and per-process RNG streams, so that draws in one place do not shift those in another.
 
 use super::World;
 use crate::dice::Dice;
 
-/// What happens to a peer once in each of its lives.
+/// An event that occurs once per process lifetime.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Stream {
-    /// It starts.
+    /// Startup.
     Starts,
-    /// It goes down.
+    /// Crash or shutdown.
     Downs,
-    /// An empty disk takes the place of its own.
+    /// Disk replacement.
     Replacements,
 }
 
-/// The streams of links lie behind this number, those of peers' lives behind the next ones.
+/// First RNG stream numbers for links and, below, process lifetimes.
 const LINKS: u64 = 1 << 57;
 const LIVES: u64 = 1 << 58;
 
 impl World {
-    /// The stream of what happens to a peer in its present life, or to the next one if it is down.
+    /// The RNG for `stream` in the peer's current incarnation, which lasts until its next successful startup.
     pub(super) fn dice_of(&self, stream: Stream, n: usize) -> Dice {
         Dice::of(self.plan.seed, LIVES + ((stream as u64) << 52) + ((n as u64) << 40) + self.nodes[n].incarnation)
     }
 }
 
-/// A stream for each direction between two peers; that of a peer to itself is for its clients.
+/// One RNG stream per ordered pair of peers. A peer's stream to itself is used for client traffic.
 #[derive(Debug)]
 pub(crate) struct LinkDice {
     peers: usize,
@@ -37,7 +37,6 @@ impl LinkDice {
         LinkDice { peers, streams: (0..(peers * peers) as u64).map(|link| Dice::of(seed, LINKS + link)).collect() }
     }
 
-    /// The stream of what goes from one peer to another one.
     pub(super) fn of(&mut self, from: usize, to: usize) -> &mut Dice {
         &mut self.streams[from * self.peers + to]
     }
