@@ -1,23 +1,23 @@
-//! Oracle a″: a dot names one value for ever, and a value has one dot.
+//! Oracle a″: dots and values correspond one to one, permanently.
 //!
-//! One map over all peers and all time. It is told of every version that any message or receipt mentions, so a dot that is issued twice
-//! is found where it happens, and not when two replicas happen to differ.
+//! One global map records every version in any message or receipt, so a reused dot is detected immediately instead of when two
+//! replicas happen to diverge.
 
 use super::Violation;
 use crate::history::{History, KeyId, ValueId, Values, Write, typed_values, values_in};
 use henge::vclock::{Dot, Kind, Path, Typed, Version};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What every dot names.
+/// The global mapping between dots and values.
 #[derive(Default, Debug)]
 pub struct Dots {
     named: BTreeMap<(u16, Dot), Named>,
     dot_of: BTreeMap<ValueId, (u16, Dot)>,
-    /// Dots of empty objects: what is left where the last leaf inside was removed. They hold no value.
+    /// Dots of empty objects, which remain when an object's last leaf is deleted and hold no value.
     empty: BTreeSet<(u16, Dot)>,
 }
 
-/// What a dot names.
+/// The value that a dot identifies, and its location.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Named {
     /// The key.
@@ -29,8 +29,8 @@ pub struct Named {
 }
 
 impl Dots {
-    /// Takes note of a version with its value, and answers with that; none of an empty object. The value must have been written to this key and
-    /// path.
+    /// Records a version and returns its value, or `None` for an empty object. Fails if the value was not written to this key and
+    /// path, or conflicts with the mapping.
     pub fn note_version(
         &mut self,
         history: &History,
@@ -59,7 +59,7 @@ impl Dots {
         Ok(Some(value))
     }
 
-    /// Takes note of what a dot names.
+    /// Records a dot's value. Fails if the dot or the value is already mapped differently.
     pub fn note(&mut self, partition: u16, dot: Dot, named: Named) -> Result<(), Violation> {
         if let Some(known) = self.named.get(&(partition, dot)) {
             let what = format!("dot {dot} of partition {partition} names {known:?} and {named:?}");
@@ -73,12 +73,12 @@ impl Dots {
         Ok(())
     }
 
-    /// Takes note of the dots that a receipt tells; they stand in the order of the paths.
+    /// Records the dots of a receipt, which are ordered by path.
     pub fn note_receipt(&mut self, write: &Write, partition: u16, dots: &[Dot]) -> Vec<Violation> {
         let mut values = write.values.clone();
         values.sort_by_key(|(path, _)| Path::parse(path).ok());
         if values.len() < dots.len() {
-            // An empty object is left where the last leaf inside was removed, and has a dot of its own.
+            // Deleting an object's last leaf leaves an empty object with its own dot, so dots cannot be matched to values.
             return Vec::new();
         }
         if values.len() > dots.len() {
@@ -89,23 +89,24 @@ impl Dots {
         named.zip(dots).filter_map(|(named, dot)| self.note(partition, *dot, named).err()).collect()
     }
 
-    /// The values that these dots name, as far as they are known.
+    /// The values of these dots, skipping unknown dots.
     pub fn values<'a>(&self, partition: u16, dots: impl IntoIterator<Item = &'a Dot>) -> Values {
         dots.into_iter().filter_map(|dot| self.named.get(&(partition, *dot))).map(|named| named.value).collect()
     }
 
-    /// All that is known, by partition and dot.
+    /// All mappings, ordered by partition and dot.
     pub fn all(&self) -> impl Iterator<Item = (u16, Dot, &Named)> {
         self.named.iter().map(|((partition, dot), named)| (*partition, *dot, named))
     }
 
-    /// True if it is known what a dot names, if only an empty object.
+    /// Whether the dot is mapped to a value or an empty object.
     pub fn is_known(&self, partition: u16, dot: Dot) -> bool {
         self.named.contains_key(&(partition, dot)) || self.empty.contains(&(partition, dot))
     }
 }
 
-/// An answer shows just the values that its dots name; some of them if it says that it hides others. Requires: all its dots are known.
+/// Checks that a response contains exactly the values of its dots, or a subset if it reports hidden values. All its dots must be
+/// known.
 pub fn judge_answer(key: KeyId, shown: &Values, named: &Values, hides: bool) -> Option<Violation> {
     let is_right = if hides { shown.is_subset(named) } else { shown == named };
     let what = || format!("an answer for key {} shows {shown:?}, and its dots name {named:?}", key.0);

@@ -1,7 +1,7 @@
-//! Oracle a′: what a peer has promised is in what it recovers.
+//! Oracle a′: a peer recovers everything that it has acknowledged.
 //!
-//! A shadow stands beside each peer. It is told of every acknowledgement and every answer at the moment in which it leaves the peer,
-//! and asks at every restart. Random chaos over a whole cluster would hardly notice an early promise: the other replicas hide it.
+//! A shadow records each peer's acknowledgements and read responses as they are sent, and checks them at every restart.
+//! Cluster-level checks would rarely detect a premature acknowledgement, because the other replicas mask it.
 
 use super::Violation;
 use bytes::Bytes;
@@ -9,35 +9,35 @@ use henge::ring::MemberId;
 use henge::vclock::{Dot, Entry, Seen};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What one peer has promised.
+/// The data that one peer must recover.
 #[derive(Default, Debug)]
 pub struct Shadow {
     keys: BTreeMap<Bytes, Promised>,
-    /// What it has promised to keep for others, by key and member.
+    /// Acknowledged hints, by key and target.
     kept: BTreeMap<(Bytes, MemberId), Kept>,
 }
 
-/// What a peer keeps of a key for a member that is down.
+/// The acknowledged dots of one hint.
 #[derive(Default, Debug)]
 struct Kept {
     promised: BTreeSet<Dot>,
-    /// Those of `promised` that it still kept, live, when it crashed: it had not handed them over by then, so that they must be there when it recovers.
+    /// The subset of `promised` that was live and undelivered at the crash, and so must be recovered.
     at_crash: Vec<Dot>,
 }
 
 #[derive(Default, Debug)]
 struct Promised {
-    /// It has seen these: they are live there, or gone.
+    /// Dots that the peer has seen, whether live or superseded.
     seen: BTreeSet<Dot>,
-    /// It has made these disappear.
+    /// Dots that it has superseded.
     gone: Seen,
-    /// Those of `seen` that were live in its memory when it crashed. What is gone stays gone, and what is recovered is an earlier
-    /// state: so these must be live in it.
+    /// The subset of `seen` that was live in memory at the crash. Superseding is permanent and recovery yields an earlier state, so
+    /// these must be live after recovery.
     live_at_crash: Vec<Dot>,
 }
 
 impl Shadow {
-    /// The peer has acknowledged this entry.
+    /// Records an acknowledged entry.
     pub fn on_applied(&mut self, key: &Bytes, entry: &Entry) {
         let promised = self.keys.entry(key.clone()).or_default();
         promised.seen.extend(entry.dots());
@@ -46,24 +46,24 @@ impl Shadow {
         promised.gone.union_with(&gone);
     }
 
-    /// The peer has acknowledged that it keeps this entry for members that are down.
+    /// Records an acknowledged hint for the targets in `owed`.
     pub fn on_kept(&mut self, key: &Bytes, entry: &Entry, owed: &[MemberId]) {
         for member in owed {
             self.kept.entry((key.clone(), *member)).or_default().promised.extend(entry.dots());
         }
     }
 
-    /// Something has been handed over to a member: what is not owed to it any more is asked of nobody.
+    /// Stops tracking hints for `to` that are no longer pending.
     pub fn on_handed_over(&mut self, to: MemberId, is_owed: impl Fn(&Bytes) -> bool) {
         self.kept.retain(|(key, member), _| *member != to || is_owed(key));
     }
 
-    /// The peer has told that it has these.
+    /// Records dots that the peer reported holding.
     pub fn on_told(&mut self, key: &Bytes, dots: impl IntoIterator<Item = Dot>) {
         self.keys.entry(key.clone()).or_default().seen.extend(dots);
     }
 
-    /// The peer has told that it has seen these, and that they are gone.
+    /// Records dots that the peer reported as superseded.
     pub fn on_gone(&mut self, key: &Bytes, dots: impl IntoIterator<Item = Dot>) {
         let promised = self.keys.entry(key.clone()).or_default();
         for dot in dots {
@@ -72,12 +72,12 @@ impl Shadow {
         }
     }
 
-    /// The peer has dropped its copy of these keys on purpose: what it has promised of them is for others to keep.
+    /// Stops tracking keys that the peer dropped deliberately. The other owners must preserve them.
     pub fn forget(&mut self, is_dropped: impl Fn(&Bytes) -> bool) {
         self.keys.retain(|key, _| !is_dropped(key));
     }
 
-    /// The peer is about to lose its memory. `look` shows what it holds of a key at this moment, none if that takes its disk.
+    /// Snapshots the live dots before a crash. `look` returns a key's entry, or `None` if it would have to wait for the disk.
     pub fn before_crash(&mut self, mut look: impl FnMut(&Bytes) -> Option<Entry>) {
         for (key, promised) in &mut self.keys {
             let live = look(key).map(|entry| entry.dots().collect::<BTreeSet<_>>()).unwrap_or_default();
@@ -85,18 +85,18 @@ impl Shadow {
         }
     }
 
-    /// The same, of what it keeps for others. `look` shows that of a key, and for whom; none if that takes its disk.
+    /// Like `before_crash`, for hints. `look` also returns the hint's targets.
     pub fn kept_before_crash(&mut self, mut look: impl FnMut(&Bytes) -> Option<(Entry, Vec<MemberId>)>) {
         for ((key, member), kept) in &mut self.kept {
             let (held, owed) = look(key).unwrap_or_default();
             let is_owed = owed.contains(member);
             kept.at_crash = kept.promised.iter().filter(|dot| is_owed && held.is_live(**dot)).copied().collect();
         }
-        // What was handed over is asked of nobody any more.
+        // Delivered hints need not be recovered.
         self.kept.retain(|_, kept| !kept.at_crash.is_empty());
     }
 
-    /// The peer has recovered. `look` shows what it keeps of a key, and for whom.
+    /// Checks the recovered hints. `look` returns a key's hint and its targets.
     pub fn kept_after_recovery(&self, mut look: impl FnMut(&Bytes) -> Option<(Entry, Vec<MemberId>)>) -> Vec<Violation> {
         let mut violations = Vec::new();
         for ((key, member), kept) in &self.kept {
@@ -110,8 +110,8 @@ impl Shadow {
         violations
     }
 
-    /// The peer has recovered. `look` shows what it holds of a key, with its context filled; nothing where it listens to nobody yet, as the disks
-    /// of all others have been lost since it last met them.
+    /// Checks the recovered entries. `look` returns a key's entry with its full causal context, or `None` if the peer accepts no
+    /// sender yet because all others have lost their disks since it last saw them.
     pub fn after_recovery(&self, mut look: impl FnMut(&Bytes) -> Option<Entry>) -> Vec<Violation> {
         let mut violations = Vec::new();
         for (key, promised) in &self.keys {
@@ -127,18 +127,18 @@ impl Shadow {
         violations
     }
 
-    /// True if the peer has promised that it has this dot: as an owner, or for others.
+    /// Whether the peer has acknowledged this dot, as an owner or in a hint.
     pub fn has_promised(&self, key: &Bytes, dot: Dot) -> bool {
         let as_owner = self.keys.get(key).is_some_and(|promised| promised.seen.contains(&dot));
         as_owner || self.kept.iter().any(|((of, _), kept)| of == key && kept.promised.contains(&dot))
     }
 
-    /// How many dots have been promised.
+    /// Number of tracked dots, excluding hints.
     pub fn len(&self) -> usize {
         self.keys.values().map(|promised| promised.seen.len()).sum()
     }
 
-    /// True if nothing has been promised.
+    /// Whether no keys are tracked, excluding hints.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_promised_must_come_back() {
+    fn acknowledged_data_must_be_recovered() {
         let key = Bytes::from_static(b"k");
         let mut shadow = Shadow::default();
         shadow.on_applied(&key, &entry(&[2], &[1]));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_promised_to_be_kept_for_others_must_come_back_until_it_is_handed_over() {
+    fn acknowledged_hints_must_be_recovered_until_delivered() {
         let (key, one, two) = (Bytes::from_static(b"k"), MemberId(1), MemberId(2));
         let promise = |owed: &[MemberId]| {
             let mut shadow = Shadow::default();

@@ -1,12 +1,12 @@
-//! Oracle x: what has expired is shown by nobody whose clock says so, and kept by nobody a while later.
+//! Oracle x: no peer returns a value that has expired on its clock, and all peers purge it after a delay.
 //!
-//! That all copies expire at one moment is judged where versions are met: [`History::note_expiry`].
+//! [`History::note_expiry`] checks that all copies have the same expiry time.
 
 use super::Violation;
 use crate::history::{History, KeyId, Values};
 use henge::vclock::Entry;
 
-/// Judges an answer that shows these values, by a peer whose clock says `wall_ms` (milliseconds since 1970) at that moment.
+/// Checks the values in a response sent when the peer's clock read `wall_ms` (Unix milliseconds).
 pub fn shown(history: &History, (who, wall_ms): (&str, u64), key: KeyId, values: &Values) -> Vec<Violation> {
     let judge = |value| {
         let (write, path) = history.author(value)?;
@@ -17,7 +17,7 @@ pub fn shown(history: &History, (who, wall_ms): (&str, u64), key: KeyId, values:
     values.iter().filter_map(|value| judge(*value)).collect()
 }
 
-/// Judges what an owner keeps of a key: whatever expired up to `due_ms` (milliseconds since 1970) is to be dropped.
+/// Checks that an owner's entry has no version that expired at or before `due_ms` (Unix milliseconds).
 pub fn kept(who: &str, key: KeyId, entry: &Entry, due_ms: u64) -> Vec<Violation> {
     let kept = entry.versions().iter().filter(|version| version.expiry_ms != 0 && version.expiry_ms <= due_ms);
     let what = |version: &henge::vclock::Version| {

@@ -1,20 +1,20 @@
-//! Oracles: what must hold, whatever was lost, delayed, duplicated or crashed.
+//! Oracles: invariants that must hold despite message loss, delay, duplication and crashes.
 //!
-//! | | property | judged |
+//! | oracle | property | checked |
 //! |---|---|---|
-//! | a | no acknowledged write is lost | after healing (`siblings`); who acknowledged it, in every receipt (`receipts`) |
-//! | a′ | what a peer promised after a sync is in what it recovers, and what it promised to keep for others and has not handed over; no peer goes on when its disk has failed | at every restart (`durability`); at every failed call |
-//! | a″ | a dot names one value, and a value has one dot | at every message and receipt (`dots`) |
-//! | b | siblings are exact: no false conflict, no resurrection, no phantom; a write covers only what its context had seen | after healing (`siblings`); phantoms in every answer too; what a write covers, in every receipt (`receipts`) |
-//! | c | within a bound after healing, before anybody reads, the owners of every partition hold the same, entries and sums; in a quarter of the seeds, after a quiet minute, no context is left and clocks are one interval an actor | after healing (`world::convergence`) |
-//! | d, e | a read, of a key or of a path, sees what its session has seen, and every write acknowledged before it began: what it set, and that what it replaced is gone; where a disk is lost, not what it alone held, unacknowledged | afterwards (`reads`) |
-//! | f | what is deleted stays deleted, and takes no place in any trie | after healing (`siblings`, `world::convergence`) |
-//! | g | as many distinct owners of every partition as there are to be, spread evenly over the zones; whoever stands in is no owner | at the forming (`placement`) |
-//! | h | nothing grows beyond what a run has reason for, nor beyond `limits`: outputs, bytes for the log, keys, contexts, operations, pulls, writes remembered for retries, hints and their bytes; in the end no operation, pull or hint is left; nobody wakes again and again for nothing | every 64th event, and at the end (`world::convergence`) |
-//! | i | after healing everything is linked, every request answered, every hint paid, within a bound; nothing goes in circles | at the end, and in every batch (`run`, `batch`) |
-//! | m | what a peer believes of the members only moves forward; all believe the same, and that of each which it says itself | every 64th event, and after healing (`views`) |
-//! | n | no acknowledged increment of a counter is missing, none counts twice; a member of a set is there from its putting in to its taking out | every answer, and after healing (`tallies`) |
-//! | x | what expires: one moment for all copies; not shown from then on by whoever answers; dropped everywhere a minute later, and nowhere before | every message and answer, and the end (`expiry`); a and b for what it takes with it, or leaves behind |
+//! | a | no acknowledged write is lost | after healing (`siblings`); the quorum in every receipt (`receipts`) |
+//! | a′ | a peer recovers all data acknowledged after a sync, including undelivered hints, and halts after a disk failure | at every restart (`durability`) and every failed disk call |
+//! | a″ | dots and values correspond one to one | in every message and receipt (`dots`) |
+//! | b | siblings are exact: no false conflicts, resurrections or phantoms; a write supersedes only values in its causal context | after healing (`siblings`); phantoms also in every response; scope in every receipt (`receipts`) |
+//! | c | entries and Merkle hashes converge in bounded time after healing, before the final reads; after an idle minute (a quarter of the seeds) no explicit contexts remain and clocks have one interval per actor | after healing (`world::convergence`) |
+//! | d, e | a read of a key or path reflects its session (d) and every write acknowledged before it began (e), including the absence of superseded values; unacknowledged values held only by a lost disk are exempt | after the run (`reads`) |
+//! | f | deleted values stay deleted and take no space in any trie | after healing (`siblings`, `world::convergence`) |
+//! | g | every partition has N distinct owners, balanced across zones; fallback nodes are not owners | at bootstrap (`placement`) |
+//! | h | held outputs, WAL backlog, keys, contexts, operations, pulls, the dedup table, hints and hint bytes stay within `limits` and what the workload justifies; no operation, pull or hint remains at the end; no timer busy loops | every 64th event and at the end (`world::convergence`) |
+//! | i | liveness: in bounded time after healing all links are up, requests answered and hints delivered; no livelock | at the end of each run and batch (`run`, `batch`) |
+//! | m | membership views never go backwards, and converge on each member's own record | every 64th event and after healing (`views`) |
+//! | n | no acknowledged increment is lost or counted twice; a set member is present from its addition to its removal | for every response and after healing (`tallies`) |
+//! | x | all copies of a value share one expiry time; it is never returned after that, and is purged everywhere a minute later but not earlier | in every message and response, and at the end (`expiry`); a and b check the effect on other values |
 
 pub mod dots;
 pub mod durability;
@@ -30,12 +30,12 @@ pub mod views;
 use crate::history::{History, KeyId, Outcome, ValueId, Values, Write, contains};
 use std::fmt;
 
-/// A broken promise.
+/// A violated invariant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// Which oracle says so: its letter.
+    /// The oracle's letter.
     pub oracle: &'static str,
-    /// What happened, to what.
+    /// A description of the failure.
     pub what: String,
 }
 
@@ -45,7 +45,7 @@ impl Violation {
         Violation { oracle, what: what.into() }
     }
 
-    /// The key that its words name first, if they name one.
+    /// The first key mentioned in the description, if any.
     pub fn key(&self) -> Option<KeyId> {
         let number = |text: &str| {
             let digits: String = text.chars().take_while(char::is_ascii_digit).collect();
@@ -64,14 +64,14 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What a write may have made disappear at first hand: an upper bound, for excusing what is missing.
+/// An upper bound on the values that a write directly superseded, used to explain missing values.
 pub(crate) fn may_replace(history: &History, write: &Write) -> Values {
     let mut may: Values = write.covered.clone();
     match &write.context {
         _ if write.outcome == Outcome::Refused => return Values::new(),
         Some(context) => may.extend(context),
-        // A write without a context that was not answered may have covered whatever was there before its end; so may an earlier
-        // try of one that was answered later.
+        // An unacknowledged blind write may have superseded any write invoked before it ended. So may an earlier attempt of a
+        // retried one.
         None if !write.is_acked() || write.is_retried => {
             let begun = history.of_key(write.key).filter(|other| other.invoked < write.until);
             may.extend(begun.flat_map(|other| other.values.iter().map(|(_, value)| *value)));
@@ -84,7 +84,7 @@ pub(crate) fn may_replace(history: &History, write: &Write) -> Values {
     may
 }
 
-/// What a write that took effect surely replaced: a lower bound, for accusing what is there.
+/// A lower bound on the values that an applied write superseded, used to detect values that should be gone.
 pub(crate) fn surely_replaces(history: &History, write: &Write) -> Values {
     let mut surely: Values = write.context.clone().unwrap_or_default();
     surely.extend(&write.covered);
@@ -92,9 +92,9 @@ pub(crate) fn surely_replaces(history: &History, write: &Write) -> Values {
     surely
 }
 
-/// The closure: everything whose absence these values, the removals begun before `by`, and what has expired by a clock that says `wall_ms`, can
-/// explain. What has expired takes nothing with it but what it had replaced. `path`: where the live values were looked for; a write that sets
-/// nothing there is as invisible as a removal.
+/// The values accounted for: those in `live`, those expired at `wall_ms`, and everything transitively superseded by these or by
+/// deletes invoked before `by`. An expired value explains only itself and the values that it superseded. `path` is where `live` was
+/// read; a write that sets nothing there is treated as a delete.
 pub(crate) fn explained(history: &History, (key, path): (KeyId, &str), live: &Values, by: u64, wall_ms: u64) -> Values {
     let mut explained = live.clone();
     let mut todo: Vec<ValueId> = live.iter().copied().collect();
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_violation_says_which_key_it_is_about_if_it_names_one() {
+    fn key_is_parsed_from_the_violation_text() {
         let key = |what: &str| Violation::new("a", what).key();
         assert_eq!(key("LOST v3, acknowledged, of key 12 path ``; left {}"), Some(KeyId(12)));
         assert_eq!(key("E: dot 50:1.5 of key5, promised: not recovered"), Some(KeyId(5)));

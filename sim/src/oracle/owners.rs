@@ -1,4 +1,4 @@
-//! Oracle c for one key, when all is at rest: all owners hold the same, and what was read from all of them is what they hold.
+//! Oracle c for one key in a quiescent cluster: all owners hold the same versions, and these match an R=all read.
 
 use super::Violation;
 use crate::history::{History, KeyId, ValueId, Values};
@@ -6,22 +6,23 @@ use henge::limits::EXPIRED_KEPT_MS;
 use henge::storage::has_expired;
 use henge::vclock::{Entry, Version};
 
-/// What an owner holds.
+/// One owner's state of a key.
 #[derive(Clone, Debug)]
 pub struct Held {
-    /// Who.
+    /// The owner's name.
     pub owner: String,
-    /// Its entry; none if it does not tell.
+    /// Its entry, or `None` if it did not respond.
     pub entry: Option<Entry>,
-    /// The values that its live dots name.
+    /// The values of its live dots.
     pub values: Values,
 }
 
-/// Judges what the owners of a key hold, of which R=all has read `live`. `wall_ms`: what right clocks say (milliseconds since 1970).
+/// Checks the owners against each other and against `live`, the result of an R=all read. `wall_ms` is the true time (Unix
+/// milliseconds).
 pub fn judge(history: &History, (key, live): (KeyId, &Values), owners: &[Held], wall_ms: u64) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut accuse = |what| violations.push(Violation::new("c", what));
-    // What expires meanwhile is hidden before it is dropped, and by one owner before another.
+    // An expired value is hidden before it is purged, and owners purge it at different times.
     let is_over = |value: &ValueId| history.author(*value).is_some_and(|(write, _)| write.may_have_expired(wall_ms));
     let mut first: Option<(&str, &Entry)> = None;
     for Held { owner, entry, values } in owners {
@@ -41,7 +42,7 @@ pub fn judge(history: &History, (key, live): (KeyId, &Values), owners: &[Held], 
     violations
 }
 
-/// The versions that are not to be dropped yet.
+/// The versions not yet due for purging.
 fn that_stay(entry: &Entry, wall_ms: u64) -> Vec<&Version> {
     entry.versions().iter().filter(|version| !has_expired(entry, version, wall_ms.saturating_sub(EXPIRED_KEPT_MS))).collect()
 }

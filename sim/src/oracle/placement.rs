@@ -1,11 +1,10 @@
-//! Oracle g: every partition has as many owners as there are to be, distinct ones, spread over the zones as evenly as can be; and whoever stands
-//! in for them is none of them.
+//! Oracle g: every partition has the required number of distinct owners, balanced across zones, and no fallback node is an owner.
 
 use super::Violation;
 use henge::ring::{MemberIndex, PartitionId, Placement};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Judges the owners and stand-ins of all partitions.
+/// Checks the preference lists of all partitions.
 pub fn judge(placement: &Placement) -> Vec<Violation> {
     placement.partition_ids().flat_map(|partition| judge_partition(placement, partition)).collect()
 }
@@ -56,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn every_placement_of_a_few_members_is_right() {
+    fn small_cluster_placements_are_valid() {
         for zones in [&["a"; 5][..], &["a", "b", "c"], &["a", "a", "a", "b"], &["a", "a", "b", "b", "c", "c", "c"], &["a"]] {
             for replicas in [1, 2, 3, 5] {
                 assert_eq!(judge(&placement(zones, replicas)), [], "{zones:?}, N = {replicas}");

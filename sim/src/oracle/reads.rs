@@ -1,20 +1,21 @@
-//! Oracles d, e and the phantoms of b, for every answer to a read. What a write has replaced or removed is as much part of it as what it sets.
+//! Oracles d and e, and the phantom check of b, for every read. A read must reflect both the values that a write set and those it
+//! superseded or deleted.
 //!
-//! Regular reads are claimed for sync mode `always` and quorums that meet; where disks are lost, for writes that a majority of the owners
-//! has acknowledged. Whoever calls keeps to the first. A session may have seen a version that nobody has acknowledged, and that lies on one disk
-//! alone: when that is lost, nobody can tell it from what has been replaced, once the gaps of the start that made it are closed. It is not asked
-//! for from then on, and only then ([`History::may_be_lost`]).
+//! Regular reads are guaranteed in sync mode `always` (the caller's responsibility) with overlapping quorums; under disk loss, only
+//! for writes acknowledged by a majority of owners. A session may have seen an unacknowledged version held by a single disk. Once
+//! that disk is lost and the generation's clock gaps are sealed, the version is indistinguishable from a superseded one. Only such
+//! versions are exempt, and only after the loss ([`History::may_be_lost`]).
 
 use super::siblings::phantoms;
 use super::{Violation, explained, surely_replaces};
 use crate::history::{History, Outcome, Read, Scope, ValueId, Values, Write, contains};
 
-/// Judges every read of the history. `replicas` is N; `least`: writes that fewer owners have acknowledged need not be seen.
+/// Checks every read. `replicas` is N. Writes acknowledged by fewer than `least` owners need not be visible.
 pub fn judge(history: &History, replicas: usize, least: usize) -> Vec<Violation> {
     judge_from(history, 0, replicas, least)
 }
 
-/// Judges the reads from number `first` on.
+/// Like `judge`, starting at read number `first`.
 pub fn judge_from(history: &History, first: usize, replicas: usize, least: usize) -> Vec<Violation> {
     history.reads()[first..].iter().flat_map(|read| judge_one(history, read, (replicas, least))).collect()
 }
@@ -24,7 +25,7 @@ fn judge_one(history: &History, read: &Read, (replicas, least): (usize, usize)) 
     let mut violations = phantoms(history, read.key, &read.shown, &when);
     violations.extend(from_the_future(history, read, &when));
     violations.extend(beside_the_path(history, read, &when));
-    // What replaced a leaf may lie outside of the path that was asked for.
+    // The write that superseded a leaf may lie outside the requested path.
     let explained = explained(history, (read.key, &read.path), &read.shown, read.ended, read.wall_ms);
     for write in history.of_key(read.key) {
         let Outcome::Acked { at, w } = write.outcome else { continue };
@@ -58,8 +59,8 @@ fn judge_one(history: &History, read: &Read, (replicas, least): (usize, usize)) 
     violations
 }
 
-/// What is surely gone wherever this write has come to. A patch covers what its coordinator held live: what that had lost already, another write
-/// has replaced, with acknowledgements of its own.
+/// The values that must be absent on every replica that applied this write. A patch supersedes only values live at its coordinator;
+/// the rest of its context was superseded by other writes, with their own quorums.
 fn is_gone_with(history: &History, write: &Write) -> Values {
     let by_context = write.scope == Scope::Whole;
     let mut gone = surely_replaces(history, write);
@@ -72,7 +73,7 @@ fn from_the_future(history: &History, read: &Read, when: &str) -> Option<Violati
     Some(Violation::new("b: phantom", format!("{early} was shown before it was written ({when})")))
 }
 
-/// A path's answer shows what lies at and below it, and at most what lies above it.
+/// A path read may return only values at, below or above that path.
 fn beside_the_path(history: &History, read: &Read, when: &str) -> Vec<Violation> {
     let judge = |value: &ValueId| {
         let (_, path) = history.author(*value)?;

@@ -1,4 +1,4 @@
-//! What a receipt may say: enough replicas, each with a right to take the write, and nothing covered that lies beside its paths.
+//! Checks write receipts: enough eligible replicas acknowledged, and nothing outside the write's paths was superseded.
 
 use super::Violation;
 use crate::history::{History, Write};
@@ -6,19 +6,19 @@ use henge::message::StoodIn;
 use henge::ring::MemberId;
 use std::collections::BTreeSet;
 
-/// Who has to do with a write.
+/// The members involved in a write.
 #[derive(Clone, Copy, Debug)]
 pub struct Takers<'a> {
     /// The owners of the key.
     pub owners: &'a BTreeSet<MemberId>,
-    /// Who has acknowledged it.
+    /// The members that acknowledged it.
     pub acked: &'a BTreeSet<MemberId>,
-    /// Who stood in, and for which owners.
+    /// The fallback nodes and their hint targets.
     pub stood_in: &'a [StoodIn],
 }
 
 impl Takers<'_> {
-    /// On how many disks it will be, whatever is handed over: a stand-in forgets what it owes to those that hold it already.
+    /// The number of copies that survive hint delivery. A hint adds none if all its targets have acknowledged the write themselves.
     fn disks(&self) -> usize {
         let Takers { owners, acked, stood_in } = self;
         let owes =
@@ -27,7 +27,8 @@ impl Takers<'_> {
     }
 }
 
-/// Oracle a, where the promise is made: W replicas, owners or stand-ins, and nobody both; a removal without a context is for owners alone.
+/// Oracle a at acknowledgement time: W owners or fallback nodes acknowledged, and no member is both. For a blind delete only owners
+/// count.
 pub fn judge_acks(write: &Write, w: usize, takers: &Takers<'_>) -> Option<Violation> {
     let Takers { owners, acked, stood_in } = takers;
     let is_taker = |member| owners.contains(member) || stood_in.iter().any(|stood_in| stood_in.member == *member);
@@ -44,7 +45,7 @@ pub fn judge_acks(write: &Write, w: usize, takers: &Takers<'_>) -> Option<Violat
     (!is_right).then(|| Violation::new("a", what()))
 }
 
-/// A write covers nothing that lies beside its paths, and nothing of another key.
+/// Checks that a write superseded nothing outside its key and paths.
 pub fn judge_scope(history: &History, write: &Write) -> Vec<Violation> {
     let covered = write.covered.iter().filter_map(|value| Some((value, history.author(*value)?)));
     let beside = covered.filter(|(_, (other, path))| !write.scope.may_replace(path) || other.key != write.key);

@@ -1,9 +1,9 @@
-//! Oracles a and b after healing: nothing acknowledged is lost, nothing replaced is back, nothing is there that nobody wrote.
+//! Oracles a and b after healing: no lost writes, resurrected values or phantoms.
 
 use super::{Violation, explained, surely_replaces};
 use crate::history::{History, KeyId, Outcome, Scope, Values, Write};
 
-/// What is judged of one key after healing.
+/// The final state of one key, and the run conditions that affect its checks.
 #[derive(Clone, Debug)]
 pub struct Healed {
     /// The key.
@@ -12,15 +12,15 @@ pub struct Healed {
     pub live: Values,
     /// How many replicas the key has (N).
     pub replicas: usize,
-    /// True if a disk was lost or hurt.
+    /// Whether a disk was lost or corrupted.
     pub disks_lost: bool,
     /// True if no wall clock ever jumped: then a write that began after another has the later timestamp.
     pub clocks_agree: bool,
-    /// The latest that any wall clock has ever said (milliseconds since 1970); 0 where nothing expires.
+    /// The highest wall-clock reading of the run (Unix milliseconds); may be 0 if nothing expires.
     pub wall_ms: u64,
 }
 
-/// Judges the final state of a key.
+/// Checks the final state of a key.
 pub fn judge(history: &History, healed: &Healed) -> Vec<Violation> {
     let mut violations = Vec::new();
     violations.extend(phantoms(history, healed.key, &healed.live, "after healing"));
@@ -28,7 +28,8 @@ pub fn judge(history: &History, healed: &Healed) -> Vec<Violation> {
     violations.extend(returned(history, healed));
     violations.extend(swallowed(history, healed));
     if healed.disks_lost {
-        // A lost disk may have held all that was known of what replaced what: siblings too many, never a loss.
+        // A lost disk may have held the only record that one value superseded another. That can add siblings but never lose a
+        // value.
         violations.retain(|violation| violation.oracle != "b: false sibling");
     } else {
         violations.extend(left_over(history, healed));
@@ -36,7 +37,7 @@ pub fn judge(history: &History, healed: &Healed) -> Vec<Violation> {
     violations
 }
 
-/// Values that nobody has written to this key, or whose write was refused.
+/// Reports values that were never written to this key, or whose write was rejected.
 pub fn phantoms(history: &History, key: KeyId, live: &Values, when: &str) -> Vec<Violation> {
     let judge = |value| match history.author(value) {
         None => Some(format!("{value} of key {} was never written ({when})", key.0)),
@@ -51,7 +52,7 @@ pub fn phantoms(history: &History, key: KeyId, live: &Values, when: &str) -> Vec
     live.iter().filter_map(|value| judge(*value)).map(|what| Violation::new("b: phantom", what)).collect()
 }
 
-/// Oracle a: every acknowledged value is live, or somebody may have replaced it.
+/// Oracle a: every acknowledged value is live or may have been superseded.
 fn lost(history: &History, healed: &Healed) -> Vec<Violation> {
     let explained = explained(history, (healed.key, ""), &healed.live, u64::MAX, healed.wall_ms);
     let acked = history.of_key(healed.key).filter(|write| write.is_acked());
@@ -61,10 +62,10 @@ fn lost(history: &History, healed: &Healed) -> Vec<Violation> {
     missing.map(|(path, value)| Violation::new("a", what(path, value))).collect()
 }
 
-/// Oracle b: nothing is live that a write which took effect has replaced.
+/// Oracle b: no live value was superseded by a write that took effect.
 ///
-/// A write took effect if it was acknowledged, if one of its values is live, or if a client was shown one. Each of them is
-/// judged at first hand, so whatever a chain of such writes has replaced is judged link by link.
+/// A write took effect if it was acknowledged, or if one of its values is live or was read. Each write is checked against the
+/// values that it superseded directly, which covers a chain of writes link by link.
 fn returned(history: &History, healed: &Healed) -> Vec<Violation> {
     let shown: Values =
         history.reads().iter().filter(|read| read.key == healed.key).flat_map(|read| read.shown.iter().copied()).collect();
@@ -85,8 +86,8 @@ fn returned(history: &History, healed: &Healed) -> Vec<Violation> {
     violations
 }
 
-/// A write with a context covers what that had seen, and no more: else its receipt itself would excuse that a concurrent write is gone. What a
-/// context had seen replaced, it had seen.
+/// A write supersedes only values in its causal context, including those already superseded there. Without this check, a receipt
+/// could excuse the loss of a concurrent write.
 fn swallowed(history: &History, healed: &Healed) -> Vec<Violation> {
     let mut violations = Vec::new();
     for write in history.of_key(healed.key).filter(|write| write.scope == Scope::Whole && !write.is_retried) {
@@ -104,9 +105,9 @@ fn swallowed(history: &History, healed: &Healed) -> Vec<Violation> {
     violations
 }
 
-/// A write without a context covers what its replicas hold: whatever a quorum that meets its own had acknowledged before. It can be
-/// asked only of a removal, and of a write whose every value is still live: a replica where it has been replaced meanwhile names nothing.
-/// Nor does a write cover a version with a later timestamp (else two of them could cover each other): so clocks must agree.
+/// A blind write supersedes every write acknowledged earlier by an overlapping quorum. This is checked only for deletes and for
+/// writes whose values are all still live, since a replica where the write is already superseded reports no siblings. Clocks must
+/// also agree: a write never supersedes a later timestamp, or two writes could supersede each other.
 fn left_over(history: &History, healed: &Healed) -> Vec<Violation> {
     let mut violations = Vec::new();
     for write in history.of_key(healed.key).filter(|write| write.context.is_none()) {
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_write_is_refused() {
+    fn detects_a_lost_write() {
         let mut story = Story::new();
         story.put(1, None, Some(true), &[]);
         assert_eq!(story.judge(&[]), ["a"]);
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_was_replaced_and_is_back_is_refused() {
+    fn detects_a_false_sibling() {
         let mut story = Story::new();
         story.put(1, None, Some(true), &[]);
         story.put(2, Some(&[1]), Some(true), &[1]);
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_value_that_is_back_is_refused() {
+    fn detects_a_resurrected_value() {
         let mut story = Story::new();
         story.put(1, None, Some(true), &[]);
         story.write(Scope::Whole, &[], Some(&[1]), Some(true), &[1]);
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_expires_may_be_missing_from_then_on_and_takes_nothing_with_it_and_brings_nothing_back() {
+    fn expiry_neither_removes_siblings_nor_resurrects_values() {
         let mut story = Story::new();
         story.put(1, None, Some(true), &[]);
         story.put(2, Some(&[1]), Some(true), &[1]);
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_phantom_is_refused() {
+    fn detects_a_phantom() {
         let mut story = Story::new();
         story.put(1, None, Some(false), &[]);
         assert_eq!(story.judge(&[1]), ["b: phantom"]);
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_a_context_that_leaves_something_is_refused() {
+    fn detects_a_blind_write_that_leaves_an_earlier_value() {
         let mut story = Story::new();
         story.put(1, None, Some(true), &[]);
         story.put(2, None, Some(true), &[]);
@@ -296,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_path_that_is_back_is_refused() {
+    fn detects_a_resurrected_path() {
         let mut story = Story::new();
         story.write(Scope::Whole, &[("a", 1), ("c.x", 2)], None, Some(true), &[]);
         story.write(paths("c", true), &[], Some(&[1, 2]), Some(true), &[2]);
@@ -305,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_misses_an_acknowledged_write_is_refused() {
+    fn detects_a_read_that_misses_an_acknowledged_write() {
         let mut story = Story::new();
         story.put(1, None, Some(true), &[]);
         let mut read = Read {
@@ -331,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_not_asked_for_what_a_lost_disk_alone_held_but_for_whatever_else_it_has_seen() {
+    fn session_check_exempts_only_values_held_solely_by_a_lost_disk() {
         let (majority, acked_by_one) = (2, Some(Outcome::Acked { at: 15_000, w: 1 }));
         let acked_by_two = Some(Outcome::Acked { at: 15_000, w: 2 });
         for (outcome, lost_at, found) in [
@@ -362,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_shows_what_an_acknowledged_write_had_replaced_is_refused() {
+    fn detects_a_read_of_a_superseded_value() {
         let mut story = Story::new();
         story.put(1, None, Some(true), &[]);
         story.write(Scope::Whole, &[], Some(&[1]), Some(true), &[1]);

@@ -1,35 +1,35 @@
-//! Oracle n: no acknowledged increment is missing, none counts twice; a member of a set is there from its putting in to its taking out.
+//! Oracle n: no acknowledged increment is lost or counted twice, and a set member is present from its addition to its removal.
 
 use super::Violation;
 use crate::history::{History, KeyId, Outcome};
 use crate::tally::{CLIENTS, Deed, Done, Look, SET, Shown, Tallies};
 
-/// What a run allows to be asked.
+/// The guarantees that apply to a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
-    /// N.
+    /// Replication factor (N).
     pub replicas: usize,
     /// Writes that fewer owners have acknowledged may be missing.
     pub least: usize,
-    /// True if no disk was lost: what one alone knew may have told what a fold had taken up.
+    /// True if no disk was lost. A lost disk may have held the only record of which amounts a counter compaction absorbed.
     pub keeps_all: bool,
-    /// True if reads are to see every write that was acknowledged before.
+    /// Whether reads must see every previously acknowledged write.
     pub reads_are_claimed: bool,
 }
 
-/// Judges what is there in the end.
+/// Checks the final value of a key.
 pub fn judge_final(history: &History, tallies: &Tallies, terms: Terms, key: KeyId, shown: &Shown) -> Vec<Violation> {
     let look = Look { key, r: terms.replicas, invoked: u64::MAX, ended: u64::MAX, own: (0, 0), shown: shown.clone() };
     judge(history, tallies, terms, &look, "after healing")
 }
 
-/// Judges all answers.
+/// Checks all reads.
 pub fn judge_looks(history: &History, tallies: &Tallies, terms: Terms) -> Vec<Violation> {
     let when = |look: &Look| format!("read at {} ms with R={}", look.invoked / 1_000, look.r);
     tallies.looks.iter().flat_map(|look| judge(history, tallies, terms, look, &when(look))).collect()
 }
 
-/// What of a write an answer has to do with.
+/// The visibility of a write to a read.
 struct Known {
     /// It has to be seen.
     must: bool,
@@ -54,8 +54,8 @@ fn judge(history: &History, tallies: &Tallies, terms: Terms, look: &Look, when: 
     let mut wrong = Vec::new();
     match &look.shown {
         Shown::Digits(digits) => {
-            // Where an acknowledged fold is not sure to be met, what it took up may stand beside it for a while: beside what takes up that fold, since
-            // nobody who has answered has seen it itself. So it is with one that is acknowledged while the answers come.
+            // A read may miss a compaction whose quorum it does not overlap, or that is acknowledged during the read. It can then
+            // count the absorbed amounts alongside a later compaction, so the upper bound does not apply.
             let meets = |done: &Done| {
                 let write = history.write(done.write);
                 match write.outcome {
@@ -79,7 +79,7 @@ fn judge(history: &History, tallies: &Tallies, terms: Terms, look: &Look, when: 
                 }
             }
             let (digit, own) = look.own;
-            // A session may have seen what lay on one disk alone, which is lost.
+            // A session may have seen increments held only by a disk that is now lost.
             let is_kept = |done: &&Done| matches!(history.write(done.write).outcome, Outcome::Acked { w, .. } if w >= terms.least);
             let has_begun = |done: &&Done| done.digit == digit && history.write(done.write).invoked <= look.ended;
             let may_be_lost =
@@ -100,7 +100,7 @@ fn judge(history: &History, tallies: &Tallies, terms: Terms, look: &Look, when: 
                 if is_put && !taken.as_ref().is_some_and(|taken| taken.may) && !members.contains(&member) {
                     wrong.push(format!("not the member {member}, which was put in"));
                 }
-                // Taking out takes what W owners hold: none of an unknown putting in for sure, nor of one that stand-ins keep for some of them.
+                // A removal affects only what W owners hold. It may miss an addition that is unknown or still in hints.
                 let is_met = of_key().find(|other| other.deed == Deed::TakeOut(member)).is_some_and(|taking| {
                     let by_owners = |done: &Done| match history.write(done.write).outcome {
                         Outcome::Acked { w, .. } => w,
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_shows_what_was_acknowledged_and_at_most_the_unknown_besides() {
+    fn counter_must_include_acked_and_may_include_unknown_increments() {
         let mut story = Story::default();
         for outcome in [acked(5), acked(15), Outcome::Unknown, Outcome::Refused] {
             story.did(PLAIN, Deed::Add, outcome);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_shows_nothing_twice_unless_a_fold_is_acknowledged_meanwhile_or_may_not_be_met() {
+    fn overcount_is_allowed_only_if_the_read_may_miss_a_compaction() {
         let look = |invoked, ended, r| Look { key: PLAIN, r, invoked, ended, own: (1, 0), shown: digits(3) };
         for (asked, wrong) in [(look(30, 31, 2), 1), (look(14, 31, 3), 0), (look(30, 31, 1), 0), (look(6, 8, 2), 1)] {
             let mut story = Story::default();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_not_asked_for_what_a_lost_disk_may_have_held_alone() {
+    fn session_check_exempts_increments_held_solely_by_a_lost_disk() {
         let mut story = Story::default();
         for outcome in [acked(5), Outcome::Unknown, Outcome::Acked { at: 25, w: 1 }] {
             story.did(PLAIN, Deed::Add, outcome);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_out_is_gone_if_the_owners_of_both_writes_meet() {
+    fn removed_member_must_be_absent_if_write_quorums_overlap() {
         for (put, taken, wrong) in [(2, 2, 1), (1, 2, 0), (1, 3, 1), (2, 1, 0)] {
             let mut story = Story::default();
             story.did(SET, Deed::PutIn(1), Outcome::Acked { at: 5, w: put });
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_holds_what_was_put_in_and_not_what_was_taken_out() {
+    fn set_contains_added_but_not_removed_members() {
         let mut story = Story::default();
         story.did(SET, Deed::PutIn(1), acked(5));
         story.did(SET, Deed::PutIn(2), acked(15));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn only_two_amounts_of_one_start_can_hold_the_same_increment() {
+    fn double_counting_requires_two_amounts_of_one_generation() {
         let dot = |(actor, start, n)| Dot { actor: Actor(actor), counter: Start(start).base() + n };
         for (dots, may) in
             [(&[][..], false), (&[(1, 1, 1), (2, 1, 1), (1, 2, 1)], false), (&[(1, 1, 1), (2, 1, 1), (1, 1, 9)], true)]
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_sum_of_increments_is_none() {
+    fn decoding_rejects_values_the_workload_cannot_produce() {
         let counter = |sum: i128| Value::Counter(sum.to_string().into());
         assert_eq!(read(PLAIN, Some(&counter(3 << 20 | 1))), Ok(Shown::Digits([1, 3, 0])));
         assert_eq!(read(PLAIN, None), Ok(digits(0)));

@@ -1,29 +1,29 @@
-//! Oracle m: what peers believe of the members only moves forward, and after healing all of them believe the same.
+//! Oracle m: membership views never go backwards, and converge after healing.
 
 use super::Violation;
 use henge::message::{MemberRecord, Rank};
 use henge::ring::MemberId;
 use std::collections::BTreeMap;
 
-/// What one peer believes of one member: the newest record, none if there is none; and of which rank it says that the member is dead, if it does.
+/// One peer's view of one member.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Belief {
-    /// The record.
+    /// The newest known record, if any.
     pub record: Option<MemberRecord>,
-    /// Of which rank its state is believed.
+    /// The rank to which the member's state applies.
     pub rank: Rank,
-    /// True if it counts as dead.
+    /// Whether the member is marked dead.
     pub is_dead: bool,
 }
 
-/// What one peer has believed so far, in this start of it.
+/// The record and state ranks last observed in one peer's view, in its current generation.
 #[derive(Default, Debug)]
 pub struct Beliefs {
     ranks: BTreeMap<MemberId, (Rank, Rank)>,
 }
 
 impl Beliefs {
-    /// It believes this now. Says what is older than it was.
+    /// Records the current ranks for `member`. Returns a violation if either has decreased.
     pub fn note(&mut self, member: MemberId, (record, rank): (Rank, Rank)) -> Option<Violation> {
         let (last_record, last_rank) = self.ranks.insert(member, (record, rank)).unwrap_or_default();
         let is_older = record < last_record || rank < last_rank;
@@ -34,7 +34,7 @@ impl Beliefs {
     }
 }
 
-/// How a belief differs from what the member says of itself, after healing.
+/// Checks, after healing, that a view matches the member's own record and does not mark it dead.
 pub fn differs(own: &MemberRecord, belief: &Belief) -> Option<Violation> {
     let is_right = belief.record.as_ref() == Some(own) && !belief.is_dead;
     (!is_right).then(|| Violation::new("m", format!("{} says {own:?} of itself, and is believed {belief:?}", own.name)))
