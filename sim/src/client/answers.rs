@@ -1,4 +1,4 @@
-//! What a client makes of an answer: it notes it for the oracles that judge later, and asks those that judge at once.
+//! Response handling: records each response in the history and runs the immediate oracle checks.
 
 use super::{TOKENS_MAX, Token};
 use crate::history::{KeyId, Outcome, Read, Scope, ValueId, Values, typed_values, values_in};
@@ -46,7 +46,8 @@ impl World {
             Reply::Failed(failure) => {
                 let Some(pending) = self.clients[c].pending.as_mut() else { return };
                 match failure.kind {
-                    // What this session has seen was on one disk alone, and that is lost: the honest answer is this one, for ever.
+                    // The session saw a value whose only copy was on a lost disk, so `Unavailable` is the correct response from now
+                    // on.
                     FailureKind::Unavailable if self.disks_lost > 0 && self.is_settled && pending.is_last_try() => {
                         let key = pending.wish.key;
                         self.clients[c].tokens.remove(&key);
@@ -88,7 +89,7 @@ impl World {
         let owners: BTreeSet<_> = self.owners(key).into_iter().map(|owner| self.nodes[owner].member).collect();
         let takers = Takers { owners: &owners, acked: &members, stood_in: &receipt.stood_in };
         self.violations.extend(receipts::judge_acks(self.history.write(id), w, &takers));
-        // What is claimed of quorums that meet is claimed of owners alone.
+        // Quorum overlap guarantees count only owners.
         let w = w.min(members.intersection(&owners).count());
         let partition = self.partition(key).0;
         self.violations.extend(self.dots.note_receipt(self.history.write(id), partition, &receipt.dots));
@@ -101,7 +102,8 @@ impl World {
         let time = self.time;
         let write = self.history.write_mut(id);
         write.outcome = Outcome::Acked { at: time, w };
-        // What is not known to the oracle cannot be followed: then the receipt excuses whatever was there.
+        // If a superseded dot is unknown to the oracle, assume, as for a retry, that the write may have superseded anything
+        // earlier.
         write.is_retried |= is_retried || !all_known;
         write.covered = covered;
         let write = write.clone();
@@ -129,11 +131,11 @@ impl World {
         let hides = found.hidden > 0;
         self.violations.extend(all_known.then(|| dots::judge_answer(key, &shown, &named, hides)).flatten());
         shown.extend(named);
-        // Who stands in knows only what it keeps for others: regular reads count owners.
+        // Fallback nodes hold only hints, so regular reads count only owners.
         self.on_read(c, shown, found.context, (found.answered, found.stood_in));
     }
 
-    /// `answered`: how many have answered; `stood_in`: those of them that are no owners that have lost nothing.
+    /// `answered` is the number of responders; `stood_in` is how many of them are not complete owners.
     fn on_read(&mut self, c: usize, shown: Values, context: Bytes, (answered, stood_in): (u8, u8)) {
         let (replicas, wall_ms) = (self.replicas(), self.latest_wall());
         let client = &mut self.clients[c];
@@ -163,7 +165,7 @@ impl World {
         self.finish(c, true);
     }
 
-    /// True if this client asks for a counter or a set.
+    /// Whether the client's pending request is for a counter or set.
     fn is_counting(&self, c: usize) -> bool {
         self.clients[c].pending.as_ref().is_some_and(|pending| tally::is_tally(pending.wish.key))
     }
@@ -177,7 +179,7 @@ impl World {
         self.on_tally(c, (found.value.as_ref(), &found.dots), found.context, owners);
     }
 
-    /// `owners`: how many of those that answered have lost nothing.
+    /// `owners` is the number of complete owners that responded.
     fn on_tally(&mut self, c: usize, (value, dots): (Option<&Value>, &[Dot]), context: Bytes, owners: usize) {
         let replicas = self.replicas();
         let client = &self.clients[c];
@@ -187,7 +189,7 @@ impl World {
             Ok(shown) => shown,
             Err(what) => return self.violations.push(Violation::new("n", format!("key {}: {what}", key.0))),
         };
-        // What is shown twice is seen once: then the answer does not tell how many its session has seen.
+        // A response that may double-count gives no lower bound on the increments that the session has seen.
         let own = if tally::may_count_twice(dots) { pending.own } else { pending.own.max(shown.digit(digit)) };
         self.tallies.looks.push(Look {
             key,
@@ -203,7 +205,7 @@ impl World {
 
     fn keep_token(&mut self, c: usize, key: KeyId, token: Token) {
         if token.context.is_empty() {
-            // It wanted none.
+            // The request did not ask for a context.
             return;
         }
         let tokens = self.clients[c].tokens.entry(key).or_default();

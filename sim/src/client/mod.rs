@@ -1,8 +1,8 @@
-//! Clients: each makes one request at a time, tries again as the client library does, and notes what it was told.
+//! Simulated clients. Each sends one request at a time, retries like the client library, and records the responses.
 //!
-//! A try that was answered with "nothing was done" may be made anywhere again. One whose answer never came is *uncertain*: the write is tried
-//! again under its number, naming the coordinator and its start, and only if that is known: the peer was an owner, so that it took the
-//! write itself. If all tries end like that, the write is unknown.
+//! An attempt that was definitely rejected may be retried at any peer. An attempt without a response is *uncertain*. Such a write
+//! is retried with the same sequence number and the original coordinator's id and generation, which are known only if the attempt
+//! went to an owner. If no attempt resolves it, the write is unknown.
 
 mod answers;
 mod stats;
@@ -22,22 +22,22 @@ use henge::message::{Attempt, FailureKind, Put, Reply, Request, Retry, TTL_ABSOL
 use henge::peer::Origin;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Tries of one request.
+/// Maximum attempts per request.
 const TRIES_MAX: u32 = 6;
-/// Contexts that a client keeps for each key: the older ones make conflicts.
+/// Causal contexts kept per key. Using the older ones creates conflicts.
 const TOKENS_MAX: usize = 3;
 
-/// A context that a client was given.
+/// A causal context returned to a client.
 #[derive(Clone, Debug)]
 struct Token {
     context: Bytes,
     /// The values that it covers.
     covers: Values,
-    /// Those of them that were live in the answer.
+    /// The subset of `covers` that was live in the response.
     live: Values,
-    /// It comes from a path, not from the whole key: it covers what that answer showed, and not what came before it elsewhere.
+    /// Whether it came from a path operation, and so covers only that response's values and not the rest of the key's history.
     of_path: bool,
-    /// Of a client that counts: how many of its own increments it has seen.
+    /// For a counter client, the number of its own increments that the context has seen.
     own: u64,
 }
 
@@ -46,21 +46,21 @@ struct Token {
 pub(crate) struct Client {
     id: u64,
     session: u64,
-    /// Counts its writes.
+    /// Sequence number of the latest write.
     number: u64,
-    /// Counts its tries.
+    /// Attempt counter, used as the request id.
     tries: u64,
     tokens: BTreeMap<KeyId, VecDeque<Token>>,
     pending: Option<Pending>,
-    /// It asks for these and then stops; if there is no script it goes on and on.
+    /// The remaining requests; `None` generates random requests indefinitely.
     script: Option<VecDeque<Wish>>,
     workload: Workload,
     dice: Dice,
-    /// Says which requests are hasty.
+    /// RNG that picks the requests sent without a context or retry id.
     haste: Dice,
-    /// It asks nobody but this peer.
+    /// If set, all requests go to this peer.
     only: Option<usize>,
-    /// What it found last under each key.
+    /// The latest read result for each key.
     pub found: BTreeMap<KeyId, Values>,
     /// The keys that it listed, page by page.
     pub listed: Vec<KeyId>,
@@ -71,7 +71,7 @@ struct Pending {
     wish: Wish,
     write: Option<WriteId>,
     session: Values,
-    /// Its context has seen something: of a counter or a set it is not known which values.
+    /// Whether the context is non-empty. For counters and sets, `session` does not track its values.
     has_session: bool,
     invoked: u64,
     deadline_ms: u32,
@@ -79,28 +79,28 @@ struct Pending {
     origin: Origin,
     target: usize,
     attempt: Option<Attempt>,
-    /// It has no number: to try again what may have been begun would be another write.
+    /// The request has no retry id, so retrying an uncertain attempt could apply it twice.
     is_hasty: bool,
-    /// A try may have been begun.
+    /// Whether an attempt may have been applied.
     uncertain: bool,
-    /// The first such try, if it is known who took it.
+    /// The first uncertain attempt, if its coordinator is known.
     first: Option<Attempt>,
     counts_as_healed: bool,
-    /// A record was being fetched from others meanwhile that a disk had damaged.
+    /// Whether the request overlapped a corruption repair.
     met_healing: bool,
-    /// How many of its own increments the context handed in has seen.
+    /// The number of the client's own increments that the request's context has seen.
     own: u64,
 }
 
 impl Pending {
-    /// True if a request with a session, or with a context, fails for good with this try.
+    /// Whether this is the final attempt of a request with a context, and no attempt was uncertain.
     fn is_last_try(&self) -> bool {
         self.tries >= TRIES_MAX && self.has_session && !self.uncertain
     }
 }
 
 impl World {
-    /// Brings the clients of the plan to life.
+    /// Starts the plan's clients.
     pub(crate) fn start_clients(&mut self) {
         for id in 0..self.plan.clients.count {
             let strike = self.schedule.strikes(Kind::Client);
@@ -112,7 +112,7 @@ impl World {
         self.start_counting();
     }
 
-    /// Brings those to life that count.
+    /// Starts the counter and set clients.
     fn start_counting(&mut self) {
         for digit in 0..if self.plan.tallies { tally::CLIENTS } else { 0 } {
             let client = self.add_client(tally::FIRST_CLIENT + digit, None);
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// A client with a script, or without one; its index.
+    /// Adds a client and returns its index.
     pub(crate) fn add_client(&mut self, id: u64, script: Option<VecDeque<Wish>>) -> usize {
         let mut dice = Dice::of(self.plan.seed, 1_000 + id);
         let mut workload = Workload::new(Dice::of(self.plan.seed, 2_000 + id), self.plan.clients.keys);
@@ -152,18 +152,18 @@ impl World {
         client
     }
 
-    /// A client of a story: it asks for what it is told to, and with the context that it was given last.
+    /// Adds a client for a directed run. It sends only scripted requests, using the contexts that it has received.
     pub(crate) fn add_teller(&mut self) -> usize {
         let id = self.clients.len() as u64;
         self.add_client(id, Some(VecDeque::new()))
     }
 
-    /// A client of a story that counts, with this digit.
+    /// Adds a counter client with index `digit` for a directed run.
     pub(crate) fn add_counter(&mut self, digit: u64) -> usize {
         self.add_client(tally::FIRST_CLIENT + digit, Some(VecDeque::new()))
     }
 
-    /// A client of a story asks one peer for this.
+    /// Makes a scripted client send one request to `peer`.
     pub(crate) fn ask_for(&mut self, client: usize, peer: usize, wish: impl FnOnce(&mut Workload) -> Wish) {
         let teller = &mut self.clients[client];
         teller.only = Some(peer);
@@ -172,19 +172,19 @@ impl World {
         self.on_next(client);
     }
 
-    /// True if all writes that this client asked for were acknowledged.
+    /// Whether all of the client's writes were acknowledged.
     pub(crate) fn has_all_acknowledged(&self, client: usize) -> bool {
         let id = self.clients[client].id;
         self.history.writes().iter().filter(|write| write.client == id).all(|write| write.is_acked())
     }
 
-    /// A client is gone: what it waited for is never answered.
+    /// Stops a client, abandoning its pending request.
     pub(crate) fn leave_client(&mut self, client: usize) {
         let teller = &mut self.clients[client];
         (teller.pending, teller.script) = (None, Some(VecDeque::new()));
     }
 
-    /// A client of a story has heard nothing of its request, and waits until it is told to try again.
+    /// Marks a scripted client's attempt as uncertain and suspends the client until `ask_again`.
     pub(crate) fn hold_client(&mut self, client: usize) {
         let teller = &mut self.clients[client];
         teller.tries += 1;
@@ -195,12 +195,12 @@ impl World {
         }
     }
 
-    /// A client of a story tries again.
+    /// Makes a scripted client retry.
     pub(crate) fn ask_again(&mut self, client: usize) {
         self.try_request(client);
     }
 
-    /// From now on every client has only so many requests left.
+    /// Limits each client to `requests` more requests.
     pub(crate) fn limit_clients(&mut self, requests: u32) {
         for client in &mut self.clients {
             client.script = Some((0..requests).map(|_| client.workload.wish()).collect());
@@ -210,12 +210,12 @@ impl World {
         }
     }
 
-    /// True if no client waits for anything, or will ask for anything.
+    /// Whether all clients have finished.
     pub(crate) fn clients_are_done(&self) -> bool {
         self.clients.iter().all(|client| client.pending.is_none() && client.script.as_ref().is_some_and(VecDeque::is_empty))
     }
 
-    /// The key of a request under way.
+    /// The key of a pending request.
     pub(crate) fn key_of_request(&self, origin: Origin) -> Option<KeyId> {
         let pending = self.clients.iter().find(|client| client.id == origin.client)?.pending.as_ref()?;
         (pending.origin == origin).then_some(pending.wish.key)
@@ -245,7 +245,7 @@ impl World {
             let at = if client.dice.chance(0.7) { tokens.len() - 1 } else { client.dice.below(tokens.len() as u64) as usize };
             tokens[at].clone()
         });
-        // Whatever is taken out of a set, its client has put in before, perhaps after this context.
+        // Set operations use no context, since it could predate the addition of the member being removed.
         let token = token.filter(|token| !(is_whole && token.of_path) && wish.key != tally::SET);
         let is_hasty = client.haste.chance(plan.clients.hasty) && !tally::is_tally(wish.key) && be_hasty(&mut wish.request);
         let token = token.filter(|_| !is_hasty);
@@ -253,7 +253,7 @@ impl World {
         let context = token.as_ref().map(|token| token.context.clone()).unwrap_or_default();
         set_context(&mut wish.request, context, deadline_ms);
         let ttl_ms = wish.ttl_ms();
-        // Not before this, whoever takes it: where no clock is ever wrong, but for the fraction of a millisecond that it loses when it is set.
+        // Without clock faults, this is a lower bound on the expiry at any coordinator. Setting a clock can lose up to 1 ms.
         let at_ms = if plan.process.clock_interval.is_none() { EPOCH_MS + time / 1_000 + ttl_ms - 1 } else { 0 };
         // Half of the expiring puts name that time instead, and must expire exactly then.
         let is_absolute = at_ms > 0 && ttl_ms % 2 == 1 && matches!(wish.request, Request::Put(_));
@@ -268,7 +268,7 @@ impl World {
                 key: wish.key,
                 scope,
                 values: wish.values.clone(),
-                // Only taking out needs owners, as a removal without a context does.
+                // Only set removals need acknowledgements from owners, like blind deletes. An empty context exempts the others.
                 context: match deed {
                     Some(Deed::Add | Deed::PutIn(_)) => Some(Values::new()),
                     _ => token.as_ref().map(|token| token.covers.clone()),
@@ -315,7 +315,7 @@ impl World {
         self.try_request(c);
     }
 
-    /// Sends the request to a peer: to whoever took the first try, to an owner, or to anybody.
+    /// Sends an attempt to the first attempt's coordinator, an owner or a random peer.
     fn try_request(&mut self, c: usize) {
         let owners = match self.clients[c].pending.as_ref().map(|pending| pending.wish.key) {
             Some(key) => self.owners(key),
@@ -352,8 +352,7 @@ impl World {
         let patience = u64::from(pending.deadline_ms) * 1_000 + 300_000;
         if let Some(write) = pending.write {
             let write = self.history.write_mut(write);
-            // A peer that stands still may begin it whenever it goes on.
-            // So may one whose clock runs slowly.
+            // A peer that is paused or has a slow clock may start the write arbitrarily late.
             write.until = match self.requests_may_wait {
                 true => u64::MAX,
                 false => self.time + 2 * patience + 3_000_000,
@@ -364,7 +363,7 @@ impl World {
         let target_name = node.name.clone();
         let delay = self.delay(usual, |_| format!("slow: a request of client {name} to {target_name}"));
         if is_down {
-            // Refused at the door: surely nothing was done.
+            // Connection refused, so the request definitely had no effect.
             let kind = FailureKind::Unavailable;
             let failure = henge::message::Failure { kind, message: "the peer is down".into(), retry_after_ms: 0 };
             return self.send_reply(delay, origin, &Reply::Failed(failure));
@@ -387,7 +386,7 @@ impl World {
         self.on_no_answer(origin);
     }
 
-    /// All clients that wait for this peer notice that it is gone.
+    /// Breaks the connections of all clients waiting for this peer.
     pub(crate) fn break_connections(&mut self, node: usize) {
         let broken = self.clients.iter_mut().filter_map(|client| {
             let origin = client.pending.as_ref().filter(|pending| pending.target == node)?.origin;
@@ -398,7 +397,7 @@ impl World {
         }
     }
 
-    /// The client whose present try this is.
+    /// The client whose current attempt is `origin`.
     fn waiting(&self, origin: Origin) -> Option<usize> {
         let is_waiting = |client: &Client| client.pending.as_ref().is_some_and(|pending| pending.origin == origin);
         self.clients.iter().position(is_waiting)
@@ -419,15 +418,15 @@ impl World {
         let waits_for_healing = self.nodes.iter().any(Node::is_healing);
         let client = &mut self.clients[c];
         let Some(pending) = client.pending.as_mut() else { return };
-        // A damaged record of which the others lack something keeps its owner from answering for a while, whatever the network does.
+        // Repairing a record that other replicas cannot fully supply blocks its owner for a while, even on a healthy network.
         pending.met_healing |= self.is_settled && self.healed_at >= pending.invoked;
         if self.is_settled && waits_for_healing {
-            // Only what it tries behind that counts: this answer may have been on its way when the healing ended.
+            // Count only attempts made after the repair, since a rejection may still be in flight when it ends.
             pending.tries = 0;
         }
         if may_retry && pending.tries < TRIES_MAX {
             let delay = client.dice.spread(5_000, 300_000);
-            // Late answers to this try are not listened to any more.
+            // Change the request id, so that late responses to this attempt are ignored.
             client.tries += 1;
             pending.origin = Origin { client: client.id, request: client.tries };
             let origin = pending.origin;
@@ -439,7 +438,7 @@ impl World {
             self.stats.unknown += u64::from(uncertain);
             self.history.write_mut(write).outcome = outcome;
         }
-        // A removal without a context that such an owner did not acknowledge in time stays unknown, and that is its answer.
+        // A blind delete that a repairing owner did not acknowledge in time stays unknown, which counts as a valid response.
         self.finish(c, uncertain && met_healing);
     }
 
@@ -455,7 +454,7 @@ impl World {
         self.after(think, Event::Next { client: c });
     }
 
-    /// N, as it is with this number of peers.
+    /// N, capped at the number of peers.
     pub(crate) fn replicas(&self) -> usize {
         usize::from(self.plan.replicas).min(self.plan.peers)
     }
@@ -477,7 +476,7 @@ fn set_context(request: &mut Request, sealed: Bytes, deadline: u32) {
     }
 }
 
-/// Lets a request want no context. False if it is of another kind than those that can.
+/// Makes a put or get request no context. Returns false for other requests.
 fn be_hasty(request: &mut Request) -> bool {
     match request {
         Request::Put(put) => put.wants_context = false,

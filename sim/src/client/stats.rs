@@ -1,37 +1,37 @@
-//! What happened in a run, in figures.
+//! Run statistics.
 
 use std::collections::BTreeMap;
 
-/// What happened in a run, in figures.
+/// Request and fault counts of a run.
 #[derive(Clone, Default, Debug)]
 pub struct Stats {
-    /// Requests begun while faults happened.
+    /// Requests started during the fault phase.
     pub asked: u64,
-    /// Those of them that were answered as they should be.
+    /// Requests in `asked` that succeeded.
     pub answered: u64,
-    /// Requests begun after healing.
+    /// Requests started after healing.
     pub asked_healed: u64,
-    /// Those of them that were answered as they should be.
+    /// Requests in `asked_healed` that succeeded.
     pub answered_healed: u64,
     /// Writes acknowledged.
     pub acked: u64,
-    /// Of these, how many have an expiry.
+    /// Acknowledged writes with a TTL.
     pub expiring: u64,
-    /// Versions that had expired by the end and were dropped by then.
+    /// Expired versions purged by the end of the run.
     pub dropped: u64,
-    /// Writes of which it is not known whether they took effect.
+    /// Writes with an unknown outcome.
     pub unknown: u64,
-    /// Answers with siblings.
+    /// Responses with siblings.
     pub conflicts: u64,
-    /// Most versions in one answer.
+    /// Most versions in one response.
     pub versions_max: u64,
-    /// Tries beyond the first of a request.
+    /// Retry attempts.
     pub retries: u64,
-    /// Writes acknowledged in a later try.
+    /// Writes acknowledged after an uncertain attempt.
     pub retried: u64,
-    /// Writes acknowledged with stand-ins among those who did.
+    /// Acknowledged writes that used a fallback node.
     pub stood_in: u64,
-    /// Acknowledged increments, and changes of sets.
+    /// Acknowledged increments and set updates.
     pub counted: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
