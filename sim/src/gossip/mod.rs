@@ -1,4 +1,4 @@
-//! The gossip alone: many machines over a lossy network, and what it costs and finds out. No stores, no clients; so hundreds of peers fit.
+//! Simulates gossip in isolation over a lossy network. Without stores or clients it scales to hundreds of peers.
 
 mod table;
 mod world;

@@ -1,56 +1,56 @@
-//! What the gossip costs and finds out, as a table.
+//! Measures gossip bandwidth, failure detection time and false positives.
 
 use super::world::World;
 use henge::gossip::Pace;
 
-/// How much is tried.
+/// The size of the experiment.
 #[derive(Clone, Debug)]
 pub struct Extent {
-    /// Numbers of peers.
+    /// Cluster sizes.
     pub sizes: Vec<usize>,
-    /// Deaths for each of them.
+    /// Peer failures per cluster size.
     pub deaths: usize,
-    /// How long false deaths are waited for, in peer-hours for each case.
+    /// Peer-hours simulated for each false-positive measurement.
     pub peer_hours: f64,
 }
 
 impl Extent {
-    /// The table of docs/operations.md.
+    /// The settings used for the documented results.
     pub fn full() -> Extent {
         Extent { sizes: vec![5, 50, 500], deaths: 200, peer_hours: 20.0 }
     }
 }
 
-/// What makes life hard.
+/// A condition that can cause false positives.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Trouble {
-    /// This share of all messages is lost.
+    /// This fraction of messages is lost.
     Loss(f64),
-    /// A tenth of the peers stands still for seconds, again and again.
+    /// A tenth of the peers repeatedly pause for seconds.
     Starved,
 }
 
-/// How long it took until all knew of a death.
+/// Time until all peers detect a failure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Deaths {
-    /// Deaths that all came to know of.
+    /// Failures detected by all peers.
     pub known: usize,
-    /// The time within which half of them were known (milliseconds).
+    /// Median detection time (milliseconds).
     pub p50_ms: u64,
-    /// The time within which 99 of 100 were known (milliseconds).
+    /// 99th percentile of detection time (milliseconds).
     pub p99_ms: u64,
 }
 
-/// Peers that were there, and were declared dead.
+/// Counts of running peers that were declared dead.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct FalseDeaths {
-    /// Of those that had nothing to do with the trouble.
+    /// False positives for peers that were not starved.
     pub healthy: usize,
-    /// Of the starved ones.
+    /// False positives for starved peers.
     pub starved: usize,
 }
 
-/// Until the records of all have come round.
+/// A cluster in which all member records have propagated.
 fn settled(count: usize, pace: Pace, seed: u64) -> World {
     let mut world = World::new(count, pace, seed);
     world.run(60_000);
@@ -58,7 +58,7 @@ fn settled(count: usize, pace: Pace, seed: u64) -> World {
     world
 }
 
-/// Bytes of frames that each peer sends in a second when nothing happens.
+/// Frame bytes sent per peer per second in an idle cluster.
 pub fn quiet_bytes(count: usize, seed: u64) -> f64 {
     let mut world = settled(count, Pace::default(), seed);
     world.counts_bytes = true;
@@ -67,7 +67,7 @@ pub fn quiet_bytes(count: usize, seed: u64) -> f64 {
     world.bytes as f64 / count as f64 / seconds as f64
 }
 
-/// Peers go away without a word, one after the other; at most one in twenty is away at a time.
+/// Measures detection time by silently killing peers in turn. About one in twenty is down at a time, or one in a smaller cluster.
 pub fn true_deaths(count: usize, deaths: usize, seed: u64) -> Deaths {
     let mut world = settled(count, Pace::default(), seed);
     let away = 60_000;
@@ -90,7 +90,7 @@ pub fn true_deaths(count: usize, deaths: usize, seed: u64) -> Deaths {
     Deaths { known: known_after.len(), p50_ms: share(0.5), p99_ms: share(0.99) }
 }
 
-/// Nobody goes away.
+/// Counts false positives while all peers keep running.
 pub fn false_deaths(count: usize, trouble: Trouble, local_health: bool, peer_hours: f64, seed: u64) -> FalseDeaths {
     let mut world = settled(count, Pace { local_health, ..Pace::default() }, seed);
     match trouble {

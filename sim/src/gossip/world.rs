@@ -1,5 +1,4 @@
-//! Some machines of the gossip and the network between them. Every link looks up all the time: a peer that is gone is only silent, which is the
-//! hardest case to notice.
+//! Gossip state machines and their network. Links always appear up, so a dead peer is merely silent, the hardest case to detect.
 
 use crate::dice::Dice;
 use bytes::BytesMut;
@@ -10,11 +9,11 @@ use henge::vclock::{Actor, Start};
 use henge::wire::encode_message;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A message takes from one to so many milliseconds.
+/// Maximum message delay; the minimum is 1 ms.
 const DELAY_MS_MAX: u64 = 10;
-/// A starved peer stands still for so long at a time (milliseconds)...
+/// Range of a starved peer's pause duration (milliseconds).
 const STARVED_MS: (u64, u64) = (1_000, 6_000);
-/// ...and runs for so long in between.
+/// Range of its running time between pauses (milliseconds).
 const FED_MS: (u64, u64) = (100, 1_000);
 /// The wall clock at the beginning (milliseconds since 1970).
 const EPOCH_MS: u64 = 1_700_000_000_000;
@@ -28,7 +27,7 @@ enum Event {
 }
 
 struct Node {
-    /// None while it is gone.
+    /// `None` while the peer is down.
     swim: Option<Swim>,
     start: Start,
     is_starved: bool,
@@ -36,13 +35,13 @@ struct Node {
     wake_at: Option<u64>,
 }
 
-/// A death under way: when it happened, and who does not know of it yet.
+/// The time of a failure, and the peers that have not yet detected it.
 struct Death {
     at: u64,
     unaware: BTreeSet<usize>,
 }
 
-/// The world. Time in milliseconds.
+/// The gossip simulation. Times are in milliseconds.
 pub(super) struct World {
     pub(super) time: u64,
     loss: f64,
@@ -52,11 +51,11 @@ pub(super) struct World {
     nodes: Vec<Node>,
     dice: Dice,
     deaths: BTreeMap<usize, Death>,
-    /// How long it took until each death was known to all (milliseconds).
+    /// For each failure, the time until all peers detected it (milliseconds).
     pub(super) known_after: Vec<u64>,
-    /// Who was declared dead though it was there: the victims' numbers and incarnations, by all that declared it.
+    /// False positives as (peer, generation, incarnation), deduplicated across observers.
     pub(super) falsely_dead: BTreeSet<(usize, u32, u32)>,
-    /// Bytes of all frames sent, while they are counted.
+    /// Frame bytes sent while `counts_bytes` is set.
     pub(super) bytes: u64,
     pub(super) counts_bytes: bool,
     frame: BytesMut,
@@ -72,7 +71,7 @@ fn node_of(member: MemberId) -> usize {
 }
 
 impl World {
-    /// So many peers, just started and linked.
+    /// Starts and links `count` peers.
     pub(super) fn new(count: usize, pace: Pace, seed: u64) -> World {
         let node = |_| Node { swim: None, start: Start(0), is_starved: false, still_until: 0, wake_at: None };
         let mut world = World {
@@ -94,12 +93,12 @@ impl World {
         world
     }
 
-    /// From now on this share of all messages is lost.
+    /// Sets the message loss probability.
     pub(super) fn lose(&mut self, loss: f64) {
         self.loss = loss;
     }
 
-    /// From now on the first so many peers are starved.
+    /// Starts repeatedly pausing the first `count` peers.
     pub(super) fn starve(&mut self, count: usize) {
         for node in 0..count {
             self.nodes[node].is_starved = true;
@@ -108,7 +107,7 @@ impl World {
         }
     }
 
-    /// A peer goes away without a word after `delay`, and comes back `away` later.
+    /// Silently kills a peer after `delay` and restarts it `away` later.
     pub(super) fn schedule_death(&mut self, node: usize, delay: u64, away: u64) {
         self.after(delay, Event::Kill { node });
         self.after(delay + away, Event::Start { node });
@@ -122,7 +121,7 @@ impl World {
         self.nodes[node].is_starved
     }
 
-    /// True if all that are there have one view.
+    /// Whether all running peers have each other's newest records.
     pub(super) fn agrees(&self) -> bool {
         let own = |swim: &Swim| (swim.own_record().member, swim.own_record().rank());
         let newest: BTreeMap<_, _> = self.nodes.iter().filter_map(|node| node.swim.as_ref().map(own)).collect();
