@@ -1,7 +1,8 @@
 //! Seals clock gaps: dot ranges of past generations that may or may not have been issued.
 //!
-//! An unclean shutdown leaves a gap in every partition clock. The store must not mark the range as seen by itself, because other
-//! peers may hold writes that it lost (mutant `skip_seen`). Instead, one owner seals the gap for all:
+//! Each restart leaves a gap in every partition clock. The store must not mark the range as seen by itself, because other
+//! peers may hold writes that it lost (mutant `skip_seen`). Even a clean shutdown is no proof: a restored old copy of the
+//! directory would treat all later writes as deleted. Instead, one owner seals the gap for all:
 //!
 //! 1. Every member durably fences the generation, rejecting its messages from then on (mutant `no_fence`), and reports whether it
 //!    still holds hints with dots from it (mutant `close_early`).

@@ -174,6 +174,8 @@ impl Uncovered {
 }
 
 /// The parts of a document that a write replaces. Each list is sorted.
+///
+/// With a single list, a delete would take the leaves above its path, and a merge patch the contents of an object.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Scope {
     /// Paths that are set. Replaces their subtrees and any leaves at their ancestors; the root path replaces everything.

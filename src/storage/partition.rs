@@ -23,6 +23,7 @@ pub(super) struct Partition {
     /// LSN of the last clock merged from another owner. Reads depend on it, since it may be what marks a dot as deleted.
     pub clock_at: Position,
     /// Explicit contexts of live and deleted keys: the dots in a key's causal context that are not in the clock.
+    /// Few keys have one, so a side table keeps trie slots at 24 bytes.
     pub contexts: BTreeMap<Bytes, Seen>,
     /// Approximate memory of `contexts`: its size at the last strip plus all insertions since.
     context_bytes: usize,

@@ -1,4 +1,5 @@
-//! A partition's checkpoint file: the state that replaying its records would produce.
+//! A partition's checkpoint file: the state that replaying its records would produce. It is encoded in one step between
+//! requests, which takes a few milliseconds per 100,000 keys.
 //!
 //! ```text
 //! facts     root of the trie u32 · completeness: flags u8 (1: incomplete), slice as in a Standing record · clock slice
