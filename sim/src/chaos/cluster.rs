@@ -1,8 +1,8 @@
-//! A cluster of real processes, each behind a proxy, in a folder of its own; all on loopback, or each in a network namespace of its own, on the
-//! loopback of that.
+//! A cluster of real processes in a temporary directory, each behind a proxy. Peers share the host's loopback, or each listens on
+//! the loopback of its own network namespace.
 //!
-//! Nothing but the processes that stand here is ever sent a signal, each through the handle of its own child, and they end with the value
-//! that stands for them, also in a panic. They run with `--stop-at-eof`: if this program is killed, they stop by themselves.
+//! Only the cluster's children are signalled, through their `Child` handles. They are killed on drop, including during a panic.
+//! They run with `--stop-at-eof`, so they also exit if the harness is killed.
 
 use super::disks::Disks;
 use super::folder::Folder;
@@ -22,20 +22,20 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
 
-/// How a cluster is made.
+/// Cluster configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// Peers.
+    /// Number of peers.
     pub peers: usize,
     /// Replicas of each key (N).
     pub replicas: u8,
     /// Partitions; a power of two.
     pub partitions: u16,
-    /// When the peers' logs are synced.
+    /// WAL sync mode.
     pub sync: SyncMode,
-    /// Each peer's data is on a file system of its own, which can lose power. The machine has to allow that.
+    /// Gives each peer its own file system, so that it can lose power. Needs host support.
     pub has_disks: bool,
-    /// Each peer is in a network namespace of its own. The machine has to allow that.
+    /// Runs each peer in its own network namespace. Needs host support.
     pub in_namespaces: bool,
 }
 
@@ -45,9 +45,9 @@ impl Default for Shape {
     }
 }
 
-/// Peers that have been formed, and everything that belongs to them.
+/// A bootstrapped cluster with its proxies, disks and network.
 pub struct Cluster {
-    // They end before the folder does.
+    // Declared first, so that the processes exit before their directory is removed.
     peers: Vec<Peer>,
     cuts: Cuts,
     sync: SyncMode,
@@ -59,30 +59,30 @@ pub struct Cluster {
 /// One peer, running or not.
 struct Peer {
     name: String,
-    /// Where it listens itself.
+    /// Listen address of the process.
     listen: String,
-    /// In a network namespace: where its neighbours reach it, and what stands there and lets everybody in.
+    /// With network namespaces: the address and fault-free proxy used by the peer's local clients.
     door: Option<(String, Proxy)>,
-    /// Where others reach it: its proxy.
+    /// Address of the peer's proxy.
     advertised: String,
     proxy: Proxy,
-    /// Its folder, as it sees it itself.
+    /// Data directory, as seen from the peer's mount namespace.
     data: PathBuf,
     process: Option<Process>,
 }
 
 impl Peer {
-    /// Where it is reached past its proxy.
+    /// The address that bypasses fault injection.
     fn near(&self) -> &str {
         self.door.as_ref().map_or(&self.listen, |(address, _)| address)
     }
 }
 
 impl Cluster {
-    /// Starts so many peers behind proxies, forms them with `henge form`, and waits until they are linked.
+    /// Starts the peers behind proxies, runs `henge form`, and waits until all links are up.
     ///
     /// # Errors
-    /// For people: what could not be done.
+    /// Describes the step that failed.
     pub async fn form(program: &Program, shape: Shape) -> Result<Cluster, String> {
         let folder = Folder::new(&program.folders).map_err(|error| format!("no folder for the cluster: {error}"))?;
         let cuts = Cuts::default();
@@ -113,7 +113,7 @@ impl Cluster {
         for (number, (listener, door)) in listeners.into_iter().zip(doors).enumerate() {
             let home = || (number, network.as_ref().map(|network| network.place(number).clone()));
             let door = door.map(|door| {
-                // It knows nobody, so it takes nobody for a peer.
+                // With an empty peer list, the proxy treats every connection as a client's.
                 address_of(&door).map(|address| (address, Proxy::stand_before(door, home(), Arc::default(), cuts.clone())))
             });
             peers.push(Peer {
@@ -140,7 +140,7 @@ impl Cluster {
             .stderr(Stdio::piped())
             .spawn();
         let mut formed = formed.map_err(|error| format!("henge form cannot be started: {error}"))?;
-        // The proxies run in this thread: it must not stand still.
+        // Poll instead of blocking: the proxies run on this thread.
         let ended = until("the end of henge form", async || formed.try_wait().ok().flatten()).await?;
         if !ended.success() {
             let said = formed.wait_with_output().map(|output| String::from_utf8_lossy(&output.stderr).into_owned());
@@ -150,21 +150,21 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// What the proxies between the peers do.
+    /// Fault controls for the proxies.
     pub fn cuts(&self) -> &Cuts {
         &self.cuts
     }
 
-    /// The network between the peers, if it is one of their own.
+    /// The network namespaces, if used.
     pub fn network(&self) -> Option<&Namespaces> {
         self.network.as_ref()
     }
 
-    /// From now on nothing passes these ways: it is lost in the router, and that is made sure of, or if there is none it is held up by the
-    /// proxies.
+    /// Cuts these directed links. With namespaces, the router drops their packets and the cut is verified. Otherwise the proxies
+    /// hold their traffic.
     ///
     /// # Errors
-    /// For people: what the system says, or that something passes all the same.
+    /// A system command failed, or traffic still passes.
     pub async fn cut(&self, ways: &[Way]) -> Result<(), String> {
         let Some(network) = &self.network else {
             self.cuts.cut(ways.iter().copied());
@@ -174,10 +174,10 @@ impl Cluster {
         network.check().await
     }
 
-    /// From now on nothing is cut, slow, stopped, or about to break, neither in the proxies nor in the router, and that is made sure of.
+    /// Clears all network faults in the proxies and the router, and verifies that the router forwards again.
     ///
     /// # Errors
-    /// For people: what the system says, or that something does not pass.
+    /// A system command failed, or a link is still blocked.
     pub async fn calm(&self) -> Result<(), String> {
         self.cuts.calm();
         let Some(network) = self.network.as_ref().filter(|network| !network.cut().is_empty()) else { return Ok(()) };
@@ -185,62 +185,62 @@ impl Cluster {
         network.check().await
     }
 
-    /// Where a peer is reached past its proxy: for clients that are its neighbours.
+    /// The peer's address for local clients, bypassing fault injection.
     pub fn listen(&self, number: usize) -> &str {
         self.peers[number].near()
     }
 
-    /// How many peers there are.
+    /// Number of peers.
     pub fn len(&self) -> usize {
         self.peers.len()
     }
 
-    /// True of a cluster of nobody.
+    /// True if there are no peers.
     pub fn is_empty(&self) -> bool {
         self.peers.is_empty()
     }
 
-    /// Where a peer is reached by everybody: its proxy.
+    /// Address of the peer's proxy.
     pub fn advertised(&self, number: usize) -> &str {
         &self.peers[number].advertised
     }
 
-    /// Where the peers' folders and logs are.
+    /// Parent of the peers' data directories and logs.
     pub fn folder(&self) -> &Path {
         &self.folder.path
     }
 
-    /// The folder stays when the cluster ends: somebody wants to look.
+    /// Keeps the directory after drop, for inspection.
     pub fn keep_folder(&mut self) {
         self.folder.is_kept = true;
     }
 
-    /// Nobody does: it goes with the cluster.
+    /// Undoes `keep_folder`.
     pub fn drop_folder(&mut self) {
         self.folder.is_kept = false;
     }
 
-    /// Starts a peer, for the first time or again, and waits until it answers.
+    /// Starts or restarts a peer and waits until it responds.
     ///
     /// # Errors
-    /// It does not run, or does not answer.
+    /// The peer fails to start or times out.
     pub async fn start(&mut self, program: &Program, number: usize) -> Result<(), String> {
         self.start_as(program, number, &Launch::Plain).await
     }
 
-    /// Starts a peer in some way, and waits until it answers.
+    /// Like `start`, with launch options.
     ///
     /// # Errors
-    /// It does not run, or does not answer.
+    /// The peer fails to start or times out.
     pub async fn start_as(&mut self, program: &Program, number: usize, launch: &Launch) -> Result<(), String> {
         self.spawn(program, number, launch)?;
         self.answers(program, number, launch).await
     }
 
-    /// Waits until a peer answers that has just been spawned.
+    /// Waits until a newly spawned peer responds.
     ///
     /// # Errors
-    /// It does not run, or does not answer.
+    /// The peer is not running or times out.
     pub async fn answers(&mut self, program: &Program, number: usize, launch: &Launch) -> Result<(), String> {
         loop {
             let peer = &mut self.peers[number];
@@ -256,21 +256,21 @@ impl Cluster {
                 peer.proxy.lead_to(&peer.listen);
                 return Ok(());
             }
-            // Only what it said this time.
+            // Ignore the output of earlier runs.
             let said = process.said_now();
             if !said.contains("the port of") {
                 return Err(format!("{} has ended: {}", peer.name, said.trim()));
             }
-            // Somebody else has taken it meanwhile.
+            // Another process took the port. Retry with a new one.
             peer.listen.clear();
             self.spawn(program, number, launch)?;
         }
     }
 
-    /// Starts a peer's process, and waits for nothing.
+    /// Spawns a peer without waiting for it.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// The process cannot be spawned.
     pub fn spawn(&mut self, program: &Program, number: usize, launch: &Launch) -> Result<(), String> {
         let peer = &mut self.peers[number];
         if let Some((_, door)) = &peer.door {
@@ -280,7 +280,7 @@ impl Cluster {
             peer.listen = format!("127.0.0.1:{}", free_port().ok_or("no port is free")?);
         }
         let trace = peer.data.with_extension("trace");
-        // The tracer begins it anew some time after its start: until then nobody must take an earlier one for it.
+        // strace truncates the file only some time after it starts. Until then a stale trace would be mistaken for the new one.
         match std::fs::remove_file(&trace) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(format!("{} stays: {error}", trace.display())),
             _ => {}
@@ -293,20 +293,20 @@ impl Cluster {
         Ok(())
     }
 
-    /// True if a peer's process has been started and has not ended by itself.
+    /// True if the peer has been spawned and has not exited.
     pub fn is_running(&mut self, number: usize) -> bool {
         self.peers[number].process.as_mut().is_some_and(|process| !process.has_ended())
     }
 
-    /// What a peer has said since its last start.
+    /// The peer's output since its last startup.
     pub fn said(&self, number: usize) -> String {
         self.peers[number].process.as_ref().map_or_else(String::new, Process::said_now)
     }
 
-    /// Waits for a peer's process to end by itself.
+    /// Waits for a peer to exit and returns its output.
     ///
     /// # Errors
-    /// It does not.
+    /// The wait times out.
     pub async fn ended(&mut self, number: usize) -> Result<String, String> {
         let peer = &mut self.peers[number];
         let what = format!("the end of {}", peer.name);
@@ -315,29 +315,29 @@ impl Cluster {
         Ok(process.said_now())
     }
 
-    /// True if one of a peer's system calls has failed as it was told to.
+    /// True if strace has injected a system call failure into the peer.
     pub fn has_injected(&self, number: usize) -> bool {
         std::fs::read_to_string(self.data(number).with_extension("trace")).is_ok_and(|trace| trace.contains("(INJECTED)"))
     }
 
-    /// The file systems of the peers, if they have some of their own.
+    /// The per-peer file systems, if used.
     pub fn disks(&self) -> Option<&Disks> {
         self.disks.as_ref()
     }
 
-    /// A peer's folder, as this program sees it.
+    /// The peer's data directory, as seen from the harness.
     pub fn data(&self, number: usize) -> PathBuf {
         let data = &self.peers[number].data;
         self.disks.as_ref().map_or_else(|| data.clone(), |disks| disks.seen_from_outside(data))
     }
 
-    /// These peers lose power in the same moment; if all of them do, whoever wrote to one of them has nothing left of it but what was synced.
+    /// Cuts power to these peers simultaneously. Only synced data is sure to survive.
     ///
     /// # Errors
-    /// They have no file systems of their own, or for people: what the system says.
+    /// There are no per-peer file systems, or a system command failed.
     pub async fn cut_power(&mut self, numbers: &[usize]) -> Result<(), String> {
         let disks = self.disks.as_ref().ok_or("the peers have no disks of their own")?;
-        // First the disks: what the processes still do fails, so they can promise nothing more.
+        // Disks first: all further I/O fails, so the processes cannot acknowledge anything new.
         disks.lose_power(numbers).await?;
         for number in numbers {
             self.peers[*number].process = None;
@@ -345,7 +345,7 @@ impl Cluster {
         disks.power_on(numbers).await
     }
 
-    /// The folders of the peers' disks go when the cluster ends: here they are copied to where they stay. All peers are killed.
+    /// Kills all peers and keeps their data for inspection, copying it off any per-peer file systems, which vanish on drop.
     pub async fn preserve(&mut self) {
         self.keep_folder();
         for number in 0..self.len() {
@@ -353,24 +353,24 @@ impl Cluster {
             if self.disks.is_some() {
                 let mut copy = Command::new("cp");
                 copy.arg("-a").arg(self.data(number)).arg(&self.folder.path);
-                // Nothing better can be done for somebody who wants to look.
+                // Best effort.
                 let _ = run(copy).await;
             }
         }
     }
 
-    /// Kills a peer, as a crash would.
+    /// Kills a peer with SIGKILL.
     pub fn kill(&mut self, number: usize) {
-        // Dropping it kills it and waits for its end.
+        // Dropping the process kills and reaps it.
         self.peers[number].process = None;
     }
 
-    /// Lets a peer stand still.
+    /// Pauses a peer with SIGSTOP.
     pub fn pause(&mut self, number: usize) {
         self.signal(number, Signal::STOP);
     }
 
-    /// Lets it go on.
+    /// Resumes a peer with SIGCONT.
     pub fn resume(&mut self, number: usize) {
         self.signal(number, Signal::CONT);
     }
@@ -381,7 +381,7 @@ impl Cluster {
         }
     }
 
-    /// How a peer is, as it says itself; none if it does not answer.
+    /// The peer's status, or `None` if it does not respond.
     pub async fn status(&self, number: usize) -> Option<Status> {
         let address = self.listen(number).to_string();
         let client = Client::connect(std::slice::from_ref(&address), Options::default()).await.ok()?;
@@ -391,7 +391,7 @@ impl Cluster {
     /// Waits until every peer has a link to every other.
     ///
     /// # Errors
-    /// It does not come to that.
+    /// The wait times out.
     pub async fn linked(&self) -> Result<(), String> {
         let others = self.len() - 1;
         until("links between all peers", async || {
@@ -404,7 +404,7 @@ impl Cluster {
         .await
     }
 
-    /// What went wrong with the processes themselves: who has ended, or has said that it panicked.
+    /// Describes each peer that has exited or logged a panic.
     pub fn complaints(&mut self) -> Vec<String> {
         let mut complaints = Vec::new();
         for peer in &mut self.peers {
@@ -418,14 +418,14 @@ impl Cluster {
         complaints
     }
 
-    /// Every way between two peers.
+    /// All directed links between peers.
     pub fn ways(&self) -> impl Iterator<Item = Way> + use<> {
         let count = self.len();
         (0..count).flat_map(move |from| (0..count).filter(move |to| *to != from).map(move |to| Way { from, to }))
     }
 }
 
-/// What the peer with this number is called.
+/// Name of the peer with this index.
 pub fn name(number: usize) -> String {
     format!("peer-{}", number + 1)
 }
@@ -438,15 +438,15 @@ fn sync_flag(sync: SyncMode) -> String {
     }
 }
 
-/// Peers listen on ports from here up: below those that the operating system gives to outgoing connections, since a port of theirs could
-/// be taken while a peer is away for a moment, and above those of the other tests.
+/// First port for peers. The range is above that of the other tests and below the ephemeral ports, one of which an outgoing
+/// connection could take while a peer restarts.
 const PORTS_FROM: u16 = 30_000;
-/// And below this one.
+/// Exclusive end of the port range.
 const PORTS_TO: u16 = 32_700;
 
-/// A port on 127.0.0.1 that is free at this moment, and that no other call of this process has returned for long.
+/// A currently free port on 127.0.0.1 that this process has not handed out recently.
 pub(super) fn free_port() -> Option<u16> {
-    // Where to go on looking. Begins at another place in each process.
+    // Search cursor. Starts at a different offset in each process.
     static NEXT: Mutex<Option<u16>> = Mutex::new(None);
     let mut next = NEXT.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
     let span = PORTS_TO - PORTS_FROM;

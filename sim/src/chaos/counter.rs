@@ -1,7 +1,7 @@
-//! A counter that the clients of all peers add to while their peers do not hear each other.
+//! Counter workload: one client per peer increments a shared counter during a network partition.
 //!
-//! Each adds to a digit of its own, so that what the counter shows tells how many of whose increments it holds: all that were acknowledged, any of
-//! those of which it is not known what became of them, and no other.
+//! Each client adds to its own bit field ("digit"), so the total shows how many of each client's increments were applied. It must
+//! include all acknowledged increments, may include those with an unknown outcome, and must include no others.
 
 use super::halves::{CALM_DEADLINE_MS, patiently};
 use super::witness::Witness;
@@ -9,32 +9,32 @@ use bytes::Bytes;
 use henge::message::{FailureKind, Get, Quorum, Reply, Request, Update, Value};
 use tokio::task::JoinSet;
 
-/// Its key: no key of a story.
+/// Distinct from all keys in the recorded history.
 pub(super) const KEY: Bytes = Bytes::from_static(b"counter");
-/// So many increments of a client are under way at a time.
+/// Concurrent increments per client.
 const IN_FLIGHT: u64 = 8;
-/// Bits of a digit: more increments than a client makes.
+/// Bits per client; enough that no field overflows.
 const DIGIT: u32 = 12;
 
-/// What clients were told of their increments.
+/// Increment counts by outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Count {
-    /// They count.
+    /// Must have been applied.
     pub acked: u64,
-    /// They may count.
+    /// May have been applied.
     pub unknown: u64,
-    /// They do not count.
+    /// Must not have been applied.
     pub refused: u64,
 }
 
 impl Count {
-    /// Both together.
+    /// Field-wise sum.
     pub fn and(self, other: Count) -> Count {
         Count { acked: self.acked + other.acked, unknown: self.unknown + other.unknown, refused: self.refused + other.refused }
     }
 }
 
-/// Every client adds so many times, some at a time. What each was told, in the order of the clients.
+/// Has each client increment `times` times. Returns the outcomes in client order.
 pub(super) async fn add(clients: &[Witness], times: u64, deadline_ms: u32) -> Vec<Count> {
     let mut running = JoinSet::new();
     for (client, digit) in clients.iter().zip(0..) {
@@ -65,7 +65,7 @@ async fn add_once(client: &Witness, amount: i64, deadline_ms: u32) -> Count {
     }
 }
 
-/// Asks every peer for what all owners hold. What is wrong with that, for people.
+/// Reads the counter through every peer with R=all and describes any violations.
 pub(super) async fn judge(clients: &[Witness], counts: &[Count]) -> Vec<String> {
     let mut objections = Vec::new();
     for client in clients {
@@ -93,7 +93,7 @@ async fn sum(client: &Witness) -> Option<i64> {
     }
 }
 
-/// Holds a sum against what the clients were told.
+/// Checks a total against the clients' outcomes.
 fn weigh(sum: i64, counts: &[Count]) -> Vec<String> {
     let mut rest = sum;
     let mut wrong = Vec::new();

@@ -1,8 +1,8 @@
-//! File systems of their own for the peers, which can lose power and run full.
+//! Per-peer file systems, for power-loss and disk-full faults.
 //!
-//! They are ext4 on loop devices on files in a tmpfs, all of them mounted in a mount namespace that one process keeps open, the keeper. It
-//! ends with this value, and when this program is gone, however that happened; with the last process in it the namespace ends too, and takes
-//! mounts, loop devices and files along. Nothing of it can be seen from outside, nothing has to be tidied up by hand.
+//! Each is ext4 on a loop device backed by a file in a tmpfs. All are mounted in a private mount namespace held open by a keeper
+//! process, which exits on drop or when the harness dies. When the namespace's last process exits, the kernel releases the mounts,
+//! loop devices and files, so no cleanup is needed.
 
 use super::keeper::{Keeper, run};
 use std::path::{Path, PathBuf};
@@ -11,26 +11,26 @@ use std::process::{Command, Stdio};
 /// The file systems of one cluster's peers.
 pub struct Disks {
     keeper: Keeper,
-    /// Where they are, as the processes in the namespace see it.
+    /// Parent of the mount points, as seen inside the namespace.
     root: PathBuf,
 }
 
-/// The size of each file system: its file takes only what is written (mebibytes).
+/// Size of each file system in MiB. The backing file is sparse.
 const DISK_MIB: usize = 256;
 
-/// In the namespace: a place for the files, and then nothing until standard input ends.
+/// Keeper script: mounts the tmpfs, then blocks until stdin closes.
 const KEEP: &str = r#"mount -t tmpfs -o size=90% henge-chaos "$1" && echo ready && exec cat"#;
-/// A new file system. No reserve: the disk is full for everybody.
+/// Creates a file system without reserved blocks, so that a full disk is full for root too.
 const MAKE: &str = r#"
 truncate -s "$2"M "$1.img"
 mkfs.ext4 -q -F -m 0 -E lazy_itable_init=1,nodiscard "$1.img"
 mkdir -p "$1"
 mount -o loop,noatime "$1.img" "$1""#;
-/// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`: whatever is not on the disk now will never be.
+/// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`: nothing further reaches the disk.
 const LOSE_POWER: &str = r#"
 my $how = pack("L", 2);
 for (@ARGV) { open(my $disk, "<", $_) or die "$_: $!"; ioctl($disk, 0x8004587d, $how) or die "$_: $!"; }"#;
-/// What was in memory is gone with the mount. A process that has just been killed may hold it for a moment.
+/// Remounts to discard the page cache. Retries because a killed process may hold the mount briefly.
 const POWER_ON: &str = r#"
 for disk in "$@"; do
     tries=0
@@ -43,94 +43,94 @@ done"#;
 const FILL: &str = r#"
 fallocate -l "$(df -B1 --output=avail "$1" | tail -n 1 | tr -d ' ')" "$1/ballast" 2>/dev/null || true
 dd if=/dev/zero of="$1/ballast" oflag=append conv=notrunc bs=4096 2>/dev/null || true"#;
-/// No power cut fills it again.
+/// Syncs the removal, so that a power cut cannot bring the ballast back.
 const MAKE_ROOM: &str = r#"rm -f -- "$1/ballast"; sync "$1""#;
 
 impl Disks {
-    /// A namespace of its own, with an empty place for file systems in this folder, which must exist.
+    /// Creates a mount namespace with an empty tmpfs on `folder`, which must exist.
     ///
     /// # Errors
-    /// For people: why not.
+    /// The namespace or tmpfs cannot be created.
     pub fn open(folder: &Path) -> Result<Disks, String> {
         let keeper = Keeper::of(&["--mount", "--propagation", "private"], KEEP, folder)
             .map_err(|reason| format!("no mount namespace with a tmpfs can be made: {reason}"))?;
         Ok(Disks { keeper, root: folder.to_path_buf() })
     }
 
-    /// A command that runs in the namespace, and is the process that it starts.
+    /// A command that execs `program` in the namespace, without an intermediate process.
     pub fn inside(&self, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(self.entrance()).arg("--").arg(program);
         command
     }
 
-    /// What tells `nsenter` to go into the namespace.
+    /// The `nsenter` argument for this namespace.
     pub fn entrance(&self) -> String {
         format!("--mount=/proc/{}/ns/mnt", self.keeper.id())
     }
 
-    /// Where the file system of a peer is, for those in the namespace.
+    /// The peer's mount point inside the namespace.
     pub fn place(&self, number: usize) -> PathBuf {
         self.root.join(format!("disk-{}", number + 1))
     }
 
-    /// Where what lies there is for this program.
+    /// Translates a path inside the namespace to one that the harness can open.
     pub fn seen_from_outside(&self, path: &Path) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{}", self.keeper.id(), path.display()))
     }
 
-    /// Makes the file system of a peer.
+    /// Creates and mounts a peer's file system.
     ///
     /// # Errors
-    /// For people: what the system says.
+    /// A system command failed.
     pub async fn make(&self, number: usize) -> Result<(), String> {
         self.run("sh", "-ec", MAKE, &[self.place(number).into_os_string(), DISK_MIB.to_string().into()]).await
     }
 
-    /// These lose power, all at once: from now on whatever is done there fails. The processes there are then to be killed.
+    /// Cuts power to these file systems together, so that all further I/O fails. The caller must then kill their peers.
     ///
     /// # Errors
-    /// For people: what the system says.
+    /// A system command failed.
     pub async fn lose_power(&self, numbers: &[usize]) -> Result<(), String> {
         let places: Vec<_> = numbers.iter().map(|number| self.place(*number).into_os_string()).collect();
         self.run("perl", "-e", LOSE_POWER, &places).await
     }
 
-    /// These have power again: what the disks hold is there, and nothing else. Requires: no process is there.
+    /// Remounts these file systems, keeping only data that reached the disk. No process may be using them.
     ///
     /// # Errors
-    /// For people: what the system says.
+    /// A system command failed.
     pub async fn power_on(&self, numbers: &[usize]) -> Result<(), String> {
         let places: Vec<_> = numbers.iter().map(|number| self.place(*number).into_os_string()).collect();
         self.run("sh", "-ec", POWER_ON, &places).await
     }
 
-    /// Writes everything out that is only in memory, behind the processes' backs.
+    /// Syncs these file systems independently of the peers.
     ///
     /// # Errors
-    /// For people: what the system says.
+    /// A system command failed.
     pub async fn write_out(&self, numbers: &[usize]) -> Result<(), String> {
         let places: Vec<_> = numbers.iter().map(|number| self.place(*number).into_os_string()).collect();
         self.run("sync", "-f", "--", &places).await
     }
 
-    /// Leaves no room on a peer's file system.
+    /// Fills a peer's file system.
     ///
     /// # Errors
-    /// For people: what the system says.
+    /// A system command failed.
     pub async fn fill(&self, number: usize) -> Result<(), String> {
         self.run("sh", "-ec", FILL, &[self.place(number).into_os_string()]).await
     }
 
-    /// There is room again.
+    /// Undoes `fill`.
     ///
     /// # Errors
-    /// For people: what the system says.
+    /// A system command failed.
     pub async fn make_room(&self, number: usize) -> Result<(), String> {
         self.run("sh", "-ec", MAKE_ROOM, &[self.place(number).into_os_string()]).await
     }
 
-    /// Runs a script of sh or perl in the namespace, without holding up this thread, in which the proxies run.
+    /// Runs an sh or Perl script in the namespace without blocking this thread, which runs the proxies.
     async fn run(&self, program: &str, flag: &str, script: &str, arguments: &[std::ffi::OsString]) -> Result<(), String> {
         let mut command = self.inside(Path::new(program));
         command.args([flag, script]);

@@ -1,25 +1,25 @@
-//! What is cut, who is on which side of it, and what happens to each key meanwhile.
+//! Network partition shapes, and the operations that each side applies to each key.
 
 use super::proxy::Way;
 use super::witness::Deed;
 use crate::history::KeyId;
 
-/// Which ways are cut.
+/// The shape of a network partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cut {
-    /// Two peers and the three others do not hear each other at all.
+    /// Two peers are cut off from the other three in both directions.
     Halves,
-    /// The three do not hear the two, though these hear them.
+    /// Only traffic from the two peers to the other three is blocked.
     OneWay,
-    /// Two pairs of peers, one of each part, do not hear each other; all others do.
+    /// Two pairs, each with one peer from either side, are cut in both directions.
     Partial,
 }
 
 impl Cut {
-    /// All of them, with their names.
+    /// All shapes, by name.
     pub const ALL: [(&str, Cut); 3] = [("halves", Cut::Halves), ("one-way", Cut::OneWay), ("partial", Cut::Partial)];
 
-    /// True if nothing passes this way.
+    /// True if this directed link is cut.
     pub fn severs(self, way: Way) -> bool {
         let (from, to) = (Side::of(way.from), Side::of(way.to));
         match self {
@@ -30,27 +30,26 @@ impl Cut {
     }
 }
 
-/// The two parts.
+/// A side of the network partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Side {
     /// The first two peers.
     Left,
-    /// The three others.
+    /// The other three.
     Right,
 }
 
-/// Peers in all.
+/// Cluster size.
 pub const PEERS: usize = 5;
-/// Those of the left part.
 const LEFT_PEERS: usize = 2;
 
 impl Side {
-    /// The part of a peer.
+    /// The side that a peer is on.
     pub fn of(peer: usize) -> Side {
         if peer < LEFT_PEERS { Side::Left } else { Side::Right }
     }
 
-    /// The peer whose neighbour works on this key.
+    /// The peer on this side whose client handles `key`.
     pub fn peer(self, key: KeyId) -> usize {
         match self {
             Side::Left => usize::from(key.0) % LEFT_PEERS,
@@ -59,32 +58,32 @@ impl Side {
     }
 }
 
-/// What happens to a key while the cluster is cut. Half of the keys have the two parts exchanged.
+/// The operations on a key during the network partition. The sides swap roles for half of the keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fate {
-    /// Nothing.
+    /// No writes.
     Untouched,
-    /// One part replaces it.
+    /// One side overwrites the key.
     Replaced,
-    /// Both do.
+    /// Both sides overwrite it.
     BothReplace,
-    /// One does so twice.
+    /// One side overwrites it twice, the other once.
     TwiceAndOnce,
-    /// One removes it.
+    /// One side deletes it.
     Removed,
-    /// Both do.
+    /// Both sides delete it.
     BothRemove,
-    /// One removes it, and the other replaces it.
+    /// One side deletes it and the other overwrites it.
     RemovedAndReplaced,
-    /// One removes it and makes it anew, and the other replaces it.
+    /// One side deletes and recreates it and the other overwrites it.
     AnewAndReplaced,
-    /// Both change one path of a document alone, and one path together.
+    /// Each side sets its own document path and a shared one.
     BothPatch,
-    /// Both replace it without a context.
+    /// Both sides overwrite it without a context.
     BothBlind,
-    /// Both make it.
+    /// Both sides create it.
     BothMake,
-    /// One removes it without a context: its owners must be there for that.
+    /// One side deletes it without a context, which requires reachable owners.
     RemovedBlind,
 }
 
@@ -103,16 +102,16 @@ const FATES: [Fate; 12] = [
     Fate::RemovedBlind,
 ];
 
-/// A deed, and whether it is done with a context: that of the part's last answer.
+/// An operation, and whether it carries the context from that side's last response.
 pub type Step = (Deed, bool);
 
 impl Fate {
-    /// What happens to this key.
+    /// The operations assigned to `key`.
     pub fn of(key: KeyId) -> Fate {
         FATES[usize::from(key.0) % FATES.len()]
     }
 
-    /// How the key is made before the cut, if it is.
+    /// The write that creates the key before the cut, if any.
     pub fn making(self) -> Option<Deed> {
         match self {
             Fate::BothMake => None,
@@ -121,7 +120,6 @@ impl Fate {
         }
     }
 
-    /// What one part does, and the other.
     fn steps(self) -> [&'static [Step]; 2] {
         const PUT: Step = (Deed::Put, true);
         const REMOVE: Step = (Deed::Remove, true);
@@ -141,19 +139,19 @@ impl Fate {
         }
     }
 
-    /// What a part does with a key.
+    /// The steps that `side` applies to `key`.
     pub fn steps_of(key: KeyId, side: Side) -> &'static [Step] {
         let [one, other] = Fate::of(key).steps();
         let is_exchanged = (usize::from(key.0) / FATES.len()) % 2 == 1;
         if (side == Side::Left) != is_exchanged { one } else { other }
     }
 
-    /// True if the two parts are in conflict, whatever passes: neither's contexts cover the other's.
+    /// True if the sides conflict whatever traffic passes: neither side's contexts include the other's writes.
     pub fn is_conflict(self) -> bool {
         matches!(self, Fate::BothReplace | Fate::TwiceAndOnce | Fate::AnewAndReplaced | Fate::BothPatch)
     }
 
-    /// True if nothing is left of the key.
+    /// True if the key ends up deleted.
     pub fn is_end(self) -> bool {
         matches!(self, Fate::Removed | Fate::BothRemove)
     }

@@ -1,20 +1,18 @@
-//! The folder of a cluster: made, removed, and kept where somebody wants to look.
+//! Temporary directories for clusters.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The folder of a cluster, removed with this value unless somebody wants to look.
+/// A cluster's directory. Removed on drop, unless marked as kept or the thread is panicking.
 pub(super) struct Folder {
-    /// Where it is.
     pub(super) path: PathBuf,
-    /// It stays.
     pub(super) is_kept: bool,
 }
 
-/// How all folders of clusters are called; the number of their process follows.
+/// Directory name prefix, followed by the harness's PID.
 const FOLDERS: &str = "henge-chaos-";
-/// In a folder that is kept for somebody to look at.
+/// Marker file in a directory kept for inspection.
 const KEPT: &str = "KEPT";
 
 impl Folder {
@@ -25,7 +23,7 @@ impl Folder {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let path = parent.join(format!("{FOLDERS}{}-{number}", std::process::id()));
         match std::fs::remove_dir_all(&path) {
-            // Left behind by an earlier process of the same number.
+            // Left by an earlier process with the same PID.
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
@@ -35,7 +33,7 @@ impl Folder {
     }
 }
 
-/// Removes the folders of this harness's own runs that were killed. Of one that is kept, and of a process that lives, it takes nothing.
+/// Removes directories left by killed harness runs. Skips kept directories and those of live processes.
 fn tidy_up(parent: &Path) {
     for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();

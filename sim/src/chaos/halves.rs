@@ -1,8 +1,8 @@
-//! The scenario of a cluster that falls apart: two parts that do not hear each other go on working, and are then joined again.
+//! Network partition scenario: both sides keep serving requests, then the network heals.
 //!
-//! Two of five peers are cut off from the three others. Both parts replace, patch, remove and make keys, each with the contexts that its clients
-//! read before the cut; the same keys too. What each client was told is written down. After healing, when hints are drained and comparisons
-//! find nothing any more, everything is judged: `verdict`.
+//! Two of five peers are cut off from the other three. Both sides overwrite, patch, delete and create overlapping keys, using
+//! contexts read before the cut. Every response is recorded. Once hints are delivered and anti-entropy finds no differences,
+//! `verdict` checks the history.
 
 use super::cluster::{Cluster, Shape, name};
 use super::counter::{self, Count};
@@ -21,43 +21,43 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// How it went, for people, and what is wrong with it.
+/// Statistics and failures of one run.
 #[derive(Clone, Default, Debug)]
 pub struct Report {
-    /// Writes that each part asked for during the cut, the left one first.
+    /// Writes issued during the cut, as `[left, right]`.
     pub asked: [u64; 2],
-    /// Those that were acknowledged.
+    /// Acknowledged writes.
     pub acked: [u64; 2],
-    /// Those of which it is not known what became of them.
+    /// Writes with an unknown outcome.
     pub unknown: [u64; 2],
-    /// And of these, those that the cut did not surprise.
+    /// The subset of `unknown` issued after the cut was detected.
     pub unknown_later: [u64; 2],
-    /// Writes that stand-ins have acknowledged too.
+    /// Writes acknowledged by at least one fallback node.
     pub stood_in: u64,
-    /// Reads that were answered, before, during and after the cut.
+    /// Successful reads before, during and after the cut.
     pub reads: usize,
-    /// What the clients of all peers were told of their increments of one counter, during the cut.
+    /// Outcomes of all counter increments during the cut.
     pub counted: Count,
     /// Keys with siblings after healing.
     pub conflicts: usize,
-    /// Keys that were removed, and are gone.
+    /// Deleted keys that stayed deleted.
     pub gone: usize,
-    /// Keys that are there.
+    /// Live keys.
     pub there: usize,
-    /// From healing until nothing was left to hand over or to compare.
+    /// Time from healing until hinted handoff and anti-entropy finished.
     pub healing: Duration,
-    /// What was waited for last of all.
+    /// The last condition that delayed convergence.
     pub waited_for: String,
-    /// Promises that were broken, and what makes the run count for nothing; empty if all is well.
+    /// Violations, and reasons why the run is inconclusive. Empty on success.
     pub objections: Vec<String>,
 }
 
-/// Whose comparisons must have begun after healing.
+/// The pairs of peers that must start an anti-entropy exchange after healing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pairs {
-    /// Those of peers that did not hear each other.
+    /// Pairs that were cut.
     Cut,
-    /// All: that takes a whole round.
+    /// All pairs, which takes a full anti-entropy round.
     All,
 }
 
@@ -70,33 +70,33 @@ struct Run {
     cut: Cut,
 }
 
-/// How many keys are worked on at a time.
+/// Keys processed concurrently.
 const IN_FLIGHT: usize = 24;
-/// Clients that are surprised by the cut do not wait for long (milliseconds).
+/// Short timeout for requests issued before the cut is detected.
 const SURPRISED_DEADLINE_MS: u32 = 1_000;
-/// While nothing is cut, anything that is asked for has to be answered, however busy the machine is (milliseconds).
+/// Timeout on a healthy network, where every request must succeed even on a loaded host.
 pub(super) const CALM_DEADLINE_MS: u32 = 60_000;
-/// So many times it is asked for.
+/// Attempts per request on a healthy network.
 const CALM_TRIES: usize = 20;
-/// Of this many keys one is worked on when the cut has just begun and nobody has noticed.
+/// One key in this many is written before the cut is detected.
 const SURPRISED_EVERY: u16 = 8;
-/// So often each client adds to the counter.
+/// Counter increments per client.
 const INCREMENTS: u64 = 200;
-/// This share of each part's writes must be acknowledged, or the run counts for nothing.
+/// Minimum fraction of each side's writes that must be acknowledged for the run to be conclusive.
 const ACKED_SHARE_LEAST: f64 = 0.6;
 
-/// Runs the scenario once, with so many keys, and judges it.
+/// Runs and checks the scenario once with `keys` keys.
 ///
 /// # Errors
-/// It could not be carried out: for people, with the folder to look at.
+/// The run could not be completed. The message names any directory kept for inspection.
 pub async fn run(program: &Program, cut: Cut, keys: u16) -> Result<Report, String> {
     run_over(program, Shape::default(), cut, keys).await
 }
 
-/// The same over peers that are made in this way: in network namespaces, for one.
+/// Like `run`, with a custom cluster configuration such as network namespaces.
 ///
 /// # Errors
-/// It could not be carried out: for people, with the folder to look at.
+/// The run could not be completed. The message names any directory kept for inspection.
 pub async fn run_over(program: &Program, shape: Shape, cut: Cut, keys: u16) -> Result<Report, String> {
     let mut cluster = Cluster::form(program, Shape { peers: PEERS, ..shape }).await?;
     let folder = cluster.folder().to_path_buf();
@@ -106,7 +106,7 @@ pub async fn run_over(program: &Program, shape: Shape, cut: Cut, keys: u16) -> R
     for peer in 0..PEERS {
         witnesses.push(Witness::beside(peer, cluster.listen(peer), &story).await?);
     }
-    // Whatever fails from here on, somebody wants to look.
+    // Keep the directory on any failure from here on.
     cluster.keep_folder();
     let mut run = Run { cluster, story, witnesses, keys: (0..keys).map(KeyId).collect(), cut };
     let told = run.tell().await;
@@ -147,7 +147,7 @@ impl Run {
         let passed_after: Vec<u64> = ways.iter().map(|way| self.cluster.cuts().passed(*way)).collect();
         let still_cut = match self.cluster.network() {
             Some(network) => network.check().await,
-            // What a proxy had taken before a router's cut may pass it, what it takes during its own may not.
+            // Only valid without a router: during a router cut, a proxy may still forward bytes that it read earlier.
             None if passed != passed_after => Err(format!("bytes have passed the cut: {passed:?}, then {passed_after:?}")),
             None => Ok(()),
         };
@@ -158,7 +158,8 @@ impl Run {
         let mut report = Report { healing: healed.elapsed(), waited_for, ..Report::default() };
         let mut aftermath = self.own_copies(&mut report).await;
         if !aftermath.is_agreed() {
-            // Two of one part that differ in what reached but one of them are left to the round of comparisons.
+            // Peers on the same side can differ if a write reached only one of them. Only the periodic anti-entropy round repairs
+            // that.
             report.waited_for = self.at_rest(healed, Pairs::All).await?;
             report.healing = healed.elapsed();
             aftermath = self.own_copies(&mut report).await;
@@ -176,8 +177,8 @@ impl Run {
         Ok(report)
     }
 
-    /// The control: a key is removed, a removed value put back, a value invented, all behind the story's back. Whoever judges must notice
-    /// each of the three, in what the peers answer.
+    /// Negative control: deletes a key, resurrects a value and invents a value without recording the writes. The oracles must
+    /// detect all three from the peers' responses.
     async fn tamper(&self, report: &mut Report) {
         let value_of = |key: KeyId| {
             let told = self.story.told();
@@ -208,7 +209,7 @@ impl Run {
         }
     }
 
-    /// Makes the keys, each at the peer of its turn.
+    /// Creates the keys, round-robin across peers.
     async fn load(&self) -> Result<(), String> {
         let keys: Vec<KeyId> = self.keys.iter().copied().filter(|key| Fate::of(*key).making().is_some()).collect();
         let made = for_each(&keys, |key| {
@@ -224,7 +225,7 @@ impl Run {
         }
     }
 
-    /// What the clients of both parts have read before the cut: the contexts that they work with.
+    /// Reads every key on both sides to obtain the contexts used during the cut.
     async fn read_before(&self) -> BTreeMap<KeyId, [Option<Token>; 2]> {
         for_each(&self.keys, |key| {
             let [left, right] = [Side::Left, Side::Right].map(|side| self.witnesses[side.peer(key)].clone());
@@ -235,7 +236,7 @@ impl Run {
         .await
     }
 
-    /// Both parts do with these keys what their fates say.
+    /// Applies each key's steps on both sides concurrently.
     async fn work(&self, keys: &[KeyId], tokens: &BTreeMap<KeyId, [Option<Token>; 2]>, deadline_ms: u32) {
         for_each(keys, |key| {
             let [left, right] = [Side::Left, Side::Right].map(|side| self.witnesses[side.peer(key)].clone());
@@ -250,7 +251,7 @@ impl Run {
         .await;
     }
 
-    /// Waits until all peers take those for dead whom they do not hear and who do not hear them. Where only some pairs are cut, nobody is dead.
+    /// Waits until every peer has marked the other side dead. A partial cut leaves all peers alive.
     async fn noticed(&self) -> Result<(), String> {
         if self.cut == Cut::Partial {
             return Ok(());
@@ -267,13 +268,13 @@ impl Run {
         .await
     }
 
-    /// Both parts read all keys. Some answers may fail: there is no promise about those.
+    /// Reads every key on both sides. These reads may fail.
     async fn read_during(&self) {
         self.read_before().await;
     }
 
-    /// Waits until all peers are linked and alive to each other, nothing is kept for others, all comparisons have found everything equal,
-    /// and those of the pairs that were cut, or of all, began after healing. Answers with what it waited for last.
+    /// Waits until all peers are linked, alive, free of hints and in sync, and the exchanges of `pairs` started after healing.
+    /// Returns the last condition waited for.
     async fn at_rest(&self, healed: Instant, pairs: Pairs) -> Result<String, String> {
         let is_compared_anew = |peer: usize, other: usize| {
             let way = Way { from: peer, to: other };
@@ -300,7 +301,7 @@ impl Run {
         }
     }
 
-    /// Asks every owner for what it holds itself. Reads of one copy repair nothing.
+    /// Reads each owner's local copy. R=1 reads trigger no read repair.
     async fn own_copies(&self, report: &mut Report) -> Aftermath {
         let mut aftermath = Aftermath::default();
         for witness in &self.witnesses {
@@ -311,7 +312,7 @@ impl Run {
         aftermath
     }
 
-    /// Asks every peer for what all owners hold, and then for all keys.
+    /// Reads every key through every peer with R=all, then scans through every peer.
     async fn all_copies(&self, aftermath: &mut Aftermath, report: &mut Report) {
         for witness in &self.witnesses {
             self.ask(witness, &self.keys, Quorum::All, aftermath, report).await;
@@ -349,7 +350,7 @@ impl Run {
         }
     }
 
-    /// Counts the writes of the cut: those from number `before` on.
+    /// Counts the writes issued during the cut, which start at index `before`.
     fn count(&self, before: usize, report: &mut Report) {
         let told = self.story.told();
         for write in &told.history.writes()[before..] {
@@ -364,7 +365,7 @@ impl Run {
         report.reads = told.history.reads().len();
     }
 
-    /// Judges, and sees to it that there was something to judge.
+    /// Runs the oracles and checks that the run exercised enough to be conclusive.
     fn weigh(&self, aftermath: &Aftermath, report: &mut Report) {
         let told = self.story.told();
         let objections = &mut report.objections;
@@ -384,7 +385,7 @@ impl Run {
                 [Side::Left, Side::Right].map(last_of).iter().all(|last| !last.is_empty() && last.is_subset(&live));
             let fate = Fate::of(*key);
             let all_acked = told.history.of_key(*key).all(|write| write.is_acked());
-            // What both wrote last: siblings of the whole, or of one path.
+            // Both sides' last writes survive, as siblings of the whole value or of one path.
             report.conflicts += usize::from(are_both_there);
             report.there += usize::from(!live.is_empty());
             report.gone += usize::from(fate.is_end() && live.is_empty());
@@ -411,12 +412,13 @@ impl Run {
     }
 }
 
-/// True if a key is worked on when the cut has just begun.
+/// True if the key is written before the cut is detected.
 fn is_surprised(key: &KeyId) -> bool {
     key.0 % SURPRISED_EVERY == SURPRISED_EVERY - 1
 }
 
-/// What a peer has still to do after healing, so long ago; none if it is at rest. `anew` are those with whom it has to compare anew.
+/// Why a peer has not converged, or `None` if it has. `healed` is the time since healing; exchanges with the members in `anew` must
+/// be more recent than that.
 pub(super) fn unrest_of(status: &Status, anew: &[MemberId], healed: Duration) -> Option<String> {
     let Status { member, links, comparisons, gossip } = status;
     let incomplete = member.incomplete_partitions;
@@ -443,7 +445,7 @@ pub(super) fn unrest_of(status: &Status, anew: &[MemberId], healed: Duration) ->
     what.map(|what| format!("{} {what}", member.name))
 }
 
-/// One part's steps with one key, each with the context of the last answer.
+/// Applies one side's steps to a key, passing on the context of each response.
 async fn go_steps(witness: Witness, key: KeyId, steps: &[Step], mut token: Option<Token>, deadline_ms: u32) {
     for (deed, has_context) in steps {
         let with = token.as_ref().filter(|_| *has_context);
@@ -452,13 +454,13 @@ async fn go_steps(witness: Witness, key: KeyId, steps: &[Step], mut token: Optio
         }
         match witness.write(key, *deed, with, deadline_ms).await {
             Some(next) => token = Some(next),
-            // Whoever was not told goes no further.
+            // Stop at the first unacknowledged write.
             None => return,
         }
     }
 }
 
-/// Asks until there is an answer, while all is well: a machine that is busy may be slow, and take a peer for dead for a moment.
+/// Retries a request on a healthy network: on a loaded host, a peer may be slow or briefly marked dead.
 pub(super) async fn patiently<T, F: Future<Output = Option<T>>>(mut ask: impl FnMut() -> F) -> Option<T> {
     for _ in 0..CALM_TRIES {
         if let Some(answer) = ask().await {
@@ -469,7 +471,7 @@ pub(super) async fn patiently<T, F: Future<Output = Option<T>>>(mut ask: impl Fn
     None
 }
 
-/// Works on these keys, some at a time.
+/// Runs `work` on each key with bounded concurrency.
 pub(super) async fn for_each<T, F>(keys: &[KeyId], work: impl Fn(KeyId) -> F) -> BTreeMap<KeyId, T>
 where
     T: Send + 'static,

@@ -1,20 +1,20 @@
-//! A process that keeps a namespace open, and programs that are run to their end.
+//! Namespace keeper processes, and a helper that runs a command to completion.
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
-/// A process that keeps a namespace open. It ends with this value, and when this program is gone, however that happened; with the last process in
-/// it the namespace ends too, and takes along what was made in it.
+/// A process that holds a namespace open. It exits on drop or when the harness dies. The kernel destroys the namespace and its
+/// contents when its last process exits.
 pub(super) struct Keeper(Child);
 
 impl Keeper {
-    /// A new namespace, of the kind that these flags of `unshare` name. The script makes in it what is needed, with this argument, and says `ready`; then it
-    /// does nothing until its standard input ends.
+    /// Creates a namespace with these `unshare` flags. `script` receives `argument` and must set up the namespace, print `ready`,
+    /// and block until stdin closes.
     ///
     /// # Errors
-    /// For people: what the system says.
+    /// The spawn error, or the command's stderr.
     pub fn of(flags: &[&str], script: &str, argument: impl AsRef<OsStr>) -> Result<Keeper, String> {
         let child = Command::new("unshare")
             .args(flags)
@@ -23,7 +23,7 @@ impl Keeper {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // Ctrl-C is for this program: it ends the peers, and the keeper after them.
+            // Ctrl-C must not reach the keeper: the harness stops it after the peers.
             .process_group(0)
             .spawn()
             .map_err(|error| format!("unshare cannot be started: {error}"))?;
@@ -43,7 +43,7 @@ impl Keeper {
         said.trim().to_string()
     }
 
-    /// The number of the process.
+    /// The keeper's PID.
     pub fn id(&self) -> u32 {
         self.0.id()
     }
@@ -51,16 +51,16 @@ impl Keeper {
 
 impl Drop for Keeper {
     fn drop(&mut self) {
-        // The end of its input would do, too. Neither fails in a way that matters.
+        // Closing stdin would also work. Errors are harmless here.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Runs a command to its end, without holding up this thread, and answers with what it said.
+/// Runs a command to completion without blocking this thread and returns its stdout.
 ///
 /// # Errors
-/// It cannot be started, or has failed: what it said.
+/// The spawn error, or the failed command's stderr.
 pub async fn run(mut command: Command) -> Result<String, String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = tokio::task::spawn_blocking(move || command.output()).await;

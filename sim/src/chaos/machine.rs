@@ -1,4 +1,4 @@
-//! What this machine allows: found out by doing it once.
+//! Detects which faults the host supports by trying each once.
 
 use super::disks::Disks;
 use super::keeper::run;
@@ -10,28 +10,28 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// What can be done here, or for people: why not.
+/// Host capabilities. An `Err` explains why one is unavailable.
 #[derive(Clone, Debug)]
 pub struct Machine {
-    /// File systems that lose power and run full.
+    /// File systems for power-loss and disk-full faults.
     pub disks: Result<(), String>,
-    /// System calls that fail.
+    /// System call fault injection with strace.
     pub tracing: Result<(), String>,
-    /// A library that makes a process's wall clock another one.
+    /// Path of libfaketime, for wall-clock skew.
     pub faketime: Result<PathBuf, String>,
-    /// Network namespaces with a router between them that can be told to lose what it should hand on.
+    /// Network namespaces joined by a router that can drop packets.
     pub namespaces: Result<(), String>,
 }
 
 impl Machine {
-    /// Tries everything once. `folder` exists, and is used for a moment.
+    /// Probes every capability. `folder` must exist and is used as scratch space.
     pub async fn probe(folder: &Path) -> Machine {
         let (disks, tracing, faketime) = (disks(folder).await, tracing().await, faketime().await);
         Machine { disks, tracing, faketime, namespaces: namespaces().await }
     }
 }
 
-/// Power is cut for real if what was synced is there afterwards, and what was not is gone.
+/// Checks that a power cut keeps synced data and loses unsynced data.
 async fn disks(folder: &Path) -> Result<(), String> {
     let at_first = |error: String| format!("{error} (root is needed, and mkfs.ext4, perl, loop devices)");
     let disks = Disks::open(folder).map_err(at_first)?;
@@ -52,11 +52,11 @@ async fn disks(folder: &Path) -> Result<(), String> {
     }
 }
 
-/// Whether a cut between network namespaces can be made. Whether it is one is found out where it is used: one that does nothing is no machine
-/// that lacks something.
+/// Checks that a cut between network namespaces can be configured. Its effect is verified at the point of use, so that an
+/// ineffective cut fails the run instead of being skipped.
 ///
 /// # Errors
-/// For people: why not.
+/// The reason why namespaces are unavailable.
 pub async fn namespaces() -> Result<(), String> {
     let cut = async |network: Namespaces| {
         network.set(BTreeSet::from([Way { from: 0, to: 1 }])).await?;
@@ -68,9 +68,10 @@ pub async fn namespaces() -> Result<(), String> {
     })
 }
 
-/// An ordinary user is root in a user namespace, where the machine allows that, and may make networks there. This program begins anew in one,
-/// and does not return; it does if it is root, or if there is none. Nothing else is gained: to others it is the same user. It is in a network
-/// of its own at once, since from those that it makes it could not come back to one that belongs to root.
+/// Re-executes the harness in a user namespace, where an ordinary user can create network namespaces without gaining privileges on
+/// the host. Returns only if already root or if user namespaces are unavailable.
+///
+/// Also enters a new network namespace, because the harness could not switch back to one owned by the real root.
 pub fn begin_anew_in_user_namespace() {
     let unshare = || {
         let mut command = Command::new("unshare");
@@ -85,7 +86,7 @@ pub fn begin_anew_in_user_namespace() {
         && is_allowed()
         && let Ok(own) = std::env::current_exe()
     {
-        // It comes back only if it has failed, and then this program goes on as it is.
+        // `exec` returns only on failure; continue without a user namespace.
         let _ = unshare().arg(own).args(std::env::args_os().skip(1)).exec();
     }
 }
@@ -101,7 +102,7 @@ async fn run_quietly(mut command: Command, arguments: &[&str]) -> Result<(), Str
     run(command).await.map(drop)
 }
 
-/// Where libfaketime lies. It counts if a process believes it.
+/// Locates libfaketime and checks that it shifts a process's clock.
 async fn faketime() -> Result<PathBuf, String> {
     let named = std::env::var_os("HENGE_CHAOS_FAKETIME").map(PathBuf::from);
     let installed = || {

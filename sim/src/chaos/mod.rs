@@ -1,19 +1,19 @@
-//! The chaos harness: real `henge` processes and the real client, judged by the simulator's oracles.
+//! The chaos harness: real `henge` processes and the real client, checked by the simulator's oracles.
 //!
-//! | room | what is in it |
+//! | module | purpose |
 //! |---|---|
-//! | `proxy` | a TCP proxy before each peer: cuts and delays, way by way, at run time |
-//! | `namespaces` | a network of their own for the peers, whose router loses what is cut |
-//! | `program`, `process`, `folder` | what is started, and how; what runs; where it keeps what it has |
-//! | `cluster` | the processes together: started, killed, paused, on ports of their own |
-//! | `witness` | a client that writes down what it asked and was told, as the history that the oracles know |
-//! | `verdict` | what must hold after healing, of all that was written down |
-//! | `keeper` | a process that keeps a namespace open |
-//! | `disks`, `machine` | file systems that lose power and run full; what this machine allows |
-//! | `storm` | the scenario of many faults: clients at work, faults, healing, judgement, round after round |
+//! | `proxy` | TCP proxy in front of each peer; cuts and delays directed links at run time |
+//! | `namespaces` | network namespaces with a router that drops packets on cut links |
+//! | `program`, `process`, `folder` | the binary under test, its child processes and their directories |
+//! | `cluster` | starts, kills and pauses peers; assigns ports |
+//! | `witness` | client that records the history for the oracles |
+//! | `verdict` | checks the history and the final state after healing |
+//! | `keeper` | process that holds a namespace open |
+//! | `disks`, `machine` | power-loss and disk-full faults; host capability probes |
+//! | `storm` | nemesis run: rounds of workload, faults, healing and checking |
 //! | `soak` | sustained load with rolling restarts, checked for resource leaks |
-//! | `halves` | the scenario: a cluster cut in two, both parts at work, healed |
-//! | `fates` | its kinds of cuts, and what happens to each key |
+//! | `halves` | network partition scenario with writes on both sides |
+//! | `fates` | partition shapes and per-key operations for `halves` |
 
 pub mod cluster;
 pub mod counter;
@@ -39,15 +39,15 @@ pub mod witness;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long anything may take that has to come. It is there for what never comes: what does, comes far sooner on any machine.
+/// Timeout for conditions that must eventually hold. Long enough to catch only hangs, even on a slow host.
 const PATIENCE: Duration = Duration::from_secs(240);
-/// How often a condition is looked at.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Looks until there is something, and returns it.
+/// Polls `look` until it returns a value.
 ///
 /// # Errors
-/// There is nothing when the time is over: `what` says what was missing.
+/// The wait times out. `what` names the condition in the message.
 async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> Result<T, String> {
     let deadline = Instant::now() + PATIENCE;
     loop {

@@ -1,17 +1,16 @@
-//! A network of their own for the peers: each in a network namespace, all of them behind one more that stands between, the router.
+//! A private network: one network namespace per peer, joined by a router namespace.
 //!
 //! ```text
 //! peer-1, 10.77.1.2 ── 10.77.1.1, router, 10.77.2.1 ── 10.77.2.2, peer-2
 //! ```
 //!
-//! What is cut is lost: the router drops each packet of the way, and says nothing to anybody. It is done by routing rules, which every kernel
-//! with namespaces has, and the only program that is needed is `ip`. A way that is cut takes the acknowledgements of the way back along: TCP
-//! stands still in both directions after a window, tries again and again with longer and longer pauses, and nobody is told.
+//! The router silently drops packets on a cut link. It uses routing rules, which every kernel with namespaces supports and which
+//! need only `ip`. A one-way cut also drops the ACKs for the reverse direction, so TCP stalls both ways after one window and
+//! retransmits with backoff, without reporting an error.
 //!
-//! No namespace has a name, and none a way out of the machine. Each is kept open by a process, its keeper, which ends with this program,
-//! however that ends; with the last process in it the namespace ends too, and takes its links and rules along. Nothing of it can be seen from
-//! outside, nothing has to be tidied up by hand. This program's own thread is in the router as long as the network is there, since its clients
-//! talk to all peers; between two peers is only the router.
+//! The namespaces are anonymous and have no route off the host. Each is held open by a keeper process that exits with the harness.
+//! The kernel then removes its links and rules, so no cleanup is needed. While the network exists, the harness thread runs in the
+//! router namespace so that its clients can reach every peer.
 
 use super::keeper::{Keeper, run};
 use super::proxy::Way;
@@ -31,17 +30,17 @@ use tokio::time::{Instant, sleep, timeout};
 pub struct Namespaces {
     router: Kept,
     peers: Vec<Kept>,
-    /// One in each peer's namespace, to find out what passes.
+    /// One probe socket per peer namespace, for connectivity checks.
     sentries: Vec<UdpSocket>,
     state: Mutex<State>,
-    /// Where this thread was before; none: it is there.
+    /// The namespace to restore on drop; `None` until this thread enters the router's.
     home: Option<Place>,
 }
 
 #[derive(Default)]
 struct State {
     cut: BTreeSet<Way>,
-    /// Looks at what passes so far: each has a number.
+    /// Sequence number of the latest connectivity check.
     looks: u32,
 }
 
@@ -51,40 +50,40 @@ struct Kept {
     place: Place,
 }
 
-/// A network namespace. Cheap to clone: all clones are one.
+/// A shared handle to a network namespace.
 #[derive(Clone, Debug)]
 pub struct Place(Arc<File>);
 
-/// Where the peer itself listens, in a namespace that has nobody else in it.
+/// The peer's listen port. Fixed, because each peer has its own namespace.
 pub const PEER_PORT: u16 = 7_400;
-/// Where its proxy stands.
+/// Port of the fault-injecting proxy.
 pub const PROXY_PORT: u16 = 7_401;
-/// Where its neighbours come in.
+/// Port for the peer's local clients.
 pub const DOOR_PORT: u16 = 7_402;
-/// Where its sentry stands.
+/// Port of the probe socket.
 const SENTRY_PORT: u16 = 7_403;
-/// A port of a listener that nobody ever accepts from: its callers talk to the system.
+/// Port of a listener that never accepts; the kernel completes the handshakes.
 const MUTE_PORT: u16 = 7_404;
 
-/// What must not arrive has this long to do so all the same.
+/// How long to watch for packets that must not arrive.
 const NOTHING_COMES: Duration = Duration::from_millis(30);
-/// What must arrive has this long.
+/// Timeout for packets that must arrive.
 const SOMETHING_COMES: Duration = Duration::from_secs(20);
-/// Who calls over a way that is cut waits so long. The system would, for two minutes.
+/// Connect timeout over a cut link. The kernel's own is two minutes.
 const CALLED: Duration = Duration::from_millis(700);
 
-/// In a new namespace: itself, and then nothing until standard input ends.
+/// Keeper script: brings up loopback, enables forwarding in the router, then blocks until stdin closes.
 const KEEP: &str =
     r#"ip link set lo up && if [ "$1" = router ]; then echo 1 > /proc/sys/net/ipv4/ip_forward; fi && echo ready && exec cat"#;
-/// `ip` with these lines.
+/// Runs its arguments as a batch of `ip` commands.
 const IP: &str = r#"printf '%s\n' "$@" | ip -batch -"#;
 
 impl Namespaces {
-    /// A network for so many peers, with nothing cut. This thread is in its router from now on, until the value goes; it has to go in this
-    /// thread. Requires: a runtime of this thread alone.
+    /// Creates a fully connected network and moves this thread into the router namespace until drop. Requires a current-thread
+    /// runtime, and the value must be dropped on this thread.
     ///
     /// # Errors
-    /// For people: why there is none.
+    /// The namespaces cannot be set up.
     pub async fn open(peers: usize) -> Result<Namespaces, String> {
         assert!(peers <= 250, "they are numbered by a byte of their addresses");
         assert_eq!(Handle::current().runtime_flavor(), RuntimeFlavor::CurrentThread, "it is this thread that is in the router");
@@ -127,24 +126,25 @@ impl Namespaces {
         &self.peers[number].place
     }
 
-    /// Listens in a peer's namespace, for all that can reach it.
+    /// Listens on a peer's routed address, inside its namespace.
     ///
     /// # Errors
-    /// Those of the socket.
+    /// Any socket error.
     pub fn listen(&self, number: usize, port: u16) -> io::Result<TcpListener> {
         let listener = self.peers[number].place.within(|| std::net::TcpListener::bind((address(number, 2), port)))?;
         listener.set_nonblocking(true)?;
         TcpListener::from_std(listener)
     }
 
-    /// A command that runs in a peer's namespace, and is the process that it starts; in this mount namespace, too, if there is one.
+    /// A command that execs `program` in a peer's network namespace, and in the mount namespace `mounts` if given, without an
+    /// intermediate process.
     pub fn inside(&self, number: usize, mounts: Option<&str>, program: &Path) -> Command {
         let mut command = self.peers[number].inside();
         command.args(mounts).arg("--").arg(program);
         command
     }
 
-    /// Ways on which everything is lost at present.
+    /// The links that are currently cut.
     pub fn cut(&self) -> BTreeSet<Way> {
         self.state().cut.clone()
     }
@@ -154,13 +154,13 @@ impl Namespaces {
         self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// From now on everything is lost on these ways, and on no others.
+    /// Replaces the set of cut links.
     ///
     /// # Errors
-    /// For people: what the system says.
+    /// `ip` failed.
     pub async fn set(&self, cut: BTreeSet<Way>) -> Result<(), String> {
         let old = self.cut();
-        // Each way has a rule of its own, behind that for the router's own addresses (0) and before that for its routes (32766).
+        // One rule per link, with a priority between the local table (0) and the main table (32766).
         let rule = |way: &Way| 1_000 + way.from * 256 + way.to;
         let ends = old.difference(&cut).map(|way| format!("rule del pref {}", rule(way)));
         let begins = cut.difference(&old).map(|way| {
@@ -175,16 +175,16 @@ impl Namespaces {
         Ok(())
     }
 
-    /// The negative control: from now on these ways are taken for cut, and are not.
+    /// Negative control: records these links as cut without cutting them.
     #[cfg(test)]
     pub(super) fn pretend(&self, cut: BTreeSet<Way>) {
         self.state().cut = cut;
     }
 
-    /// Finds out whether everything is lost on the ways that are cut, and nothing on the others.
+    /// Verifies that cut links drop packets and all others deliver them.
     ///
     /// # Errors
-    /// A way is not what it should be: for people.
+    /// Describes the link that misbehaves.
     pub async fn check(&self) -> Result<(), String> {
         let (cut, look) = {
             let mut state = self.state();
@@ -194,14 +194,14 @@ impl Namespaces {
         let count = self.peers.len();
         let all = (0..count).flat_map(|from| (0..count).map(move |to| Way { from, to })).filter(|way| way.from != way.to);
         let open: BTreeSet<Way> = all.filter(|way| !cut.contains(way)).collect();
-        // What is cut goes first: when all the others have come, it would have come long ago.
+        // Probe cut links first, so that a leaked probe arrives before the others.
         cut.iter().for_each(|way| self.call(*way, look));
         let (mut come, begin) = (BTreeSet::new(), Instant::now());
         while !open.is_subset(&come) {
             if begin.elapsed() > SOMETHING_COMES {
                 return Err(format!("nothing cuts these ways, and nothing passes: {:?}", open.difference(&come)));
             }
-            // A single datagram may be lost by itself.
+            // Resend, since a datagram can be lost even on an open link.
             open.difference(&come).for_each(|way| self.call(*way, look));
             sleep(Duration::from_millis(5)).await;
             self.hear(look, &mut come);
@@ -222,7 +222,7 @@ impl Namespaces {
         let mut said = [0; 8];
         said[..4].copy_from_slice(&look.to_be_bytes());
         said[4..].copy_from_slice(&(way.from as u32).to_be_bytes());
-        // A socket that cannot send is found out by what does not come.
+        // A send failure shows up as a missing probe.
         let _ = self.sentries[way.from].send_to(&said, (address(way.to, 2), SENTRY_PORT));
     }
 
@@ -230,7 +230,7 @@ impl Namespaces {
         for (to, sentry) in self.sentries.iter().enumerate() {
             let mut said = [0; 8];
             while let Ok(bytes) = sentry.recv(&mut said) {
-                // What is left of earlier looks says nothing of this one.
+                // Ignore probes from earlier checks.
                 if bytes == said.len() && said[..4] == look.to_be_bytes() {
                     come.insert(Way { from: usize::from(said[7]), to });
                 }
@@ -238,11 +238,11 @@ impl Namespaces {
         }
     }
 
-    /// Cuts one way of two, and finds out that nothing else is cut, that nobody can be called over it, that whoever calls is told nothing, and
-    /// that all is well afterwards. Answers with what was seen. Requires: two peers at least, and nothing is cut.
+    /// Self-test: cuts one direction of a link and verifies that no other link is affected, that a connect hangs without an error,
+    /// and that healing restores it. Returns a summary. Requires at least two peers and no existing cuts.
     ///
     /// # Errors
-    /// It is not so: for people.
+    /// Describes the check that failed.
     pub async fn prove(&self) -> Result<String, String> {
         let listener = self.listen(1, MUTE_PORT).map_err(|error| format!("no listener in a namespace: {error}"))?;
         let failed = |when: &str, how: io::Error| format!("{when} a cut, a call between two namespaces fails: {how}");
@@ -277,13 +277,13 @@ impl Drop for Namespaces {
         if let Some(home) = &self.home
             && let Err(error) = home.enter()
         {
-            // Nothing that this thread does afterwards is what it was meant to be.
+            // All later work on this thread would run in the wrong network.
             panic!("this thread cannot leave a namespace that it has made: {error}");
         }
     }
 }
 
-/// The address of a peer (2), or of the router as it sees it (1).
+/// An address on a peer's subnet: `host` is 1 for the router and 2 for the peer.
 pub fn address(number: usize, host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, (number + 1) as u8, host)
 }
@@ -310,7 +310,7 @@ impl Kept {
 }
 
 impl Place {
-    /// Where this thread is.
+    /// The calling thread's namespace.
     fn here() -> io::Result<Place> {
         File::open("/proc/thread-self/ns/net").map(|file| Place(Arc::new(file)))
     }
@@ -327,20 +327,20 @@ impl Place {
         Err(io::Error::new(ErrorKind::Unsupported, format!("cannot enter {:?}: network namespaces need Linux", self.0)))
     }
 
-    /// Makes a socket there: it stays there, and this thread comes back.
+    /// Creates a socket in this namespace. The socket stays there after the thread switches back.
     fn within<T>(&self, make: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let here = Place::here()?;
         self.enter()?;
         let made = make();
-        // It would be in a peer's place for good.
+        // Otherwise the thread would be stuck in the peer's namespace.
         here.enter().expect("a thread may go back to where it was");
         made
     }
 
-    /// Connects from there.
+    /// Connects from inside this namespace.
     ///
     /// # Errors
-    /// Those of the socket, or it is no IPv4 address.
+    /// Any socket error, or `to` is not an IPv4 address.
     pub async fn connect(&self, to: &str) -> io::Result<TcpStream> {
         let to = to.parse().map_err(|_| io::Error::new(ErrorKind::InvalidInput, "no IPv4 address"))?;
         self.within(TcpSocket::new_v4)?.connect(to).await

@@ -1,4 +1,4 @@
-//! The network of namespaces alone: nobody is in it but sockets of the test. Where the machine allows none there is nothing to try.
+//! Tests of the namespace network with plain sockets. Skipped if the host does not support namespaces.
 
 use super::namespaces::{Namespaces, address};
 use super::proxy::Way;
@@ -12,9 +12,9 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 const PORT: u16 = 7_500;
-/// What must not arrive has this long to do so all the same.
+/// How long to watch for data that must not arrive.
 const NOTHING_COMES: Duration = Duration::from_millis(300);
-/// What must arrive has this long.
+/// Timeout for data that must arrive.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn network(peers: usize) -> Option<Namespaces> {
@@ -33,7 +33,7 @@ fn ways<const COUNT: usize>(ways: [(usize, usize); COUNT]) -> BTreeSet<Way> {
 }
 
 #[tokio::test]
-async fn what_is_cut_is_lost_and_nothing_else_and_a_cut_that_does_nothing_is_found_out() {
+async fn only_cut_links_drop_packets_and_an_ineffective_cut_is_detected() {
     let Some(network) = network(4).await else { return };
     let seen = network.prove().await.expect("one way of two can be cut");
     assert!(seen.starts_with("the cut is real"), "{seen}");
@@ -51,13 +51,13 @@ async fn what_is_cut_is_lost_and_nothing_else_and_a_cut_that_does_nothing_is_fou
 }
 
 #[tokio::test]
-async fn what_is_said_during_a_cut_arrives_after_it_as_tcp_says_it_again() {
+async fn data_sent_during_a_cut_is_retransmitted_after_healing() {
     let Some(network) = network(2).await else { return };
     let listener = network.listen(1, PORT).expect("nobody else is there");
     let mut caller = network.place(0).connect(&format!("{}:{PORT}", address(1, 2))).await.expect("nothing is cut");
     let (mut called, from) = listener.accept().await.expect("somebody has called");
     assert_eq!(from.ip(), address(0, 2), "nobody stands between the two");
-    // What the called one says arrives at first, but nobody tells it so.
+    // The server's data still arrives, but the ACKs for it are dropped.
     network.set(ways([(0, 1)])).await.expect("the router takes it");
     caller.write_all(b"there").await.expect("a cut is silent");
     called.write_all(b"back").await.expect("a cut is silent");
@@ -68,7 +68,7 @@ async fn what_is_said_during_a_cut_arrives_after_it_as_tcp_says_it_again() {
     assert_eq!(heard(&mut called).await, *b"there");
 }
 
-/// The next five bytes, or four and a blank.
+/// Reads four or five bytes, padded to five with a space.
 async fn heard(stream: &mut TcpStream) -> [u8; 5] {
     let mut heard = *b"     ";
     let read = timeout(PATIENCE, stream.read(&mut heard)).await.expect("it arrives").expect("the connection is whole");
@@ -78,7 +78,7 @@ async fn heard(stream: &mut TcpStream) -> [u8; 5] {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs network namespaces")]
-async fn nobody_has_a_way_out_and_nothing_is_left() {
+async fn the_network_is_isolated_and_removed_on_drop() {
     let links = || {
         let output = Command::new("ip").args(["-o", "link"]).output().expect("it is started");
         String::from_utf8_lossy(&output.stdout).lines().filter(|line| line.contains("link-") || line.contains("uplink")).count()

@@ -1,4 +1,4 @@
-//! The program that is tried: built from these sources, or any other one, with a bug or with disks that lie; and how a peer of it is started.
+//! Builds or selects the `henge` binary under test, optionally with a mutant or no-op syncs, and constructs its command lines.
 
 use super::disks::Disks;
 use super::namespaces::Namespaces;
@@ -7,28 +7,28 @@ use henge::broken::Rule;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The program whose processes are tried.
+/// The binary under test.
 #[derive(Clone, Debug)]
 pub struct Program {
     path: PathBuf,
-    /// Where folders of clusters are made.
+    /// Parent of the cluster directories.
     pub(super) folders: PathBuf,
-    /// What is set for its peers in their environment.
+    /// Extra environment variables for peers.
     environment: Vec<(String, String)>,
-    /// What the peers' system calls do, in the language of strace's `inject`.
+    /// An strace `inject` expression applied to all peers.
     injected: Option<String>,
 }
 
 impl Program {
-    /// This program.
+    /// Uses the binary at `path`.
     pub fn at(path: &Path) -> Program {
         Program { path: path.to_path_buf(), folders: std::env::temp_dir(), environment: Vec::new(), injected: None }
     }
 
-    /// Has cargo build the program with the bugs that can be planted (`henge::broken`), and plants this one.
+    /// Builds the binary with mutants (`henge::broken`) and enables the named one.
     ///
     /// # Errors
-    /// There is no such bug, cargo cannot be started, or it fails.
+    /// The mutant is unknown, or cargo cannot be started or fails.
     pub fn with_bug(name: &str) -> Result<Program, String> {
         if !Rule::ALL.iter().any(|(known, ..)| *known == name) {
             return Err(format!("{name:?} is no bug that can be planted: src/broken.rs names them"));
@@ -38,20 +38,20 @@ impl Program {
         Ok(Program { environment, ..Program::built(built.cargo_with_bugs("build"), &built.with_bugs())? })
     }
 
-    /// The same program, on disks that lie: every sync is said to be done, and none is.
+    /// Makes every sync report success without syncing.
     pub fn with_lying_syncs(self) -> Program {
         Program { injected: Some("fdatasync,fsync,sync_file_range:retval=0".to_string()), ..self }
     }
 
-    /// Where folders of clusters are made.
+    /// Parent of the cluster directories.
     pub fn folders(&self) -> &Path {
         &self.folders
     }
 
-    /// Has cargo build `henge` as this very program was built: in the same profile, into the same target folder.
+    /// Builds `henge` with the harness's own profile and target directory.
     ///
     /// # Errors
-    /// This program does not stand in a target folder of cargo, cargo cannot be started, or it fails.
+    /// The harness is not in a cargo target directory, or cargo cannot be started or fails.
     pub fn build() -> Result<Program, String> {
         let built = Built::here().map_err(|error| format!("{error}; name the program with --program"))?;
         Program::built(built.cargo("build"), &built)
@@ -73,7 +73,7 @@ impl Program {
     }
 
     fn as_told(&self, mut command: Command) -> Command {
-        // What a developer has set for the shell is none of the peers' business.
+        // Peers must not inherit settings from the developer's shell.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HENGE_")) {
             command.env_remove(name);
         }
@@ -81,8 +81,8 @@ impl Program {
         command
     }
 
-    /// The command of a peer: in the namespaces of its disks and of its network, under a tracer if system calls are to behave otherwise. The
-    /// process that it starts is the peer itself in any case.
+    /// The `serve` command for a peer, in its mount and network namespaces and under strace if faults are injected. The spawned
+    /// process is always the peer itself.
     pub(super) fn serve(&self, number: usize, (disks, network): Places<'_>, trace: &Path, launch: &Launch) -> Command {
         let injected = match launch {
             Launch::Failing(injected) => Some(injected),
@@ -119,7 +119,7 @@ impl Program {
     }
 }
 
-/// Where peers are, if they are not where everybody is: their file systems, and their network.
+/// The peers' mount and network namespaces, if used.
 pub(super) type Places<'a> = (Option<&'a Disks>, Option<&'a Namespaces>);
 
 /// How a peer is started.
@@ -129,20 +129,20 @@ pub enum Launch {
     Plain,
     /// With `--quarantine`.
     Quarantine,
-    /// In the place of a member whose folder is lost.
+    /// As the replacement for a member that lost its data directory.
     Replace {
-        /// The member.
+        /// Name of the member to replace.
         member: String,
-        /// A peer that runs.
+        /// Address of a running peer.
         from: String,
     },
-    /// Some of its system calls fail, in the language of strace's `inject`.
+    /// With system call faults, given as an strace `inject` expression.
     Failing(String),
-    /// Its wall clock is another one.
+    /// With a skewed wall clock.
     Clock {
-        /// libfaketime.
+        /// Path of libfaketime.
         library: PathBuf,
-        /// By so many seconds ahead.
+        /// Offset in seconds; positive is ahead.
         ahead_s: i64,
     },
 }

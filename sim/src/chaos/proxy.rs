@@ -1,9 +1,8 @@
-//! A TCP proxy in front of every peer, so that the network between peers can be cut while they run.
+//! A TCP proxy in front of each peer, for injecting network faults at run time.
 //!
-//! Every peer advertises its proxy's address, so whatever peers say to each other passes here. The first frame of a connection is a hello,
-//! which says who dials; the proxy reads it, and hands it on byte by byte as it came. What a cut holds up is kept and delivered after the
-//! cut, in order, like the segments that TCP goes on sending: no reset, no end of the stream, not a word. A connection that is dialled
-//! during a cut is not made, whichever of its two ways is cut, as none comes about whose SYN or its answer is dropped.
+//! Peers advertise their proxy's address, so all peer traffic passes through it. The proxy identifies the dialer from the hello
+//! frame and forwards the bytes unchanged. A cut is silent: data is held and delivered in order after healing, as with TCP
+//! retransmission. A new connection stalls while either direction is cut, as if its SYN or SYN-ACK were dropped.
 
 use super::namespaces::Place;
 use bytes::{Bytes, BytesMut};
@@ -20,23 +19,23 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
-/// From one peer to another, each by its number.
+/// A directed link between two peers, by index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Way {
-    /// Who says something.
+    /// Sender.
     pub from: usize,
-    /// To whom.
+    /// Receiver.
     pub to: usize,
 }
 
 impl Way {
-    /// The way back.
+    /// The reverse direction.
     pub fn back(self) -> Way {
         Way { from: self.to, to: self.from }
     }
 }
 
-/// What the network does at present, for all proxies together. Cheap to clone: all clones are one.
+/// A shared handle to the fault state of all proxies.
 #[derive(Clone)]
 pub struct Cuts {
     table: Arc<watch::Sender<Table>>,
@@ -48,11 +47,11 @@ pub struct Cuts {
 struct Table {
     cut: BTreeSet<Way>,
     delays: BTreeMap<Way, Duration>,
-    /// Nothing is taken from the sender.
+    /// Links on which the proxy has stopped reading.
     stopped: BTreeSet<Way>,
-    /// After so many bytes more the connection breaks.
+    /// Bytes left until the link's connection breaks.
     breaks: BTreeMap<Way, u64>,
-    /// How often all connections have been broken.
+    /// Incremented to reset all connections.
     resets: u64,
 }
 
@@ -63,48 +62,48 @@ impl Default for Cuts {
 }
 
 impl Cuts {
-    /// From now on nothing passes these ways, established connections included.
+    /// Blocks these links, including established connections.
     pub fn cut(&self, ways: impl IntoIterator<Item = Way>) {
         self.table.send_modify(|table| table.cut.extend(ways));
     }
 
-    /// From now on everything passes, and what was held up first of all.
+    /// Removes all cuts. Held data is delivered first.
     pub fn heal(&self) {
         self.table.send_modify(|table| table.cut.clear());
     }
 
-    /// From now on what goes this way arrives so much later.
+    /// Sets a link's added latency.
     pub fn delay(&self, way: Way, delay: Duration) {
         self.table.send_modify(|table| {
             table.delays.insert(way, delay);
         });
     }
 
-    /// From now on nothing is taken from whoever sends this way: a reader that has stopped. What is under way arrives.
+    /// Stops reading from the link's sender, like a stalled receiver. Data in flight is still delivered.
     pub fn stop_reading(&self, way: Way) {
         self.table.send_modify(|table| {
             table.stopped.insert(way);
         });
     }
 
-    /// When so many bytes more have gone this way, the connection they are on breaks, wherever in a frame that is.
+    /// Breaks the link's connection after `bytes` more bytes, even in the middle of a frame.
     pub fn break_after(&self, way: Way, bytes: u64) {
         self.table.send_modify(|table| {
             table.breaks.insert(way, bytes);
         });
     }
 
-    /// Breaks every connection between peers that is there now.
+    /// Breaks all current connections between peers.
     pub fn reset(&self) {
         self.table.send_modify(|table| table.resets += 1);
     }
 
-    /// From now on nothing is cut, slow, stopped, or about to break.
+    /// Clears all faults.
     pub fn calm(&self) {
         self.table.send_modify(|table| *table = Table { resets: table.resets, ..Table::default() });
     }
 
-    /// What the dialler of the last connection of this way said first, [`SAID_BYTES_MAX`] at the most.
+    /// The first bytes that the dialer sent on the link's latest connection, up to [`SAID_BYTES_MAX`].
     pub fn said(&self, way: Way) -> Option<Vec<u8>> {
         self.said.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).get(&way).cloned()
     }
@@ -119,7 +118,7 @@ impl Cuts {
         said.extend_from_slice(&piece[..piece.len().min(room)]);
     }
 
-    /// How many of these bytes may still go this way; 0 if the connection is to break now.
+    /// How many of `bytes` may be forwarded; 0 if the connection must break now.
     fn allowed(&self, ways: &[Way], bytes: usize) -> usize {
         let table = self.table.borrow();
         ways.iter()
@@ -127,7 +126,7 @@ impl Cuts {
             .fold(bytes, |bytes, left| bytes.min(usize::try_from(*left).unwrap_or(bytes)))
     }
 
-    /// So many bytes have gone this way, or at 0: the connection has broken.
+    /// Counts forwarded bytes towards a pending break. 0 means that the break has happened and clears it.
     fn spend(&self, ways: &[Way], bytes: usize) {
         if self.table.borrow().breaks.is_empty() {
             return;
@@ -143,21 +142,21 @@ impl Cuts {
         });
     }
 
-    /// Returns when all connections are broken the next time.
+    /// Waits for the next `reset`.
     async fn is_reset(&self) {
         let mut table = self.table.subscribe();
         let now = table.borrow_and_update().resets;
         let _ = table.wait_for(|table| table.resets != now).await;
     }
 
-    /// Returns when this way is read from.
+    /// Waits until reading is enabled on these links.
     async fn is_read(&self, ways: &[Way]) {
         if !self.table.borrow().stopped.is_empty() {
             let _ = self.table.subscribe().wait_for(|table| ways.iter().all(|way| !table.stopped.contains(way))).await;
         }
     }
 
-    /// How many bytes have passed this way so far.
+    /// Bytes forwarded on this link so far.
     pub fn passed(&self, way: Way) -> u64 {
         self.counts().get(&way).copied().unwrap_or(0)
     }
@@ -177,42 +176,42 @@ impl Cuts {
         way.and_then(|way| self.table.borrow().delays.get(&way).copied()).unwrap_or_default()
     }
 
-    /// Returns when all of these ways are open.
+    /// Waits until none of these links is cut.
     async fn open(&self, ways: &[Way]) {
         let is_open = |table: &Table| ways.iter().all(|way| !table.cut.contains(way));
-        // It fails when the sender is gone, and that is ours.
+        // Cannot fail: `self` holds the sender.
         let _ = self.table.subscribe().wait_for(is_open).await;
     }
 }
 
-/// Of what a connection says first so much is kept, to be said again (bytes).
+/// Bytes captured from the start of a connection, for replay.
 pub const SAID_BYTES_MAX: usize = 64 << 10;
 
-/// The proxy in front of one peer. Its connections end with it.
+/// The proxy in front of one peer. Dropping it closes its connections.
 pub struct Proxy {
     accepting: JoinHandle<()>,
     target: Target,
 }
 
-/// Where the peer behind a proxy listens: it may change from start to start.
+/// The upstream peer's listen address, which may change across restarts.
 type Target = Arc<Mutex<String>>;
 
-/// What each connection of a proxy needs to know.
+/// Settings shared by a proxy's connections.
 #[derive(Clone)]
 struct Post {
-    /// The number of the peer behind.
+    /// Index of the upstream peer.
     to: usize,
     target: Target,
-    /// From where the peer behind is reached; none: from everywhere.
+    /// The network namespace to dial the upstream from, if any.
     place: Option<Place>,
-    /// Under which address others know each peer, by its number.
+    /// Advertised addresses, by peer index.
     advertised: Arc<[String]>,
     cuts: Cuts,
 }
 
 impl Proxy {
-    /// Stands with this listener in front of peer `to`, which is reached from this place. `advertised` are the addresses of all proxies, by the
-    /// peers' numbers; whoever is not among them passes freely.
+    /// Starts a proxy for peer `to`, which it dials from namespace `place`. `advertised` lists all proxy addresses by peer index;
+    /// faults do not apply to other dialers.
     pub fn stand_before(
         listener: TcpListener,
         (to, place): (usize, Option<Place>),
@@ -224,7 +223,7 @@ impl Proxy {
         Proxy { accepting: tokio::spawn(accept_all(listener, post)), target }
     }
 
-    /// The peer behind listens here from now on.
+    /// Sets the upstream address.
     pub fn lead_to(&self, address: &str) {
         *self.target.lock().unwrap_or_else(|poisoned| poisoned.into_inner()) = address.to_string();
     }
@@ -237,7 +236,7 @@ impl Drop for Proxy {
 }
 
 async fn accept_all(listener: TcpListener, post: Post) {
-    // It is dropped with this task, and every connection with it.
+    // Dropped with this task, which closes every connection.
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -245,7 +244,7 @@ async fn accept_all(listener: TcpListener, post: Post) {
                 Ok((stream, _)) => {
                     connections.spawn(serve(stream, post.clone()));
                 }
-                // No file handles, mostly: some connection will end.
+                // Usually out of file descriptors. Wait for a connection to close.
                 Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
             },
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
@@ -253,8 +252,7 @@ async fn accept_all(listener: TcpListener, post: Post) {
     }
 }
 
-/// One connection, from its first byte to its end. Errors are those of its sockets: there is nobody to tell but the two ends, which see
-/// them as its end.
+/// Proxies one connection. Socket errors are not reported; both ends see the connection close.
 async fn serve(mut stream: TcpStream, post: Post) -> io::Result<()> {
     let mut first = BytesMut::new();
     let way = match dialer(&mut stream, &mut first, &post.advertised).await? {
@@ -268,7 +266,7 @@ async fn serve(mut stream: TcpStream, post: Post) -> io::Result<()> {
             }
             Some(way)
         }
-        // Clients and strangers are not between peers.
+        // Faults apply only between known peers.
         None => None,
     };
     let target = post.target.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone();
@@ -292,10 +290,10 @@ async fn serve(mut stream: TcpStream, post: Post) -> io::Result<()> {
     }
 }
 
-/// The number of the peer that dials, none if it is no peer. Keeps what has arrived.
+/// The dialing peer's index, or `None` if the dialer is not a peer. Leaves the bytes read in `first`.
 async fn dialer(stream: &mut TcpStream, first: &mut BytesMut, advertised: &[String]) -> io::Result<Option<usize>> {
     loop {
-        // Of a copy: the bytes are handed on as they came.
+        // Parse a copy, so that the original bytes can be forwarded.
         match take_frame(&mut first.clone(), FRAME_BYTES_BEFORE_HELLO_MAX) {
             Ok(Some(frame)) => {
                 let Ok(hello) = decode_hello(&frame) else { return Ok(None) };
@@ -311,7 +309,7 @@ async fn dialer(stream: &mut TcpStream, first: &mut BytesMut, advertised: &[Stri
     }
 }
 
-/// Returns when the dialer has given up. What it says meanwhile is kept, and it says next to nothing before it is answered.
+/// Waits until the dialer closes, buffering its data. It sends very little before the handshake response.
 async fn until_closed(stream: &mut TcpStream, first: &mut BytesMut) -> io::Result<()> {
     while stream.read_buf(first).await? > 0 {
         if first.len() > FRAME_BYTES_BEFORE_HELLO_MAX {
@@ -321,13 +319,11 @@ async fn until_closed(stream: &mut TcpStream, first: &mut BytesMut) -> io::Resul
     Ok(())
 }
 
-/// Most pieces that are under way in one direction of a connection; beyond it the sender has to wait, as it would for a full window.
+/// Maximum chunks queued per direction. Beyond this the sender blocks, as on a full TCP window.
 const PIECES_MAX: usize = 64;
-/// The size of a piece (bytes).
 const PIECE_BYTES: usize = 16 << 10;
 
-/// Carries one direction of a connection, from its first byte to its end; that of the dialler or the other. An error is that of writing: it
-/// is the end of the other direction, too.
+/// Forwards one direction of a connection until EOF. A write error also ends the other direction.
 async fn pump(
     (first, mut reader): (Bytes, OwnedReadHalf),
     mut writer: OwnedWriteHalf,
@@ -366,7 +362,7 @@ async fn pump(
                     cuts.spend(&ways, 0);
                     return Err(ErrorKind::ConnectionReset.into());
                 }
-                // Nothing is waited for between the look at the cuts and the bytes: not one passes a cut.
+                // There is no await between the cut check and the write, so no byte can cross a cut.
                 match writer.try_write(&piece[..allowed]) {
                     Ok(written) => {
                         cuts.count(way, written);

@@ -1,4 +1,4 @@
-//! The proxy alone: peers are played by sockets that say hello as peers do.
+//! Tests of the proxy, with plain sockets that send a peer's hello.
 
 use super::proxy::{Cuts, Proxy, Way};
 use bytes::BytesMut;
@@ -13,12 +13,12 @@ use tokio::time::{Instant, timeout};
 
 const THERE: Way = Way { from: 0, to: 1 };
 
-/// What must not arrive has this long to do so all the same. It makes a test that passes slower, and none fail.
+/// How long to watch for data that must not arrive. Slows passing tests but cannot cause a spurious failure.
 const NOTHING_COMES: Duration = Duration::from_millis(300);
-/// What must arrive has this long.
+/// Timeout for data that must arrive.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Peer 1 and the proxy before it.
+/// A fake peer 1 and its proxy.
 struct Stage {
     proxy: Proxy,
     address: String,
@@ -37,7 +37,7 @@ impl Stage {
         Stage { proxy, address, behind, cuts }
     }
 
-    /// Dials as peer 0 does. The socket, and what it has said.
+    /// Dials as peer 0. Returns the socket and the hello that it sent.
     async fn dial(&self) -> (TcpStream, Vec<u8>) {
         let mut stream = TcpStream::connect(&self.address).await.expect("the proxy accepts");
         let mut hello = BytesMut::new();
@@ -91,7 +91,7 @@ async fn is_silent(stream: &mut TcpStream) -> bool {
 }
 
 #[tokio::test]
-async fn a_cut_holds_one_way_back_without_a_word_and_healing_delivers_it_in_order() {
+async fn a_cut_silently_holds_one_direction_and_healing_delivers_in_order() {
     let stage = Stage::new().await;
     let (mut dialer, mut behind) = stage.connected().await;
     stage.cuts.cut([THERE]);
@@ -111,7 +111,7 @@ async fn a_cut_holds_one_way_back_without_a_word_and_healing_delivers_it_in_orde
 }
 
 #[tokio::test]
-async fn whoever_dials_during_a_cut_of_either_way_is_not_answered_until_it_is_healed() {
+async fn new_connections_stall_while_either_direction_is_cut() {
     for cut in [THERE, THERE.back()] {
         let stage = Stage::new().await;
         stage.cuts.cut([cut]);
@@ -119,7 +119,7 @@ async fn whoever_dials_during_a_cut_of_either_way_is_not_answered_until_it_is_he
         assert!(is_silent(&mut waiting).await);
         let (given_up, _) = stage.dial().await;
         drop(given_up);
-        // Whoever is no peer passes, as the one that is accepted shows: no dialer from before it has got through.
+        // A non-peer bypasses the cut. It is accepted first, which shows that neither earlier dialer got through.
         let mut client = TcpStream::connect(&stage.address).await.expect("the proxy accepts");
         client.write_all(b"this is no frame of a hello, and long enough to say so").await.expect("sent");
         let mut behind = stage.accept().await;
@@ -135,7 +135,7 @@ async fn whoever_dials_during_a_cut_of_either_way_is_not_answered_until_it_is_he
 }
 
 #[tokio::test]
-async fn a_delay_is_kept_and_other_pairs_are_not_cut() {
+async fn a_delay_applies_and_cuts_of_other_links_do_not() {
     let stage = Stage::new().await;
     let (mut dialer, mut behind) = stage.connected().await;
     stage.cuts.cut([Way { from: 0, to: 2 }, Way { from: 2, to: 1 }]);
@@ -159,7 +159,7 @@ async fn the_connections_of_a_proxy_end_with_it() {
 }
 
 #[tokio::test]
-async fn a_connection_breaks_behind_so_many_bytes_and_no_other_does() {
+async fn break_after_closes_one_connection_at_the_byte_limit() {
     let stage = Stage::new().await;
     let (mut dialer, mut behind) = stage.connected().await;
     stage.cuts.break_after(THERE, 3);
@@ -172,7 +172,7 @@ async fn a_connection_breaks_behind_so_many_bytes_and_no_other_does() {
 }
 
 #[tokio::test]
-async fn all_connections_are_broken_at_once_and_made_anew() {
+async fn reset_closes_connections_and_allows_reconnecting() {
     let stage = Stage::new().await;
     let (mut dialer, mut behind) = stage.connected().await;
     stage.cuts.reset();
@@ -183,7 +183,7 @@ async fn all_connections_are_broken_at_once_and_made_anew() {
 }
 
 #[tokio::test]
-async fn what_a_dialler_says_first_is_kept_and_nothing_is_taken_from_it_while_reading_has_stopped() {
+async fn initial_bytes_are_captured_and_stop_reading_stalls_the_sender() {
     let stage = Stage::new().await;
     let (mut dialer, mut behind) = stage.connected().await;
     let hello = stage.cuts.said(THERE).expect("it has said hello");
@@ -191,7 +191,7 @@ async fn what_a_dialler_says_first_is_kept_and_nothing_is_taken_from_it_while_re
     assert_eq!(read(&mut behind, 4).await, b"more");
     assert_eq!(stage.cuts.said(THERE).expect("it is kept"), [hello.as_slice(), b"more"].concat());
     stage.cuts.stop_reading(THERE);
-    // What was waited for already still comes.
+    // The read that was already pending still completes.
     dialer.write_all(b"last").await.expect("sent");
     assert_eq!(read(&mut behind, 4).await, b"last");
     dialer.write_all(b"held").await.expect("sent");

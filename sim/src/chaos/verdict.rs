@@ -1,4 +1,4 @@
-//! What must hold of a cluster that has been healed and come to rest: the simulator's oracles, fed with what real peers have answered.
+//! Applies the simulator's oracles to the responses of a real cluster, after it has healed and converged.
 
 use super::witness::key_named;
 use crate::history::{History, KeyId, Values};
@@ -7,47 +7,47 @@ use crate::oracle::{Violation, reads, siblings};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is there after healing, as often as it was asked for.
+/// Observations of the final state.
 #[derive(Clone, Default, Debug)]
 pub struct Aftermath {
-    /// For each key: who said it, and the values that are live.
+    /// For each key, every observer and the live values that it returned.
     pub states: BTreeMap<KeyId, Vec<(String, Values)>>,
-    /// Who listed the keys, and which there are.
+    /// Each scan's observer and keys.
     pub listings: Vec<(String, Vec<Bytes>)>,
 }
 
 impl Aftermath {
-    /// Somebody has said what is live of a key.
+    /// Records the live values that `who` returned for `key`.
     pub fn note(&mut self, who: String, key: KeyId, live: Values) {
         self.states.entry(key).or_default().push((who, live));
     }
 
-    /// True if nobody has said of a key what another did not say.
+    /// True if all observers agree on every key.
     pub fn is_agreed(&self) -> bool {
         self.states.values().all(|states| states.iter().all(|(_, live)| *live == states[0].1))
     }
 }
 
-/// What the trouble was, as far as less is promised under it.
+/// Faults that weaken the guarantees.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Trouble {
-    /// A disk was lost, or an old one came back.
+    /// A disk was lost or rolled back.
     pub disks_lost: bool,
-    /// An old copy of a folder was started: before it meets others it does not know what it is.
+    /// A peer started from a stale data directory, which it cannot detect until it contacts another peer.
     pub old_disk_back: bool,
     /// A wall clock jumped.
     pub clocks_jumped: bool,
 }
 
-/// Judges what was told before, during and after trouble of the network alone. `replicas` is N.
+/// Checks a history with network faults only. `replicas` is N.
 ///
-/// No acknowledged write is lost, nothing that was replaced or removed is back, nothing is there that nobody wrote (oracles a and b);
-/// whoever is asked says the same (c); every read has seen what it had to (d, e).
+/// Oracles a and b reject lost acknowledged writes, resurrected values and phantoms; c requires all observers to agree; d and e
+/// check the read guarantees.
 pub fn judge(history: &History, aftermath: &Aftermath, replicas: usize) -> Vec<Violation> {
     judge_after(Trouble::default(), history, 0, aftermath, replicas)
 }
 
-/// Judges the same after other trouble. Reads are judged from number `first_read` on.
+/// Like `judge`, allowing for `trouble`. Reads are checked from index `first_read` on.
 pub fn judge_after(
     trouble: Trouble,
     history: &History,
@@ -74,7 +74,7 @@ pub fn judge_after(
     violations
 }
 
-/// A listing names just the keys of which something is live, each once.
+/// Checks that a scan returned exactly the live keys, each once.
 pub fn judge_listing(who: &str, names: &[Bytes], aftermath: &Aftermath) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut listed = BTreeSet::new();
@@ -127,7 +127,8 @@ mod tests {
         });
     }
 
-    /// Key 0 was replaced in both halves, key 1 was removed in one; then everybody says this of them.
+    /// A history in which both sides overwrote key 0 and one deleted key 1. All peers then return `one` and `other` for them and
+    /// list `keys`.
     fn told(one: &[u64], other: &[u64], keys: &[&'static str]) -> (History, Aftermath) {
         let (mut history, mut aftermath) = (History::default(), Aftermath::default());
         write(&mut history, 0, Some(LOADED), &[]);
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn siblings_where_there_was_a_conflict_and_nothing_where_it_was_removed_are_accepted() {
+    fn expected_siblings_and_deletes_are_accepted() {
         assert_eq!(oracles(told(&[LEFT, RIGHT], &[], &["key:0"])), BTreeSet::new());
     }
 
@@ -159,13 +160,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_replaced_or_removed_and_is_back_is_refused() {
+    fn resurrected_values_are_refused() {
         assert_eq!(oracles(told(&[LOADED, LEFT, RIGHT], &[], &["key:0"])), BTreeSet::from(["b: false sibling"]));
         assert_eq!(oracles(told(&[LEFT, RIGHT], &[11], &["key:0", "key:1"])), BTreeSet::from(["b: resurrected"]));
     }
 
     #[test]
-    fn a_value_that_nobody_wrote_and_one_of_another_key_are_refused() {
+    fn phantom_values_are_refused() {
         assert_eq!(oracles(told(&[LEFT, RIGHT, 99], &[], &["key:0"])), BTreeSet::from(["b: phantom"]));
         assert_eq!(oracles(told(&[LEFT, RIGHT, 11], &[], &["key:0"])), BTreeSet::from(["b: phantom"]));
     }

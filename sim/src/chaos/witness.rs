@@ -1,7 +1,7 @@
-//! Clients that write down what they asked for and what they were told, as the history that the oracles know.
+//! Clients that record their requests and responses as a history for the oracles.
 //!
-//! A witness is the neighbour of one peer: it asks that one past its proxy, with the real client and without failing over, so that it is on
-//! the same side of any cut as its peer. What all witnesses of a run know together is one [`Story`].
+//! A pinned client uses the real client library against one peer, bypassing the proxy and never failing over, so it is always on
+//! that peer's side of a cut. All clients record into one [`Story`].
 
 use crate::history::{Expiry, History, KeyId, Outcome, Read, Scope, Target, ValueId, Values, Write, WriteId, values_in};
 use crate::oracle::Violation;
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-/// What all witnesses of a run know together. Cheap to clone: all clones are one.
+/// A shared handle to the history recorded by all clients.
 #[derive(Clone)]
 pub struct Story {
     inner: Arc<Mutex<Told>>,
@@ -26,77 +26,77 @@ pub struct Story {
     ring: Arc<RingTable>,
 }
 
-/// What was asked and told so far.
+/// The history and statistics recorded so far.
 #[derive(Default)]
 pub struct Told {
     /// All writes and answered reads.
     pub history: History,
-    /// What every dot names that a receipt has shown.
+    /// The value of each dot seen in a receipt.
     pub dots: Dots,
-    /// Promises that were broken in an answer.
+    /// Violations found in individual responses.
     pub violations: Vec<Violation>,
-    /// Writes that stand-ins have acknowledged too.
+    /// Writes acknowledged by at least one fallback node.
     pub stood_in: u64,
-    /// A disk is in trouble, and peers may say so.
+    /// A disk fault was injected, so storage errors are allowed.
     pub may_fail_storage: bool,
-    /// Reads that were asked for, answered or not.
+    /// Reads issued, including failed ones.
     pub reads_asked: u64,
     next_value: u64,
 }
 
-/// What a write does.
+/// A write operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Deed {
     /// Writes a new plain value.
     Put,
-    /// Writes a new plain value with so many bytes behind it.
+    /// Writes a new plain value with this many bytes of padding.
     PutLong(usize),
     /// Writes a document with a new value at each of these paths.
     PutAt(&'static [&'static str]),
     /// Sets a new value at a path.
     Set(&'static str),
-    /// Removes the key.
+    /// Deletes the key.
     Remove,
 }
 
-/// A context, and the values that it covers.
+/// A signed context and the values that it supersedes.
 #[derive(Clone, Debug)]
 pub struct Token {
     sealed: Bytes,
     covers: Values,
 }
 
-/// What a read has shown.
+/// The result of a read.
 #[derive(Clone, Debug)]
 pub struct Seen {
     /// The values that are live.
     pub live: Values,
     /// The context that came with them.
     pub token: Token,
-    /// The owners that have lost nothing and answered.
+    /// Number of owners with complete data that responded.
     pub owners: usize,
-    /// True if all of them held exactly this.
+    /// True if all responders held the same state.
     pub is_agreed: bool,
 }
 
-/// One client, the neighbour of one peer.
+/// A history-recording client.
 #[derive(Clone)]
 pub struct Witness {
-    /// The peer's number; of a client that asks whom it likes a number above those of all peers.
+    /// Index of the peer that this client is pinned to. Unpinned clients are numbered after the peers.
     pub peer: usize,
     client: Client,
-    /// None: whoever can be reached, as the client chooses.
+    /// `None` for an unpinned client.
     address: Option<String>,
     story: Story,
 }
 
 impl Story {
-    /// Nothing has been told yet. `ring` says who owns what.
+    /// An empty history for a cluster with this ring.
     pub fn new(ring: Arc<RingTable>) -> Story {
         Story { inner: Arc::default(), begin: Instant::now(), ring }
     }
 
-    /// The next story of the same peers: what was told is told, but dots and values go on as they are.
+    /// Starts a new history for the same cluster, carrying over the known dots and the value counter.
     pub fn sequel(&self) -> Story {
         let mut told = self.told();
         let (dots, next_value) = (std::mem::take(&mut told.dots), told.next_value);
@@ -105,7 +105,7 @@ impl Story {
         Story { inner: Arc::new(Mutex::new(next)), begin: self.begin, ring: self.ring.clone() }
     }
 
-    /// All that was asked and told, a line each, in the order of keys: for people.
+    /// Formats the history with one operation per line, sorted by key.
     pub fn to_text(&self) -> String {
         let told = self.told();
         let line =
@@ -117,7 +117,7 @@ impl Story {
         lines.join("\n") + "\n"
     }
 
-    /// Nothing is under way any more: no write without an answer can still begin to take effect.
+    /// Marks the cluster as quiescent: unacknowledged writes can no longer take effect.
     pub fn is_quiet(&self) {
         let now = self.now();
         let mut told = self.told();
@@ -127,13 +127,13 @@ impl Story {
         }
     }
 
-    /// What has been told so far.
+    /// Locks the recorded state.
     pub fn told(&self) -> MutexGuard<'_, Told> {
-        // A panic while it is held ends the run.
+        // Poisoning can be ignored: a panic ends the run anyway.
         self.inner.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// N.
+    /// The effective replication factor N.
     pub fn replicas(&self) -> usize {
         usize::from(self.ring.replicas).min(self.ring.members.len())
     }
@@ -182,7 +182,7 @@ impl Story {
             context: token.map(|token| token.covers.clone()),
             expiry: Expiry::default(),
             invoked: self.now(),
-            // What is held up on its way is delivered after the cut, whenever that is.
+            // A message held by a cut can be delivered arbitrarily late.
             until: u64::MAX,
             is_retried: false,
             outcome: Outcome::Unknown,
@@ -190,7 +190,7 @@ impl Story {
         })
     }
 
-    /// A write was acknowledged. The context that its client holds now.
+    /// Records an acknowledged write and returns the client's new context.
     fn on_written(&self, id: WriteId, receipt: &Receipt, may_be_retried: bool) -> Token {
         let (now, owners, replicas) = (self.now(), self.owners(self.told().history.write(id).key), self.replicas());
         let mut told = self.told();
@@ -205,11 +205,11 @@ impl Story {
         let all_known = receipt.covered.iter().all(|dot| dots.is_known(partition, *dot));
         let covered = dots.values(partition, &receipt.covered);
         let write = history.write_mut(id);
-        // What is claimed of quorums that meet is claimed of owners alone.
+        // Only owners count towards quorum intersection.
         let w = (replicas / 2 + 1).min(acked.intersection(&owners).count());
         write.outcome = Outcome::Acked { at: now, w };
         write.until = now;
-        // What is not known to the oracle cannot be followed: then the receipt excuses whatever was there.
+        // The oracle cannot trace unknown dots, so the write is then allowed to have superseded any value present.
         write.is_retried = !all_known || may_be_retried;
         write.covered = covered;
         let mut covers: Values = write.values.iter().map(|(_, value)| *value).collect();
@@ -259,32 +259,32 @@ impl Story {
 }
 
 impl Witness {
-    /// A neighbour of the peer with this number, which listens at this address itself.
+    /// A client pinned to `peer`, at an address that bypasses the proxy.
     ///
     /// # Errors
-    /// The peer does not answer.
+    /// The peer does not respond.
     pub async fn beside(peer: usize, address: &str, story: &Story) -> Result<Witness, String> {
         let client = Client::connect(&[address.to_string()], Options::default()).await;
         let client = client.map_err(|error| format!("no client at peer {}: {error}", peer + 1))?;
         Ok(Witness { peer, client, address: Some(address.to_string()), story: story.clone() })
     }
 
-    /// A client that asks whomever of these peers it likes, and another one where that fails, and tries again what was not answered.
+    /// An unpinned client, with normal routing, failover and retries.
     ///
     /// # Errors
-    /// Nobody answers.
+    /// No peer responds.
     pub async fn traveller(number: usize, addresses: &[String], story: &Story) -> Result<Witness, String> {
         let client = Client::connect(addresses, Options::default()).await;
         let client = client.map_err(|error| format!("no client: {error}"))?;
         Ok(Witness { peer: number, client, address: None, story: story.clone() })
     }
 
-    /// The same client in another story.
+    /// The same client, recording into another history.
     pub fn in_story(&self, story: &Story) -> Witness {
         Witness { story: story.clone(), ..self.clone() }
     }
 
-    /// Asks, and writes nothing down.
+    /// Sends a request without recording it.
     pub(super) async fn ask(&self, request: Request) -> Reply {
         match &self.address {
             Some(address) => self.client.request_at(address, request).await,
@@ -292,8 +292,8 @@ impl Witness {
         }
     }
 
-    /// Does something to a key, with the context of an earlier answer or without one, and gives up after so many milliseconds (0: the
-    /// usual time). The context that came back if it was acknowledged.
+    /// Issues and records a write, with an optional context. A `deadline_ms` of 0 selects the default. Returns the new context if
+    /// acknowledged.
     pub async fn write(&self, key: KeyId, deed: Deed, token: Option<&Token>, deadline_ms: u32) -> Option<Token> {
         let id = self.story.invoke(self.peer as u64, key, deed, token);
         let values = self.story.told().history.write(id).values.clone();
@@ -311,8 +311,8 @@ impl Witness {
         }
     }
 
-    /// Writes a value behind the back of the story, or removes the key: what a store does that loses, brings back, or invents something.
-    /// True if it was done.
+    /// Writes or deletes without recording it, to imitate a store that loses, resurrects or invents a value. Returns true if
+    /// acknowledged.
     pub async fn tamper(&self, key: KeyId, value: Option<ValueId>, deadline_ms: u32) -> bool {
         let deed = if value.is_some() { Deed::Put } else { Deed::Remove };
         let values: Vec<(String, ValueId)> = value.map(|value| (String::new(), value)).into_iter().collect();
@@ -320,7 +320,7 @@ impl Witness {
         matches!(reply, Reply::Written(_))
     }
 
-    /// Reads a key, and gives up after so many milliseconds (0: the usual time). None if the peer cannot answer.
+    /// Issues and records a read. A `deadline_ms` of 0 selects the default. Returns `None` on failure.
     pub async fn read(&self, key: KeyId, r: Quorum, deadline_ms: u32) -> Option<Seen> {
         let replicas = self.story.replicas();
         let size = match r {
@@ -345,7 +345,7 @@ impl Witness {
         self.story.on_read(read, reply)
     }
 
-    /// Lists all keys. None if the peer cannot answer.
+    /// Lists all keys. Returns `None` on failure.
     pub async fn list(&self, deadline_ms: u32) -> Option<Vec<Bytes>> {
         let (mut keys, mut after) = (Vec::new(), Bytes::new());
         loop {
@@ -365,7 +365,7 @@ pub fn name(key: KeyId) -> Bytes {
     format!("key:{}", key.0).into()
 }
 
-/// The key that has these bytes, if it is one of ours.
+/// The inverse of `name`; `None` for a key outside the workload.
 pub fn key_named(name: &[u8]) -> Option<KeyId> {
     std::str::from_utf8(name).ok()?.strip_prefix("key:")?.parse().ok().map(KeyId)
 }
@@ -389,7 +389,7 @@ fn request(key: KeyId, deed: Deed, values: &[(String, ValueId)], context: Bytes,
     }
 }
 
-/// The dots of a receipt stand in the order of the paths.
+/// Maps a receipt's dots to the written values. The dots are in path order.
 fn note_dots(dots: &mut Dots, history: &History, id: WriteId, partition: u16, made: &[Dot]) -> Vec<Violation> {
     let write = history.write(id);
     let mut values = write.values.clone();
@@ -403,7 +403,7 @@ fn note_dots(dots: &mut Dots, history: &History, id: WriteId, partition: u16, ma
     values.into_iter().zip(made).filter_map(note).collect()
 }
 
-/// A failure that no fault of the network, or of a disk where there is one, can explain.
+/// Reports a failure that the injected network or disk faults cannot explain.
 fn unfounded(failure: &Failure, may_fail_storage: bool) -> Option<Violation> {
     let is_founded = matches!(failure.kind, FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Overloaded)
         || (may_fail_storage && failure.kind == FailureKind::Storage);

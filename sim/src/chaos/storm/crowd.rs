@@ -1,4 +1,4 @@
-//! The clients of a storm: they work all the time on the same few keys, with contexts new and old, and without.
+//! The nemesis workload: clients continuously read and write a few shared keys with fresh, stale or no contexts.
 
 use super::super::cluster::Cluster;
 use super::super::witness::{Deed, Story, Token, Witness};
@@ -14,28 +14,28 @@ use tokio::time::sleep;
 
 /// All clients of a cluster.
 pub struct Crowd {
-    /// One beside each peer, then those that ask whomever they like.
+    /// One client pinned to each peer, followed by the unpinned clients.
     pub witnesses: Vec<Witness>,
 }
 
-/// Clients that ask whomever they like.
+/// Number of unpinned clients, which route and fail over normally.
 const TRAVELLERS: usize = 3;
-/// Nobody waits longer for an answer (milliseconds).
+/// Request timeout.
 const DEADLINE_MS: u32 = 2_000;
-/// One value in this many is a long one (bytes).
+/// Large values, as (one in how many, size in bytes).
 const LONG: (u64, usize) = (12, 24 << 10);
 
-/// A round of work under way.
+/// A running workload.
 pub struct Work {
     tasks: JoinSet<()>,
     is_over: Arc<AtomicBool>,
 }
 
 impl Crowd {
-    /// Clients of this cluster, which tell this story.
+    /// Connects the clients, which record their history in `story`.
     ///
     /// # Errors
-    /// A peer does not answer.
+    /// A peer does not respond.
     pub async fn gather(cluster: &Cluster, story: &Story) -> Result<Crowd, String> {
         let mut witnesses = Vec::new();
         for peer in 0..cluster.len() {
@@ -48,12 +48,12 @@ impl Crowd {
         Ok(Crowd { witnesses })
     }
 
-    /// The same clients go on in another story.
+    /// Switches the clients to a new history.
     pub fn go_on(&mut self, story: &Story) {
         self.witnesses.iter_mut().for_each(|witness| *witness = witness.in_story(story));
     }
 
-    /// All go to work on these keys.
+    /// Starts the workload on these keys.
     pub fn work(&self, keys: &[KeyId], seed: u64) -> Work {
         let is_over = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
@@ -65,7 +65,7 @@ impl Crowd {
 }
 
 impl Work {
-    /// All come to the end of what they are at.
+    /// Stops the workload and waits for in-flight operations.
     pub async fn end(mut self) {
         self.is_over.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {
@@ -78,7 +78,6 @@ impl Work {
     }
 }
 
-/// True of keys that hold documents.
 fn is_document(key: KeyId) -> bool {
     key.0 % 3 == 2
 }
@@ -93,7 +92,7 @@ async fn work(witness: Witness, keys: Vec<KeyId>, mut dice: Dice, is_over: Arc<A
                 let seen = witness.read(key, r, DEADLINE_MS).await;
                 seen.map(|seen| tokens.insert(key, seen.token)).is_some()
             }
-            // With the context of the last answer, which may be an old one, or of one that is asked for now.
+            // Write with the last response's context, which may be stale, or with a freshly read one.
             choice @ (1 | 3) => {
                 let known = tokens.remove(&key).filter(|_| dice.chance(0.6));
                 let token = match known {
@@ -115,13 +114,13 @@ async fn work(witness: Witness, keys: Vec<KeyId>, mut dice: Dice, is_over: Arc<A
                 next.map(|next| tokens.insert(key, next)).is_some()
             }
         };
-        // Whoever is not answered does not ask again at once.
+        // Back off after a failure.
         let rest = if is_done { dice.between(5, 45) } else { dice.between(80, 250) };
         sleep(Duration::from_millis(rest)).await;
     }
 }
 
-/// What a write does with a key that stays.
+/// Picks a write other than a delete.
 fn change(key: KeyId, dice: &mut Dice) -> Deed {
     if is_document(key) {
         return *dice.pick(&[Deed::PutAt(&["one", "other", "shared"]), Deed::Set("one"), Deed::Set("other"), Deed::Set("shared")]);

@@ -1,4 +1,4 @@
-//! The faults of a storm, and which of them a round gets.
+//! Nemesis fault kinds and the schedule of each round.
 
 use super::super::machine::Machine;
 use super::super::proxy::Way;
@@ -10,39 +10,39 @@ use std::time::Duration;
 /// A kind of fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
-    /// A peer is killed (SIGKILL), and started again at once.
+    /// Kills a peer with SIGKILL and restarts it.
     Kill,
-    /// A peer stands still for a while (SIGSTOP, SIGCONT), and may be killed in it.
+    /// Pauses a peer with SIGSTOP, then resumes it with SIGCONT.
     Pause,
-    /// A peer is killed again and again while it starts.
+    /// Kills a peer repeatedly during startup.
     Restarts,
-    /// Nothing passes some ways between peers.
+    /// Cuts some links between peers.
     Cuts,
-    /// All that a peer is sent and sends is lost, again and again for some moments.
+    /// Drops all packets between one peer and the others, in short bursts.
     Loss,
-    /// Some ways are slow, or are not read from.
+    /// Delays some links or stops reading from them.
     Slow,
-    /// Connections break, in the middle of a frame too.
+    /// Breaks connections, possibly in the middle of a frame.
     Reset,
-    /// What a connection has said is said again in another one.
+    /// Replays bytes captured from one connection on a new one.
     Replay,
-    /// Peers lose power: one, two, or all of them.
+    /// Cuts power to one, two or all peers.
     Power,
-    /// A sync of a peer's disk fails, once.
+    /// Fails one sync on one peer.
     Fsync,
-    /// The syncs of a peer's disk take long, or those of all peers; and then all lose power.
+    /// Slows syncs on one peer or all, then cuts power to all.
     SlowDisk,
-    /// A peer's disk is full for a while.
+    /// Fills a peer's disk temporarily.
     Full,
-    /// A peer's folder is lost.
+    /// Deletes a peer's data directory.
     Wipe,
-    /// An old copy of a peer's folder comes back.
+    /// Restores a stale copy of a peer's data directory.
     Old,
-    /// A peer's wall clock is years off.
+    /// Skews a peer's wall clock by up to ten years.
     Clock,
 }
 
-/// All of them, with their names.
+/// All fault kinds, by name.
 pub const KINDS: [(&str, Kind); 15] = [
     ("kill", Kind::Kill),
     ("pause", Kind::Pause),
@@ -62,22 +62,22 @@ pub const KINDS: [(&str, Kind); 15] = [
 ];
 
 impl Kind {
-    /// Its name.
+    /// The kind's name in `KINDS`.
     pub fn name(self) -> &'static str {
         KINDS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
     }
 
-    /// The kind of this name.
+    /// Looks up a kind by name.
     ///
     /// # Errors
-    /// There is none: for people, with those that there are.
+    /// The name is unknown. The message lists the valid names.
     pub fn named(name: &str) -> Result<Kind, String> {
         let found = KINDS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
         found.ok_or_else(|| format!("there are {}", KINDS.map(|(name, _)| name).join(", ")))
     }
 
-    /// Those that take a disk, or the trust in it, and those that need a peer of their own. A round has one of them at the most: loss is
-    /// only excluded while fewer than W disks are lost between two repairs.
+    /// Faults that lose or compromise a disk, or need a peer to themselves. A round has at most one, because durability holds only
+    /// while fewer than W disks are lost between repairs.
     fn is_heavy(self) -> bool {
         matches!(self, Kind::Fsync | Kind::SlowDisk | Kind::Full | Kind::Wipe | Kind::Old | Kind::Clock)
     }
@@ -86,7 +86,7 @@ impl Kind {
         matches!(self, Kind::Cuts | Kind::Slow)
     }
 
-    /// How likely it is among those that are neither heavy nor of the network.
+    /// Selection weight among faults that are neither heavy nor network faults.
     fn weight(self) -> u32 {
         match self {
             Kind::Kill => 12,
@@ -96,7 +96,7 @@ impl Kind {
         }
     }
 
-    /// Why it is not to be had here; none if it is.
+    /// Why this fault is unavailable, or `None` if it can be used.
     fn is_missing(self, machine: &Machine, sync: SyncMode, replicas: u8) -> Option<String> {
         let crashes = !matches!(self, Kind::Pause | Kind::Cuts | Kind::Loss | Kind::Slow | Kind::Reset | Kind::Replay);
         if sync != SyncMode::Always && crashes {
@@ -115,53 +115,52 @@ impl Kind {
     }
 }
 
-/// Those that are to be had of the wanted ones, and why the others are not.
+/// Splits `wanted` into available faults and skipped ones, with reasons.
 pub fn available(wanted: &[Kind], machine: &Machine, sync: SyncMode, replicas: u8) -> (Vec<Kind>, BTreeMap<&'static str, String>) {
     let missing = |kind: &Kind| kind.is_missing(machine, sync, replicas);
     let skipped = wanted.iter().filter_map(|kind| Some((kind.name(), missing(kind)?))).collect();
     (wanted.iter().copied().filter(|kind| missing(kind).is_none()).collect(), skipped)
 }
 
-/// One thing that is done to the cluster.
+/// One nemesis action.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// A fault that hits a peer.
+    /// Applies a fault to a peer.
     Hit(Kind, usize),
-    /// These lose power at once.
+    /// Cuts power to these peers simultaneously.
     PowerOff(Vec<usize>),
-    /// Nothing passes these ways from now on.
+    /// Cuts these links.
     Cut(Vec<Way>),
-    /// These ways are slow from now on, so much.
+    /// Adds latency to these links.
     Slow(Vec<Way>, Duration),
-    /// These are not read from.
+    /// Stops reading from these links.
     Stop(Vec<Way>),
-    /// The network is as it should be.
+    /// Clears all network faults.
     Calm,
-    /// Nothing, for so long.
+    /// Sleeps.
     Rest(Duration),
 }
 
-/// Draws the rounds.
+/// Generates each round's fault schedule.
 pub struct Plan {
     light: Vec<Kind>,
     network: Vec<Kind>,
     heavy: Vec<Kind>,
-    /// What is to come before anything comes again.
+    /// Shuffled kinds still to be drawn before any repeats.
     deck: Vec<Kind>,
     peers: usize,
-    /// All peers lose power at once, and nothing else happens.
+    /// Schedules only cluster-wide power cuts.
     pub only_blackouts: bool,
 }
 
-/// Most hits of a round.
+/// Maximum light faults per round.
 const HITS_MAX: u64 = 14;
-/// And fewest.
 const HITS_MIN: u64 = 8;
 /// One cut in this many is a long one.
 const LONG_CUTS: u64 = 6;
 
 impl Plan {
-    /// Rounds with these kinds of faults for so many peers.
+    /// A generator of these fault kinds for a cluster of `peers` peers.
     pub fn new(kinds: &[Kind], peers: usize) -> Plan {
         let those = |is_one: fn(&Kind) -> bool| kinds.iter().copied().filter(is_one).collect::<Vec<_>>();
         let light = those(|kind| !kind.is_heavy() && !kind.is_of_network());
@@ -169,7 +168,7 @@ impl Plan {
         Plan { light, network, heavy, deck: Vec::new(), peers, only_blackouts: false }
     }
 
-    /// What happens in the next round.
+    /// Generates the next round's steps.
     pub fn draw(&mut self, dice: &mut Dice) -> Vec<Step> {
         if self.only_blackouts {
             return vec![Step::Rest(Duration::from_millis(1_500)), Step::PowerOff((0..self.peers).collect())];
@@ -181,7 +180,7 @@ impl Plan {
                 steps.push(Step::Rest(Duration::from_millis(300)));
                 continue;
             }
-            // Each kind has its turn sooner or later, also in a short run.
+            // Drawing from the deck first makes even a short run exercise every kind.
             let kind = match self.turn(number, &self.light.clone(), dice) {
                 Some(kind) => kind,
                 None => self.light[dice.weighted(&weights)],
@@ -196,7 +195,7 @@ impl Plan {
             let from = dice.below(steps.len() as u64) as usize;
             let to = dice.between(from as u64 + 1, (from as u64 + 4).min(steps.len() as u64)) as usize;
             steps.insert(to, Step::Calm);
-            // Now and then so long that everybody notices, and others stand in.
+            // Some cuts last long enough for failure detection and fallback nodes to take effect.
             let is_long = kind == Kind::Cuts && dice.below(LONG_CUTS) == 0;
             let so_long = if is_long { dice.between(5_000, 15_000) } else { dice.spread(50, 2_500) };
             steps.insert(from, Step::Rest(Duration::from_millis(so_long)));
@@ -205,7 +204,7 @@ impl Plan {
         steps
     }
 
-    /// The next of these whose turn it is; none if chance is to decide.
+    /// Draws one of `of` from the deck. Returns `None` after a round's first two faults, leaving the choice to the weights.
     fn turn(&mut self, number: u64, of: &[Kind], dice: &mut Dice) -> Option<Kind> {
         if of.is_empty() || number >= 2 {
             return None;
@@ -239,8 +238,8 @@ impl Plan {
         let all: Vec<Way> = all.filter(|way| way.from != way.to).collect();
         let shape = dice.below(5);
         let is_meant = |way: &&Way| match shape {
-            // Some on one side, the others on the other; one peer is not heard; one hears nobody; two do not hear each
-            // other; one of two does not hear the other.
+            // In order: a two-sided split; one peer's outbound links; its inbound links; one pair in both directions; one pair in
+            // one direction.
             0 => (way.from < split) != (way.to < split),
             1 => way.from == one,
             2 => way.to == one,
@@ -266,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn without_root_the_others_remain_and_without_syncs_those_without_a_crash() {
+    fn available_faults_depend_on_the_host_and_sync_mode() {
         let all = KINDS.map(|(_, kind)| kind);
         let (kinds, skipped) = available(&all, &machine(), SyncMode::Always, 3);
         assert_eq!(skipped.keys().copied().collect::<Vec<_>>(), ["clock", "fsync", "full", "loss", "power", "slow-disk"]);
@@ -276,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_has_its_turn_and_no_round_takes_two_disks() {
+    fn every_kind_is_scheduled_with_one_heavy_fault_per_round() {
         let all = KINDS.map(|(_, kind)| kind);
         let (mut plan, mut dice) = (Plan::new(&all, 5), Dice::of(1, 0));
         let rounds: Vec<Vec<Step>> = (0..6).map(|_| plan.draw(&mut dice)).collect();

@@ -1,4 +1,4 @@
-//! The end of a round: the cluster comes to rest, everybody is asked, everything is judged.
+//! End-of-round checks: wait for convergence, read every replica, run the oracles.
 
 use super::super::cluster::name;
 use super::super::halves::{CALM_DEADLINE_MS, for_each, patiently, unrest_of};
@@ -16,32 +16,32 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Keys that nobody writes to any more, and what is live of them for good.
+/// Final values of keys that are no longer written.
 pub type Settled = BTreeMap<KeyId, Values>;
 
-/// So often owners that do not agree are told to compare once more.
+/// Attempts to make the owners converge by triggering anti-entropy.
 const TRIES: usize = 4;
-/// What comparisons still find unequal is left to their round of a minute. Links that are made anew make them compare at once: they are, after
-/// so long, then after half as long again, and so on.
+/// Delay before the first link reset; each later delay is 1.5 times the last. Reconnecting triggers anti-entropy at once, instead
+/// of leaving differences to the one-minute round.
 const NUDGE_FIRST: Duration = Duration::from_millis(1_500);
-/// So many settled keys are asked for in each round.
+/// Settled keys sampled per round.
 const SETTLED_ASKED: usize = 24;
 
-/// How a round has ended.
+/// The result of checking a round.
 #[derive(Clone, Default, Debug)]
 pub struct Judged {
-    /// Promises that were broken.
+    /// Oracle violations.
     pub violations: Vec<Violation>,
-    /// What is live.
+    /// Live values by key.
     pub live: Settled,
-    /// What kept the cluster from its rest at last, and how long that took.
+    /// Time to converge, and the last condition waited for.
     pub waited_for: String,
 }
 
-/// Heals the cluster, waits for its rest, and judges everything that was told of these keys. Reads are judged from `first_read` on.
+/// Heals the cluster, waits for convergence, and checks the history of `keys`. Reads are checked from index `first_read` on.
 ///
 /// # Errors
-/// It does not come to rest, or does not answer: for people.
+/// The cluster does not converge or respond.
 pub async fn judge_round(
     stage: &Stage<'_>,
     crowd: &Crowd,
@@ -54,7 +54,7 @@ pub async fn judge_round(
     for _ in 0..TRIES {
         stage.heal().await?;
         waited_for.push(at_rest(stage).await?);
-        // Nothing that was under way before can still take effect.
+        // No earlier request can take effect after this point.
         stage.story.is_quiet();
         aftermath = own_copies(stage, crowd, keys).await?;
         if aftermath.is_agreed() {
@@ -79,7 +79,7 @@ pub async fn judge_round(
     Ok(Judged { violations, live, waited_for: waited_for.join("; then ") })
 }
 
-/// Waits until nothing is kept for others, and all peers have compared with all others since now and found everything equal.
+/// Waits until no hints remain and a fresh anti-entropy exchange has found every pair of peers in sync.
 async fn at_rest(stage: &Stage<'_>) -> Result<String, String> {
     let (healed, count) = (Instant::now(), stage.cluster.len());
     let members: Vec<MemberId> = (0..count).filter_map(|peer| stage.story.member(&name(peer))).collect();
@@ -109,7 +109,7 @@ async fn at_rest(stage: &Stage<'_>) -> Result<String, String> {
     }
 }
 
-/// Asks every owner for what it holds itself. Reads of one copy repair nothing.
+/// Reads each owner's local copy. R=1 reads trigger no read repair.
 async fn own_copies(stage: &Stage<'_>, crowd: &Crowd, keys: &[KeyId]) -> Result<Aftermath, String> {
     let mut aftermath = Aftermath::default();
     for witness in &crowd.witnesses[..stage.cluster.len()] {
@@ -138,7 +138,7 @@ async fn ask(witness: &Witness, keys: &[KeyId], r: Quorum) -> Result<Vec<(KeyId,
     seen.await.into_iter().map(answer).collect()
 }
 
-/// What was judged in earlier rounds, and nobody has touched since, is as it was: some of it is asked for again, all copies together.
+/// Reads a sample of keys settled in earlier rounds with R=all and checks that they are unchanged.
 async fn settled_stay(one: &Witness, settled: &Settled, dice: &mut Dice) -> Result<Vec<Violation>, String> {
     let all: Vec<KeyId> = settled.keys().copied().collect();
     let some: Vec<KeyId> = (0..SETTLED_ASKED.min(all.len())).map(|_| *dice.pick(&all)).collect();

@@ -1,14 +1,15 @@
-//! The scenario of many faults: clients work all the time on shared keys, while faults drawn from a seed hit the cluster.
+//! The nemesis run: clients continuously use shared keys while a seeded fault schedule hits the cluster.
 //!
-//! It goes in rounds: faults, healing, rest, judgement. A few rounds tell one story, with keys of their own; what is at rest behind it must stay
-//! as it is. After some stories everything begins anew with a fresh cluster, so that logs, which are read at each start, stay short.
+//! Each round injects faults, heals, waits for convergence and runs the oracles. A few rounds share one history (`Story`) and key
+//! range; afterwards those keys must not change. The cluster is replaced after several histories to keep WAL replay at startup
+//! short.
 //!
-//! | room | what is in it |
+//! | module | purpose |
 //! |---|---|
-//! | `faults` | the kinds, which of them are to be had, and what a round gets |
-//! | `stage` | how each is done to real processes |
-//! | `crowd` | the clients |
-//! | `judgement` | the end of a round |
+//! | `faults` | fault kinds, availability and scheduling |
+//! | `stage` | fault injection into real processes |
+//! | `crowd` | client workload |
+//! | `judgement` | end-of-round checks |
 
 pub mod crowd;
 pub mod faults;
@@ -35,34 +36,33 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// What a storm is to be.
+/// Configuration of a nemesis run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How its clusters are made. Whether the peers have disks of their own is decided by what the machine allows.
+    /// Cluster configuration. `has_disks` is overridden according to the faults and host support.
     pub shape: Shape,
-    /// Rounds are begun for so long.
+    /// How long to keep starting rounds.
     pub time: Duration,
     /// The kinds of faults.
     pub faults: Vec<Kind>,
-    /// What decides which faults hit whom. The processes and their clients are not bound to it: the same seed is the same trouble, and
-    /// never twice the same history.
+    /// Seeds the fault schedule. Processes and clients are not deterministic, so a seed reproduces the faults but not the history.
     pub seed: u64,
-    /// The control, for a program whose syncs do nothing: what the founding left on the disks is written out behind its back, and then
-    /// all peers lose power at once, again and again.
+    /// Negative control for a binary with no-op syncs: flushes the bootstrap state externally, then repeatedly cuts power to all
+    /// peers.
     pub only_blackouts: bool,
-    /// What is between its peers.
+    /// The network between peers.
     pub network: Network,
 }
 
-/// What is between the peers of a storm.
+/// How network faults are injected.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Network {
     /// Namespaces if a fault needs them and the machine allows them, otherwise proxies alone.
     #[default]
     Auto,
-    /// Each peer is in a network namespace of its own; a cut is loss in the router between them. Proxies stand in the peers' namespaces.
+    /// Each peer and its proxy run in their own network namespace. Cuts drop packets in the router.
     Namespaces,
-    /// All are on loopback, and only proxies are between them.
+    /// All peers run on loopback, behind proxies.
     Proxy,
 }
 
@@ -77,58 +77,58 @@ impl Network {
     }
 }
 
-/// All of them, with their names.
+/// All network modes, by name.
 pub const NETWORKS: [(&str, Network); 3] =
     [("auto", Network::Auto), ("namespaces", Network::Namespaces), ("proxy", Network::Proxy)];
 
-/// How it went.
+/// Results of a nemesis run.
 #[derive(Clone, Default, Debug)]
 pub struct Summary {
     /// The seed.
     pub seed: u64,
-    /// How long it took.
+    /// Elapsed time.
     pub took: Duration,
     /// Clusters that were formed.
     pub clusters: u64,
-    /// Rounds that were judged.
+    /// Rounds checked.
     pub rounds: u64,
-    /// Writes that were asked for.
+    /// Writes issued.
     pub asked: u64,
-    /// Those that were acknowledged.
+    /// Writes acknowledged.
     pub acked: u64,
-    /// Those of which it is not known what became of them.
+    /// Writes with an unknown outcome.
     pub unknown: u64,
-    /// Reads that were asked for during chaos.
+    /// Reads issued during faults.
     pub reads_asked: u64,
-    /// Those that were answered.
+    /// Reads that succeeded during faults.
     pub reads_answered: u64,
-    /// All reads that were judged, those after healing too.
+    /// Reads checked, including those after healing.
     pub reads: u64,
-    /// Faults by kind, each really done.
+    /// Faults actually injected, by kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// What was between the peers, and why.
+    /// The network mode used, and why.
     pub network: String,
-    /// Kinds that were wanted, and not to be had: why.
+    /// Requested fault kinds that were unavailable, with reasons.
     pub skipped: BTreeMap<&'static str, String>,
-    /// What is wrong.
+    /// Oracle violations and harness errors.
     pub violations: Vec<String>,
-    /// The longest time from healing to judgement.
+    /// Longest time from healing to the end of the checks.
     pub longest_healing: Duration,
-    /// The last round, for people.
+    /// Description of the last round.
     pub last_round: String,
 }
 
-/// So many violations of an oracle are told.
+/// Maximum violations reported per oracle.
 const VIOLATIONS_SHOWN: usize = 6;
-/// Keys of a story.
+/// Keys per history.
 const KEYS: u16 = 36;
-/// Rounds of a story.
+/// Rounds per history.
 const STORY_ROUNDS: u64 = 3;
-/// Rounds of a cluster.
+/// Rounds per cluster.
 const CLUSTER_ROUNDS: u64 = 24;
 
-/// Lets a storm pass over clusters of this program. `on_round` is told how it stands after each round. It ends with the first round that
-/// breaks a promise; that cluster's folders stay.
+/// Runs the nemesis against `program`, calling `on_round` after each round. Stops at the first round with a violation and keeps
+/// that cluster's directories.
 pub async fn run(program: &Program, options: &Options, mut on_round: impl FnMut(&Summary)) -> Summary {
     let begin = Instant::now();
     let mut summary = Summary { seed: options.seed, ..Summary::default() };
@@ -179,7 +179,7 @@ pub async fn run(program: &Program, options: &Options, mut on_round: impl FnMut(
     summary
 }
 
-/// A cut between namespaces is one: seen with nobody in them.
+/// Verifies on an empty network that cuts between namespaces work.
 async fn prove() -> Result<String, String> {
     Namespaces::open(3).await?.prove().await
 }
@@ -231,7 +231,7 @@ async fn over_one_cluster(
     }
     if told.is_err() || !summary.violations.is_empty() {
         stage.cluster.preserve().await;
-        // Nothing better can be done for somebody who wants to look.
+        // Best effort.
         let _ = std::fs::write(stage.cluster.folder().join("history.txt"), stage.story.to_text());
         summary.violations.extend(told.err());
         summary.violations.push(format!("the peers' folders and logs are in {folder}"));
@@ -242,7 +242,7 @@ async fn over_one_cluster(
 /// The clients of a cluster, and the keys that they work on.
 struct Clients {
     crowd: Crowd,
-    /// What is live of the keys of earlier stories.
+    /// Final values of the keys of earlier histories.
     settled: Settled,
     keys: Vec<KeyId>,
 }
@@ -276,7 +276,7 @@ async fn one_round(
             break;
         }
     }
-    // Clients that still work see the first moments after healing.
+    // Heal before stopping the workload, so that requests overlap the recovery.
     let calmed = stage.cluster.calm().await;
     work.end().await;
     {
@@ -310,7 +310,7 @@ async fn one_round(
     Ok(())
 }
 
-/// The first of each oracle's, and how many more there are: one loss shows in many reads.
+/// Truncates each oracle's violations, since one lost write shows up in many reads.
 fn shortened(violations: &[Violation]) -> Vec<String> {
     let oracles: BTreeSet<&str> = violations.iter().map(|violation| violation.oracle).collect();
     let mut lines = Vec::new();
@@ -326,7 +326,7 @@ fn shortened(violations: &[Violation]) -> Vec<String> {
 }
 
 impl Summary {
-    /// Of all that clients asked for during chaos, the share that was acknowledged or answered.
+    /// Fraction of the requests issued during faults that succeeded.
     pub fn answered_share(&self) -> f64 {
         (self.acked + self.reads_answered) as f64 / (self.asked + self.reads_asked).max(1) as f64
     }

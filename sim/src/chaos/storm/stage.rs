@@ -1,4 +1,4 @@
-//! What is done to a cluster in a storm, and how it is healed.
+//! Injects nemesis faults into a cluster and heals it.
 
 use super::super::cluster::{Cluster, name};
 use super::super::keeper::run;
@@ -17,27 +17,27 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// A cluster, and what has been done to it.
+/// A cluster and the record of faults injected into it.
 pub struct Stage<'a> {
-    /// The program whose processes are tried.
+    /// The binary under test.
     pub program: &'a Program,
-    /// What the machine allows.
+    /// Host capabilities.
     pub machine: &'a Machine,
     /// The peers.
     pub cluster: Cluster,
-    /// Their story.
+    /// The current history.
     pub story: Story,
-    /// What was done how often; whatever is counted here has really been done.
+    /// Faults actually injected, by name.
     pub counts: BTreeMap<&'static str, u64>,
-    /// What the trouble of this story is.
+    /// Faults in the current history that weaken the guarantees.
     pub trouble: Trouble,
-    /// Chance.
+    /// Random number generator.
     pub dice: Dice,
-    /// Connections that say what others have said.
+    /// Replay connections in progress.
     pub echoes: JoinSet<Result<(), String>>,
 }
 
-/// How long is waited for a sync that is to fail, and for a start that is to be an old one's.
+/// How long to wait for an injected sync failure to trigger.
 const FEW_SECONDS: Duration = Duration::from_secs(6);
 
 impl Stage<'_> {
@@ -50,10 +50,10 @@ impl Stage<'_> {
         started.map_err(|error| format!("{} does not start: {error}", name(peer)))
     }
 
-    /// Does one thing.
+    /// Executes one step.
     ///
     /// # Errors
-    /// It could not be done, or a peer has not behaved as it has to.
+    /// The fault could not be injected, or a peer misbehaved.
     pub async fn play(&mut self, step: &Step) -> Result<(), String> {
         match step {
             Step::Rest(so_long) => sleep(*so_long).await,
@@ -77,7 +77,7 @@ impl Stage<'_> {
             Step::PowerOff(peers) => self.power_off(peers).await?,
             Step::Hit(kind, peer) => self.hit(*kind, *peer).await?,
         }
-        // What is hit next is at work again for a moment.
+        // Let the cluster run briefly before the next fault.
         let breath = self.dice.spread(20, 250);
         sleep(Duration::from_millis(breath)).await;
         Ok(())
@@ -89,7 +89,7 @@ impl Stage<'_> {
                 self.count(kind.name());
                 self.cluster.kill(peer);
                 if self.dice.chance(0.2) {
-                    // The others notice, and somebody stands in.
+                    // Stay down long enough for a fallback node to take over.
                     let away = self.dice.spread(100, 3_000);
                     sleep(Duration::from_millis(away)).await;
                 }
@@ -114,7 +114,7 @@ impl Stage<'_> {
             Kind::Wipe => self.wipe(peer).await,
             Kind::Old => self.bring_back_old(peer).await,
             Kind::Clock => self.change_clock(peer).await,
-            // These are no hits: the steps have them.
+            // These have their own `Step` variants.
             Kind::Cuts | Kind::Slow => Ok(()),
         }
     }
@@ -154,7 +154,7 @@ impl Stage<'_> {
         }
     }
 
-    /// Whatever a peer sends or is sent is lost for a moment, and again, like on a bad line. What is cut stays cut.
+    /// Drops a peer's traffic in short bursts, like a flaky link. Existing cuts stay in place.
     async fn lose(&mut self, peer: usize) -> Result<(), String> {
         let Some(network) = self.cluster.network() else { return Ok(()) };
         let weather = network.cut();
@@ -173,7 +173,8 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Says to a peer what another has said to it at the beginning of its last connection. It has to hang up; judged at the end of the round.
+    /// Replays the start of another peer's latest connection to `peer`, which must close the connection. Checked at the end of the
+    /// round.
     fn replay(&mut self, peer: usize) {
         let cuts = self.cluster.cuts();
         let said = self.cluster.ways().filter(|way| way.to == peer).find_map(|way| cuts.said(way).filter(|said| !said.is_empty()));
@@ -192,7 +193,7 @@ impl Stage<'_> {
     }
 
     async fn power_off(&mut self, peers: &[usize]) -> Result<(), String> {
-        // In the moment between its disk's end and its own a peer may say that it cannot read.
+        // A peer may return storage errors between losing its disk and being killed.
         self.story.told().may_fail_storage = true;
         self.cluster.cut_power(peers).await?;
         *self.counts.entry(Kind::Power.name()).or_default() += peers.len() as u64;
@@ -209,7 +210,7 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// One sync of a peer fails, while it starts or later. It has to stop; then its disk loses what was not synced.
+    /// Fails one sync, during or after startup. The peer must exit; its disk then loses unsynced data.
     async fn fail_sync(&mut self, peer: usize) -> Result<(), String> {
         self.story.told().may_fail_storage = true;
         self.cluster.kill(peer);
@@ -237,8 +238,7 @@ impl Stage<'_> {
         self.start(peer).await
     }
 
-    /// The disk of a peer, or of all, needs long for each sync; then all lose power, while much is written and little of it synced. Whoever
-    /// promises too early is found out.
+    /// Slows syncs on one peer or all, then cuts power to all while much data is unsynced. Catches acks sent before the sync.
     async fn slow_disks(&mut self, peer: usize) -> Result<(), String> {
         let peers: Vec<usize> = if self.dice.chance(0.7) { (0..self.cluster.len()).collect() } else { vec![peer] };
         let micros = self.dice.spread(5_000, 100_000);
@@ -265,7 +265,7 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// A peer's disk is full for a while. Some are killed meanwhile, and may not come up before there is room.
+    /// Fills a peer's disk temporarily. The peer is sometimes killed meanwhile, and may fail to restart until space is freed.
     async fn fill(&mut self, peer: usize) -> Result<(), String> {
         self.story.told().may_fail_storage = true;
         let no_disks = || "the peers have no disks of their own".to_string();
@@ -284,7 +284,7 @@ impl Stage<'_> {
         if self.cluster.is_running(peer) { Ok(()) } else { self.start(peer).await }
     }
 
-    /// A peer's folder is lost; an empty one takes its place.
+    /// Deletes a peer's data directory and replaces the member.
     async fn wipe(&mut self, peer: usize) -> Result<(), String> {
         self.cluster.calm().await?;
         self.trouble.disks_lost = true;
@@ -297,8 +297,8 @@ impl Stage<'_> {
         started.map_err(|error| format!("{} cannot be replaced: {error}", name(peer)))
     }
 
-    /// A copy of a peer's folder is made, the peer goes on from the folder, and then from the copy. The others have to refuse it, and then it
-    /// has to go on with `--quarantine`.
+    /// Copies a peer's data directory, lets the peer run on, then restarts it from the stale copy. The other peers must reject it,
+    /// and it must then start with `--quarantine`.
     async fn bring_back_old(&mut self, peer: usize) -> Result<(), String> {
         self.cluster.calm().await?;
         let data = self.cluster.data(peer);
@@ -335,7 +335,7 @@ impl Stage<'_> {
         .await
     }
 
-    /// A peer is started again with another idea of the time.
+    /// Restarts a peer with a skewed wall clock.
     async fn change_clock(&mut self, peer: usize) -> Result<(), String> {
         let library = self.machine.faketime.clone()?;
         self.trouble.clocks_jumped = true;
@@ -347,21 +347,20 @@ impl Stage<'_> {
         started.map_err(|error| format!("{} does not start with a clock that is {ahead_s} s ahead: {error}", name(peer)))
     }
 
-    /// Ends all trouble: nothing is cut or slow, and every connection is made anew, so that all peers compare with all others now and not in
-    /// the course of a minute.
+    /// Clears network faults and resets all connections, so that anti-entropy runs at once instead of over the next minute.
     ///
     /// # Errors
-    /// The network does not do what it is told.
+    /// The network cannot be restored.
     pub async fn heal(&self) -> Result<(), String> {
         self.cluster.calm().await?;
         self.cluster.cuts().reset();
         Ok(())
     }
 
-    /// Connections that said what others had said have all been hung up on.
+    /// Waits until peers have closed all replay connections.
     ///
     /// # Errors
-    /// One has not.
+    /// A connection stayed open.
     pub async fn echoes_end(&mut self) -> Result<(), String> {
         while let Some(ended) = self.echoes.join_next().await {
             ended.map_err(|error| error.to_string())??;
