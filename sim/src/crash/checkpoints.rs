@@ -1,6 +1,8 @@
-//! A store that makes checkpoints, with the power failing at each call of that, and each call failing once: the next start comes up with what all of the
-//! log comes to, whether it reads images or not, and with all that was acknowledged. No flipped bit of a checkpoint is believed. And the same of a store
-//! that compacts: there is no log any more that could be read whole, so what counts is that every record that is needed can be read.
+//! Crash tests for checkpoints and compaction: each disk call fails once and loses power once.
+//!
+//! Recovery must keep all acknowledged writes and reach the same state with and without checkpoint files. Every bit flip in a
+//! checkpoint must be detected. After compaction the full WAL no longer exists, so the test instead requires every live record to
+//! be readable.
 
 use super::cuts::random_cut;
 use super::life::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
@@ -15,31 +17,31 @@ use henge::storage::{
 };
 use henge::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Start, Timestamp, Version, pack};
 
-/// So many of them are written to: of the others there is no image.
+/// Number of partitions written to. The others have no checkpoint file.
 const USED: u64 = 3;
-/// The folder of the images and the manifest.
+/// Directory of the checkpoint files and manifest.
 const CHECKPOINT: &str = "checkpoint";
 
-/// A store that runs.
+/// A running store.
 struct Life {
     disk: SimDisk,
     files: OpenFiles<SimDisk>,
     store: Store,
-    /// What was appended and is not known to be durable.
+    /// Writes not yet known to be durable.
     pending: Vec<(Position, PartitionId, Dot)>,
-    /// What is.
+    /// Durable writes.
     acknowledged: Vec<(PartitionId, Dot)>,
     ms: u64,
-    /// It lets so many bytes of garbage be.
+    /// Compaction threshold, in bytes of garbage.
     garbage: u64,
 }
 
-/// More garbage than a life here ever makes.
+/// A threshold that disables compaction.
 const NEVER: u64 = u64::MAX;
-/// So little that it compacts all the time.
+/// A threshold low enough to compact continuously.
 const ALWAYS: u64 = 1_500;
 
-/// Each call of a life fails, or the power does in the middle of it; then bits of what it has left flip.
+/// Injects an error and a power cut at each disk call, then flips bits in the resulting checkpoint.
 pub(super) fn checkpoints(seed: u64, extent: Extent) -> Result<Counts, Violation> {
     let mut counts = each_call(seed, extent, NEVER)?;
     counts.add(each_call(seed, extent, ALWAYS)?);
@@ -71,7 +73,8 @@ fn each_call(seed: u64, extent: Extent, garbage: u64) -> Result<Counts, Violatio
             let mut life = Life::new(seed, &SimDisk::new(), garbage)?;
             let has_ended = life.live(seed, faults);
             let place = |cut: &str| place(format!("{faults:?}, {cut}"));
-            // What cannot be looked through is not compacted, or found to be damaged: nothing is lost by that, and the store goes on.
+            // A segment that cannot be read is skipped by compaction or reported as corrupt. No data is lost, so the store may
+            // continue.
             let may_go_on = matches!(life.disk.failed(), Some(Call::Read | Call::Open | Call::Size));
             if !has_ended && !may_go_on {
                 return Err(Violation::new("a failed call went unnoticed", place("")));
@@ -85,7 +88,7 @@ fn each_call(seed: u64, extent: Extent, garbage: u64) -> Result<Counts, Violatio
             for cut in 0..6 {
                 life.judge(&random_cut(&life.disk, cut), &mut counts, &|| place(&format!("cut {cut}")))?;
             }
-            // One piece alone is lost, or alone is kept.
+            // Lose exactly one unsynced piece, or keep exactly one.
             for piece in 0..life.disk.unsynced() {
                 let but = life.disk.after_power_cut(|at| if at == piece { Fate::Lost } else { Fate::Kept });
                 let only = life.disk.after_power_cut(|at| if at == piece { Fate::Kept } else { Fate::Lost });
@@ -96,7 +99,7 @@ fn each_call(seed: u64, extent: Extent, garbage: u64) -> Result<Counts, Violatio
                 let torn = life.disk.after_power_cut(|_| Fate::Torn(at));
                 life.judge(&torn, &mut counts, &|| place(&format!("torn at {at}")))?;
             }
-            // Once segments are freed there is nothing else to fall back on.
+            // A crash must never invalidate a checkpoint: once segments are freed there is no fallback.
             if counts.refused > 0 {
                 return Err(Violation::new("a crash has left a checkpoint that is not believed", place("one of the cuts")));
             }
@@ -124,7 +127,7 @@ fn open(disk: &SimDisk, seed: u64, garbage: u64) -> Result<(Store, Found), Strin
     Ok((store, found))
 }
 
-/// The same without the checkpoint: all of the log is read.
+/// A copy of the disk without its checkpoint, which forces a full WAL replay.
 fn without_checkpoint(disk: &SimDisk) -> SimDisk {
     let plain = disk.copy();
     for name in plain.list(CHECKPOINT).unwrap_or_default() {
@@ -144,10 +147,10 @@ impl Life {
         Ok(life)
     }
 
-    /// Some dozens of writes of all kinds, each settled with all that the store wants done for it. True if the disk has failed.
+    /// Runs a mix of writes, completing all disk jobs after each. Returns true if the disk failed.
     fn live(&mut self, seed: u64, faults: Faults) -> bool {
         self.disk.set_faults(faults);
-        // Compaction begins when some segments are full.
+        // Compaction needs several full segments.
         (0..if self.garbage == ALWAYS { 80 } else { 36 }).any(|number| {
             self.write(number * 7 + seed);
             !self.settle()
@@ -180,7 +183,7 @@ impl Life {
         }
     }
 
-    /// Does something for which records may have to be read first. None, and nothing is done, if one of them cannot be.
+    /// Retries `act`, loading the cold records that it needs. Returns `None`, with no effect, if a read fails.
     fn with_records<T>(&mut self, mut act: impl FnMut(&mut Store) -> Result<T, StoreError>) -> Option<T> {
         loop {
             let location = match act(&mut self.store) {
@@ -195,7 +198,7 @@ impl Life {
         }
     }
 
-    /// Does all that the store wants done; false if the disk fails.
+    /// Runs all pending disk jobs. Returns false if the disk fails.
     fn settle(&mut self) -> bool {
         loop {
             self.ms += 1_000;
@@ -213,7 +216,7 @@ impl Life {
         }
     }
 
-    /// Starts a store on this disk, twice, and one that reads all of the log.
+    /// Opens the store twice, comparing each recovery with a full WAL replay.
     fn judge(&self, disk: &SimDisk, counts: &mut Counts, place: &dyn Fn() -> String) -> Result<(), Violation> {
         let wrong = |what: String| Violation::new(what, place());
         let disk = disk.copy();
@@ -243,10 +246,10 @@ impl Life {
         Ok(())
     }
 
-    /// Flips bits of the images and of the manifest: whatever a start makes of it, it comes to the same.
+    /// Flips bits in the checkpoint files and manifest. Recovery must still reach the same state.
     fn flips(&self, extent: Extent, place: &(dyn Fn(String) -> String + Sync)) -> Result<Counts, Violation> {
         let disk = self.disk.after_power_cut(|_| Fate::Lost);
-        // A start removes what the manifest does not name.
+        // Startup removes files that the manifest does not list.
         open(&disk, 999, self.garbage).map_err(|error| Violation::new(error, place("before a bit flips".into())))?;
         let disk = disk.after_power_cut(|_| Fate::Kept);
         let files = disk.durable_files().into_iter().filter(|(path, _)| path.starts_with(CHECKPOINT));
@@ -260,8 +263,8 @@ impl Life {
             hurt.damage(path, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
             let place = || place(format!("{path}, bit {bit}"));
             self.judge(&hurt, &mut counts, &place)?;
-            // What is kept beside the image of the tables is read only if that is bad. A second start finds nothing bad any more, but that the
-            // image of the tables has not been made anew yet.
+            // A spare is read only if its primary is corrupt. A corrupt tables file is reported by both startups, since it has not
+            // been rewritten yet; other corruption only by the first.
             let is_of_tables = path.ends_with(".img") && disk.open(&path.replace(".img", ".spare"), Mode::Read).is_ok();
             let expected = if is_of_tables { 2 } else { u64::from(!path.ends_with(".spare")) };
             if counts.refused != expected {

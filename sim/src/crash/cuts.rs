@@ -1,4 +1,4 @@
-//! The power fails after each call of a life, and every subset of the unsynced pieces survives.
+//! Power cuts after each disk call, with every subset of the unsynced pieces surviving.
 
 use super::life::{Halt, History, Life, Step, Violation, must_open, script, second_script};
 use super::{Counts, Extent, each};
@@ -7,17 +7,17 @@ use henge::storage::Call;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, RngExt, SeedableRng};
 
-/// A disk as it was after a call, and what a start must find on it.
+/// A disk snapshot after one call, and the history that recovery must match.
 struct Moment {
     call: Call,
     disk: SimDisk,
     history: History,
 }
 
-/// Batches in the first life: enough for some segments.
+/// Batches in the first run; enough to fill several segments.
 pub(super) const BATCHES: usize = 24;
 
-/// Lives on this disk, and gives back every moment at which something had changed.
+/// Runs `steps` and returns a snapshot for each call that changed the disk.
 fn moments(disk: &SimDisk, history: &History, steps: &[Step]) -> Result<Vec<Moment>, Violation> {
     disk.start_recording();
     let mut life = Life::new(disk, history.clone());
@@ -27,14 +27,14 @@ fn moments(disk: &SimDisk, history: &History, steps: &[Step]) -> Result<Vec<Mome
     })?;
     let opened = life.notes.get(1).map_or(usize::MAX, |note| note.recorded);
     let moments = disk.take_recording().into_iter().enumerate().map(|(index, (call, disk))| {
-        // Until a start is done, nothing is decided yet: all that there was before may still be found.
+        // Until recovery completes, any record of the previous run may still be found.
         let history = if index + 1 < opened { history.clone() } else { life.at(index) };
         Moment { call, disk, history }
     });
     Ok(moments.collect())
 }
 
-/// Every subset of what is unsynced, as the disks that a power cut leaves; above the limit the telling ones and some at random.
+/// Visits the post-crash disk for every subset of unsynced pieces. Above `subsets_max`, visits edge cases and a random sample.
 fn subsets(
     disk: &SimDisk,
     subsets_max: usize,
@@ -63,12 +63,12 @@ fn subsets(
     Ok(())
 }
 
-/// The power fails after each call of a first life; for some of what that leaves, also after each call of a second one.
+/// Cuts power after each call of a first run and, for a sample of the resulting disks, after each call of a second run.
 pub(super) fn power_cuts(seed: u64, extent: Extent) -> Result<Counts, Violation> {
     let first = moments(&SimDisk::new(), &History::default(), &script(seed, BATCHES))?;
     each(extent, &first, |index, moment| {
         let mut counts = Counts::default();
-        // Which states are looked into further differs from moment to moment.
+        // Vary the sample between snapshots.
         let mut state = index * 7;
         subsets(&moment.disk, extent.subsets_max, index as u64, |mask, cut| {
             let place = || format!("history {seed}, power cut after call {index} ({:?}), kept {mask:b}", moment.call);
@@ -83,7 +83,7 @@ pub(super) fn power_cuts(seed: u64, extent: Extent) -> Result<Counts, Violation>
     })
 }
 
-/// A second life on what a power cut has left, and the power fails after each of its calls, those of its recovery among them.
+/// Restarts on a post-crash disk and cuts power after each call, including those made during recovery.
 fn second(disk: &SimDisk, history: &History, seed: u64, extent: Extent, place: &dyn Fn() -> String) -> Result<u64, Violation> {
     let mut states = 0;
     for (index, moment) in moments(disk, history, &second_script(seed))?.iter().enumerate() {
@@ -96,7 +96,7 @@ fn second(disk: &SimDisk, history: &History, seed: u64, extent: Extent, place: &
     Ok(states)
 }
 
-/// Each write is torn at each byte: all before it is there, nothing behind.
+/// Tears each write at each byte, keeping only the bytes before it.
 pub(super) fn torn_writes(seed: u64, extent: Extent) -> Result<Counts, Violation> {
     let first = moments(&SimDisk::new(), &History::default(), &script(seed, BATCHES))?;
     let writes: Vec<_> = first.into_iter().filter(|moment| moment.call == Call::Write).collect();
@@ -118,7 +118,7 @@ pub(super) fn torn_writes(seed: u64, extent: Extent) -> Result<Counts, Violation
     })
 }
 
-/// A life on a disk that lies about its syncs, and a power cut at each moment that loses all that is not durable.
+/// Runs on a disk with no-op syncs, and cuts power after each call, losing all non-durable data.
 pub(super) fn lying_disk(seed: u64) -> Result<(), Violation> {
     let disk = SimDisk::new();
     disk.set_faults(Faults { sync_lies: true, ..Faults::default() });
@@ -129,7 +129,7 @@ pub(super) fn lying_disk(seed: u64) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A random fate for each piece, drawn from a seed.
+/// A power cut that keeps a seeded random subset of the unsynced pieces.
 pub(super) fn random_cut(disk: &SimDisk, seed: u64) -> SimDisk {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     disk.after_power_cut(|_| if random.random_bool(0.5) { Fate::Kept } else { Fate::Lost })

@@ -1,4 +1,4 @@
-//! Damage of what was durable: flipped bits, sectors that are zeroed, old or elsewhere, files that are lost or cut.
+//! Corruption of durable data: bit flips; zeroed, stale or swapped sectors; missing or truncated files.
 
 use super::cuts::BATCHES;
 use super::life::{Halt, History, Life, Refusal, Step, Violation, judge, script};
@@ -11,15 +11,15 @@ use std::ops::Range;
 const SECTOR: usize = SECTOR_BYTES as usize;
 const HEADER_BYTES: usize = 4_096;
 
-/// A store to be damaged: two lives with a torn tail between them, and at the end a last batch that no mark covers.
+/// The fixture to corrupt: several runs, a torn tail after the first, and a final batch with no durability mark after it.
 struct Store {
     disk: SimDisk,
     /// The durable files.
     files: Vec<(String, Vec<u8>)>,
-    /// The same some batches earlier.
+    /// The durable files a few batches earlier.
     older: Vec<(String, Vec<u8>)>,
     history: History,
-    /// All records that count, marks and seals too.
+    /// All valid records, including marks and seals.
     spans: Vec<Span>,
 }
 
@@ -29,18 +29,18 @@ struct Span {
     file: usize,
     bytes: Range<usize>,
     position: Position,
-    /// Of a mark or a seal: what it says was durable.
+    /// For a mark or seal: the durable LSN that it records.
     durable: Option<Position>,
 }
 
-/// What a start has to do.
+/// The required outcome of recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Expected {
-    /// It refuses: this was durable once.
+    /// Refuses to open, because the corrupt record is known to have been durable.
     Refusal,
-    /// It keeps exactly so many records: the damage is in the last batch, which no mark covers.
+    /// Keeps exactly this many records, because the corruption is in the final, unmarked batch.
     Kept(usize),
-    /// It keeps all of them: nothing that counts is hurt.
+    /// Keeps every record, because none is affected.
     All,
 }
 
@@ -70,7 +70,7 @@ fn files(disk: &SimDisk) -> Vec<(String, Vec<u8>)> {
     disk.durable_files().into_iter().map(|(path, bytes)| (path, bytes.to_vec())).collect()
 }
 
-/// Walks through the records of all segments. It shares no code with recovery, and trusts the lengths, as nothing is damaged yet.
+/// Parses the records of all segments independently of the recovery code. Trusts the lengths, since nothing is corrupt yet.
 fn spans(files: &[(String, Vec<u8>)]) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
     let segments = files.iter().enumerate().filter(|(_, (path, _))| path.starts_with("log/"));
@@ -78,7 +78,7 @@ fn spans(files: &[(String, Vec<u8>)]) -> Vec<Span> {
         let mut at = HEADER_BYTES;
         while let Some(span) = span(file, bytes, at) {
             if at == HEADER_BYTES {
-                // Here the segment before ends, whatever else stands there.
+                // The previous segment ends at this LSN, whatever else it contains.
                 spans.retain(|earlier| earlier.position < span.position);
             } else if span.position.0 != spans.last().map_or(0, |span| span.position.0) + 1 {
                 break;
@@ -99,18 +99,18 @@ fn span(file: usize, bytes: &[u8], at: usize) -> Option<Span> {
 }
 
 impl Store {
-    /// The last position that marks outside of the hurt bytes say was durable.
+    /// The highest durable LSN recorded by a mark outside the corrupt ranges.
     fn proven(&self, hurt: &[(usize, Range<usize>)]) -> Position {
         let is_hurt = |span: &Span| hurt.iter().any(|(file, hurt)| *file == span.file && overlap(hurt, &span.bytes));
         self.spans.iter().filter(|span| !is_hurt(span)).filter_map(|span| span.durable).max().unwrap_or_default()
     }
 
-    /// How many records were appended up to this position.
+    /// Number of records appended up to this LSN.
     fn count(&self, position: Position) -> usize {
         self.history.records.partition_point(|record| record.position <= position)
     }
 
-    /// What a start has to do when one byte is hurt.
+    /// The required outcome when this byte is corrupt.
     fn expected(&self, file: usize, byte: usize) -> Expected {
         let hurt = self.spans.iter().find(|span| span.file == file && span.bytes.contains(&byte));
         match hurt {
@@ -120,7 +120,7 @@ impl Store {
         }
     }
 
-    /// Where the record begins that this byte belongs to.
+    /// Offset of the record that contains this byte.
     fn begins(&self, file: usize, byte: usize) -> Option<u64> {
         let span = self.spans.iter().find(|span| span.file == file && span.bytes.contains(&byte));
         span.map(|span| span.bytes.start as u64)
@@ -132,7 +132,7 @@ impl Store {
         disk
     }
 
-    /// Refused, or a prefix with at least so many records.
+    /// Requires recovery to refuse (returns true) or keep a prefix of at least `acknowledged` records.
     fn refused_or_kept(&self, disk: &SimDisk, acknowledged: usize, place: &str) -> Result<bool, Violation> {
         match judge(disk, &History { acknowledged, ..self.history.clone() }, place) {
             Ok(_) => Ok(false),
@@ -153,7 +153,7 @@ fn overlap(a: &Range<usize>, b: &Range<usize>) -> bool {
     a.start < b.end && b.start < a.end
 }
 
-/// Each bit of each file is flipped.
+/// Flips each bit of each file.
 pub(super) fn flips(seed: u64, extent: Extent) -> Result<Counts, Violation> {
     let store = store(seed)?;
     let bytes: Vec<_> =
@@ -165,7 +165,7 @@ pub(super) fn flips(seed: u64, extent: Extent) -> Result<Counts, Violation> {
         for bit in (0..8).filter(|bit| (index * 8 + bit).is_multiple_of(extent.every_bit)) {
             let place = || format!("history {seed}, bit {bit} of byte {byte} of {path} flipped");
             let disk = store.hurt(|disk| disk.damage(path, |bytes| bytes[*byte] ^= 1 << bit));
-            // What is refused has to be named: the file, and the record that is bad.
+            // The error must name the file and the corrupt record's offset.
             let mut named = true;
             let got = match judge(&disk, &History { acknowledged: 0, ..store.history.clone() }, "") {
                 Ok((_, found)) if found == store.history.records.len() => Expected::All,
@@ -190,7 +190,7 @@ pub(super) fn flips(seed: u64, extent: Extent) -> Result<Counts, Violation> {
     })
 }
 
-/// Sectors are zeroed, go back to what they were, or change places; files are lost, emptied, cut or grown.
+/// Zeroes, reverts and swaps sectors; deletes, empties, truncates and extends files.
 pub(super) fn sectors_and_files(seed: u64, extent: Extent) -> Result<Counts, Violation> {
     let store = store(seed)?;
     let sectors: Vec<_> =

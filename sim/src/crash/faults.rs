@@ -1,11 +1,11 @@
-//! Each call of a life fails once, or the power fails in the middle of it; what comes after must be right.
+//! Injects an I/O error or a power cut into each disk call, then checks recovery.
 
 use super::cuts::{BATCHES, random_cut};
 use super::life::{Halt, History, Life, Step, Violation, must_open, script, second_script};
 use super::{Counts, Extent, each};
 use crate::disk::{Fate, Faults, SimDisk};
 
-/// Each call of a first life, and each call of a second one that recovers from a crash of the first.
+/// Fails each call of a first run, and each call of a second run that recovers from a crash.
 pub(super) fn failing_calls(seed: u64, extent: Extent) -> Result<Counts, Violation> {
     let steps = script(seed, BATCHES);
     let mut counts = one_by_one(seed, extent, &SimDisk::new(), &History::default(), &steps)?;
@@ -39,7 +39,7 @@ fn one_by_one(seed: u64, extent: Extent, disk: &SimDisk, history: &History, step
     })
 }
 
-/// How many calls a life makes when all goes well.
+/// Number of disk calls in a fault-free run.
 fn calls_of(disk: &SimDisk, history: &History, steps: &[Step]) -> Result<u64, Violation> {
     let whole = disk.copy();
     whole.set_faults(Faults::default());
@@ -47,7 +47,7 @@ fn calls_of(disk: &SimDisk, history: &History, steps: &[Step]) -> Result<u64, Vi
     Ok(whole.calls())
 }
 
-/// A life whose disk fails ends with that failure; it never goes on as if nothing were.
+/// A disk failure must end the run.
 fn expect_halt(result: Result<(), Halt>, call: u64) -> Result<(), Violation> {
     match result {
         Ok(()) => Err(Violation::new("a failed call went unnoticed", format!("call {call}"))),
@@ -63,7 +63,7 @@ fn violation(halt: Halt, place: &str) -> Violation {
     }
 }
 
-/// The process is started again, with or without a power cut before, and lives on, with a power cut at the end.
+/// Restarts with and without a power cut, writes more, then cuts power and checks recovery again.
 fn aftermath(disk: &SimDisk, history: &History, place: &dyn Fn() -> String) -> Result<u64, Violation> {
     let mut states = 0;
     let cuts = [

@@ -1,5 +1,7 @@
-//! A record that is damaged while a store runs and is healed, with the power failing at each call of that: the next start comes up with all that there
-//! was, or refuses, and once the note of it is durable it does not refuse. What was not healed is refused for ever.
+//! Power cuts at each disk call of an online corruption repair.
+//!
+//! The next startup must recover all data or refuse to open. It must open once the repair record is durable, and must always refuse
+//! unrepaired corruption.
 
 use super::cuts::random_cut;
 use super::life::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
@@ -13,7 +15,7 @@ use henge::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Start, Timestamp, Versi
 use std::collections::BTreeMap;
 
 const PARTITION: PartitionId = PartitionId(1);
-/// The key of what is kept for it.
+/// Key of the hint held for the other member.
 const HINTED: &str = "for another";
 
 fn hinted() -> Entry {
@@ -22,16 +24,16 @@ fn hinted() -> Entry {
     Entry::new(vec![Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(3), expiry_ms: 0 }], Seen::new())
 }
 
-/// What lies in the bad bytes.
+/// Contents of the corrupt range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Bad {
     /// One record.
     Record,
-    /// Several keys, a promise, a clock, and a hint that has been paid.
+    /// Several keys, a fence, a clock and a delivered hint.
     Range,
-    /// The removal of a key, of which nothing is known any more.
+    /// A delete, which leaves no state to repair it from.
     Removal,
-    /// A hint that is still owed.
+    /// An undelivered hint.
     Hint,
 }
 
@@ -41,18 +43,18 @@ impl Bad {
     }
 }
 
-/// A store that runs, with bad bytes in its log.
+/// A running store with a corrupt WAL.
 struct Hurt {
     disk: SimDisk,
     files: OpenFiles<SimDisk>,
     store: Store,
-    /// What it holds.
+    /// Expected contents.
     entries: BTreeMap<Bytes, Entry>,
     clock: Seen,
     ms: u64,
 }
 
-/// Each kind of damage, and each call of its healing.
+/// For each kind of corruption, cuts power at each disk call of the repair.
 pub(super) fn healing(seed: u64, extent: Extent) -> Result<Counts, Violation> {
     let mut counts = Counts::default();
     for bad in [Bad::Record, Bad::Range, Bad::Removal, Bad::Hint] {
@@ -159,7 +161,8 @@ impl Hurt {
         }
     }
 
-    /// Does all that the store wants done, an idle mark at the end included; false if the disk fails. What is found to lie in bad bytes is healed.
+    /// Runs all pending disk jobs, including the final idle mark, and repairs keys reported as corrupt. Returns false if the disk
+    /// fails.
     fn settle(&mut self) -> bool {
         loop {
             self.ms += 1_000;
@@ -188,7 +191,7 @@ impl Hurt {
         self.store.mend(PARTITION, key, &lost, versions).expect("nothing else has taken its place");
     }
 
-    /// A read has met the damage. With `crash` the power fails at that call. False if the disk has failed.
+    /// Repairs as if a read had hit the corruption, cutting power at call `crash`. Returns false if the disk failed.
     fn heal(&mut self, crash: Option<u64>) -> bool {
         self.disk.set_faults(Faults { crash, ..Faults::default() });
         self.mend(&Bytes::from("first"));
@@ -197,7 +200,7 @@ impl Hurt {
         is_healed && self.settle() && crash.is_none_or(|call| self.disk.calls() <= call)
     }
 
-    /// Starts a store on this disk, twice: false if it refuses, and says why.
+    /// Opens and checks the store twice. Returns false if it refuses with a corruption error.
     fn comes_up(&self, disk: &SimDisk, place: &dyn Fn() -> String) -> Result<bool, Violation> {
         let wrong = |what: String| Err(Violation::new(what, place()));
         for round in 0..2 {

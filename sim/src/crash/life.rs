@@ -1,4 +1,4 @@
-//! One life of a store: open it, append, commit; and the oracle that judges what a start finds.
+//! A scripted run ("life") of the WAL from open to crash, and the recovery oracle.
 
 use crate::disk::SimDisk;
 use henge::message::Position;
@@ -12,43 +12,43 @@ use rand::{RngExt, SeedableRng};
 use std::collections::VecDeque;
 use std::fmt;
 
-/// The segments of the tries are small, so that many of them are crossed (bytes).
+/// Minimum segment size. Small, so that a run crosses many segment boundaries.
 pub const SEGMENT_BYTES_MIN: u64 = 8 << 10;
-/// See there.
+/// Maximum segment size.
 pub const SEGMENT_BYTES_MAX: u64 = 16 << 10;
 
-/// What was appended, in order, and how much of it was acknowledged as synced.
+/// The appended records, in order, and how many were acknowledged as synced.
 #[derive(Clone, Default, Debug)]
 pub struct History {
     /// The records.
     pub records: Vec<Written>,
-    /// So many of them were acknowledged.
+    /// Length of the acknowledged prefix.
     pub acknowledged: usize,
-    /// The start numbers up to this one may have been used; 0 before the first.
+    /// Highest generation that may have been used; 0 before the first startup.
     pub start: u32,
-    /// Whether the last life has begun to stop cleanly.
+    /// Whether the last run began a clean shutdown.
     pub stopping: bool,
 }
 
-/// A record that was appended. Its bytes follow from its number and length.
+/// An appended record. Its bytes are derived from its number and length.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Written {
-    /// Where it stands in the log.
+    /// LSN.
     pub position: Position,
-    /// Its place.
+    /// Location on disk.
     pub location: Location,
-    /// Its number.
+    /// Index in the history.
     pub number: u64,
-    /// The bytes of its value.
+    /// Value length in bytes.
     pub length: usize,
 }
 
-/// The oracle does not hold.
+/// A violation of the recovery oracle.
 #[derive(Clone, Debug)]
 pub struct Violation {
-    /// What is wrong.
+    /// Description of the violation.
     pub what: String,
-    /// How we got there.
+    /// The faults that led to it.
     pub place: String,
 }
 
@@ -59,19 +59,19 @@ impl fmt::Display for Violation {
 }
 
 impl Violation {
-    /// Of this kind, at this place.
+    /// Creates a violation.
     pub fn new(what: impl Into<String>, place: impl Into<String>) -> Violation {
         Violation { what: what.into(), place: place.into() }
     }
 }
 
-/// Why a life ended early.
+/// Why a run ended early.
 pub enum Halt {
-    /// The disk failed, as it was told to.
+    /// An injected disk fault.
     Disk(DiskError),
-    /// The store was not opened.
+    /// The store failed to open.
     Open(OpenError),
-    /// The oracle does not hold.
+    /// An oracle violation.
     Violation(Violation),
 }
 
@@ -85,15 +85,15 @@ impl fmt::Display for Halt {
     }
 }
 
-/// One thing that a life does.
+/// One step of a script.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Appends a record with a value of so many bytes.
+    /// Appends a record with a value of this many bytes.
     Append(usize),
-    /// Appends the record once more that the crash before this life has lost first, with the same length and number: what the lost
-    /// one has left on the disk begins and ends at the same bytes.
+    /// Re-appends the first record lost in the previous crash, with the same length and number, so that it lines up exactly with
+    /// the lost record's remains on disk.
     Again,
-    /// Writes what is pending, and syncs it or not.
+    /// Writes pending records, and syncs if true.
     Commit(bool),
     /// Syncs an idle mark.
     Idle,
@@ -101,7 +101,7 @@ pub enum Step {
     Stop,
 }
 
-/// A first life: small batches, some of many sectors, some without a sync, a record larger than a segment.
+/// Script for a first run: small, multi-sector and unsynced batches, and a record larger than a segment.
 pub fn script(seed: u64, batches: usize) -> Vec<Step> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut steps = Vec::new();
@@ -126,7 +126,7 @@ pub fn script(seed: u64, batches: usize) -> Vec<Step> {
     steps
 }
 
-/// A second life, shorter, with batches that end where torn bytes of the first may lie.
+/// A shorter script for a second run, with batches that end where the first run may have left torn bytes.
 pub fn second_script(seed: u64) -> Vec<Step> {
     let lengths = [30, 200, 500];
     let length = lengths[seed as usize % lengths.len()];
@@ -136,35 +136,35 @@ pub fn second_script(seed: u64) -> Vec<Step> {
     vec![first, Step::Commit(true), Step::Again, sync, Step::Append(300), last]
 }
 
-/// How far a life had come when the disk had been called so often.
+/// A run's progress at one point in the disk recording.
 #[derive(Clone, Copy, Debug)]
 pub struct Note {
-    /// Copies that the disk had kept.
+    /// Disk snapshots recorded so far.
     pub recorded: usize,
     /// Records that were appended.
     pub appended: usize,
     /// Records that were acknowledged.
     pub acknowledged: usize,
-    /// The newest start number that may have been used.
+    /// Highest generation that may have been used.
     pub start: u32,
-    /// Whether it had begun to stop.
+    /// Whether a clean shutdown had begun.
     pub stopping: bool,
 }
 
-/// A life under way.
+/// A run in progress.
 pub struct Life<'d> {
     disk: &'d SimDisk,
     files: OpenFiles<SimDisk>,
-    /// What has been appended.
+    /// Records appended so far.
     pub history: History,
-    /// The lengths of the records that the crash before this life has lost.
+    /// Lengths of the records lost in the previous crash.
     lost: VecDeque<usize>,
-    /// How it went.
+    /// Progress after each change.
     pub notes: Vec<Note>,
 }
 
 impl<'d> Life<'d> {
-    /// A life that goes on from this history.
+    /// A run that continues `history`.
     pub fn new(disk: &'d SimDisk, history: History) -> Life<'d> {
         let mut life = Life { disk, files: OpenFiles::default(), history, lost: VecDeque::new(), notes: Vec::new() };
         life.note();
@@ -177,21 +177,21 @@ impl<'d> Life<'d> {
         self.notes.push(Note { recorded, appended, acknowledged, start, stopping });
     }
 
-    /// What may be found on the copy with this number: history as far as it had come, and how much of it must be there.
+    /// The history as of disk snapshot `copy`: the records that recovery may find, and how many it must.
     pub fn at(&self, copy: usize) -> History {
         let note = self.notes.iter().rev().find(|note| note.recorded <= copy + 1).expect("the first note is from before");
-        // A start that recovers less than was appended takes the rest back; what came before that is in the first note's history.
+        // Recovery drops lost records from the history, so the first note may count more than remain.
         let records = self.history.records[..note.appended.min(self.history.records.len())].to_vec();
         History { records, acknowledged: note.acknowledged, start: note.start, stopping: note.stopping }
     }
 
-    /// Opens the store, judges what is found, and does these steps.
+    /// Opens the store, checks recovery, and executes `steps`.
     pub fn run(&mut self, steps: &[Step]) -> Result<(), Halt> {
         let (opened, found) = judge(self.disk, &self.history, "a life").map_err(|refusal| match refusal {
             Refusal::Open(error) => Halt::Open(error),
             Refusal::Violation(violation) => Halt::Violation(violation),
         })?;
-        // Opening has made durable what it found, and decided that there is no more.
+        // Recovery has made the records that it found durable and discarded the rest.
         self.lost = self.history.records.drain(found..).map(|lost| lost.length).collect();
         self.history.acknowledged = found;
         self.history.start = opened.identity.start.0;
@@ -271,16 +271,16 @@ impl<'d> Life<'d> {
     }
 }
 
-/// What a start does instead of opening the store as it should.
+/// Why recovery failed the check.
 #[derive(Debug)]
 pub enum Refusal {
-    /// It refuses.
+    /// The store refused to open.
     Open(OpenError),
-    /// It finds what it must not, or does not find what it must.
+    /// The recovered state contradicts the history.
     Violation(Violation),
 }
 
-/// Opens the store on this disk, and holds what it finds against the history; says how many records it found.
+/// Opens the store and checks it against `history`. Also returns the number of records recovered.
 pub fn judge(disk: &SimDisk, history: &History, place: &str) -> Result<(Opened, usize), Refusal> {
     let mut found = 0;
     let mut wrong = None;
@@ -314,7 +314,7 @@ pub fn judge(disk: &SimDisk, history: &History, place: &str) -> Result<(Opened, 
     }
 }
 
-/// For what a crash has left: it must be opened, and be right.
+/// Like `judge`, but a refusal is a violation: a crash alone must never prevent startup.
 pub fn must_open(disk: &SimDisk, history: &History, place: &dyn Fn() -> String) -> Result<usize, Violation> {
     match judge(disk, history, "") {
         Ok((_, found)) => Ok(found),

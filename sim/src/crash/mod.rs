@@ -1,7 +1,7 @@
-//! Crash exhaustion of the log: every way to lose power, every failing call, every flipped bit of a small store.
+//! Exhaustive crash testing of a small store's WAL: every power cut, failed call and bit flip.
 //!
-//! The oracle is always the same: what is recovered is a prefix of what was appended, it holds everything that was acknowledged
-//! as synced, and nothing else. Damage of what was durable is refused, never cut away.
+//! Recovery must yield a prefix of the appended records that includes everything acknowledged as synced. Corruption of durable data
+//! must be reported, never truncated away.
 
 mod checkpoints;
 mod cuts;
@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The other member of a cluster of two.
 const OTHER: MemberId = MemberId(77);
 
-/// How such a cluster was formed.
+/// The bootstrap membership change of that cluster.
 fn formed(me: MemberId) -> Change {
     let founder =
         |member, name: &str| Founder { member, name: name.into(), address: format!("{name}:1"), zone: String::new(), weight: 1 };
@@ -33,33 +33,33 @@ fn formed(me: MemberId) -> Change {
     }
 }
 
-/// How much is tried.
+/// Test size and sampling rates.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Extent {
-    /// Of the histories, how many: each has records of other sizes.
+    /// Number of histories, each with different record sizes.
     pub histories: u64,
-    /// One of so many states is looked into further: a second crash while it is recovered, or soon after.
+    /// One state in this many gets a second crash, during or soon after recovery.
     pub every_second: usize,
-    /// One of so many bits is flipped.
+    /// Stride between flipped bits.
     pub every_bit: usize,
-    /// One of so many bytes is where a write is torn.
+    /// Stride between torn-write offsets, in bytes.
     pub every_byte: usize,
-    /// One of so many calls fails.
+    /// Stride between failed calls.
     pub every_call: usize,
-    /// Most subsets of unsynced pieces; all of them if there are no more.
+    /// Maximum subsets of unsynced pieces per power cut. Exhaustive up to this limit.
     pub subsets_max: usize,
-    /// How many threads.
+    /// Worker threads.
     pub threads: usize,
 }
 
 impl Extent {
-    /// All of it.
+    /// The full run.
     pub fn full() -> Extent {
         let threads = std::thread::available_parallelism().map_or(1, |count| count.get());
         Extent { histories: 4, every_second: 61, every_bit: 1, every_byte: 1, every_call: 1, subsets_max: 4_096, threads }
     }
 
-    /// A slice that takes some seconds without optimisation.
+    /// A sample that takes a few seconds in a debug build.
     pub fn slice() -> Extent {
         Extent {
             histories: 1,
@@ -78,29 +78,29 @@ impl Extent {
 pub struct Counts {
     /// Power cuts with a subset of the unsynced pieces kept.
     pub subsets: u64,
-    /// The same while a first crash was recovered from, or soon after.
+    /// Power cuts during or soon after recovery from a first crash.
     pub second_crashes: u64,
     /// Writes torn at a byte.
     pub torn: u64,
-    /// Calls that failed or in the middle of which the power did, each with what followed.
+    /// States following an I/O error or a power cut during a call.
     pub faults: u64,
-    /// Flipped bits: those that were noticed and refused, those that did no harm, and those in the last batch that no mark covers.
+    /// Bit flips that made recovery refuse to open.
     pub flips_refused: u64,
-    /// See there.
+    /// Bit flips that affected no record.
     pub flips_harmless: u64,
-    /// See there.
+    /// Bit flips in the final batch, which no durability mark follows.
     pub flips_in_last_batch: u64,
-    /// Sectors zeroed, gone back to an older state, or swapped; files lost, emptied, cut, grown.
+    /// Zeroed, stale or swapped sectors; missing, emptied, truncated or extended files.
     pub damages: u64,
-    /// Power cuts while a damaged record was healed; of these, those after which the store came up without being told to.
+    /// Power cuts during corruption repair.
     pub healings: u64,
-    /// See there.
+    /// The subset of `healings` after which the store opened without intervention.
     pub healed: u64,
-    /// Starts of a store that made checkpoints, after a power cut, a failed call or a flipped bit; of these, those that read images.
+    /// Startups of a checkpointing store after a power cut, failed call or bit flip.
     pub checkpoints: u64,
-    /// See there.
+    /// The subset of `checkpoints` that loaded checkpoint files.
     pub from_images: u64,
-    /// Of those starts, the ones that did not believe what there was: after a flipped bit, and after nothing else.
+    /// The subset of `checkpoints` that rejected a checkpoint. Allowed only after a bit flip.
     pub refused: u64,
 }
 
@@ -128,7 +128,7 @@ impl Counts {
     }
 }
 
-/// Tries all of it; the first violation of the oracle ends it.
+/// Runs every crash test, stopping at the first violation.
 pub fn exhaust(extent: Extent) -> Result<Counts, Violation> {
     let mut counts = Counts::default();
     for seed in 0..extent.histories {
@@ -143,12 +143,12 @@ pub fn exhaust(extent: Extent) -> Result<Counts, Violation> {
     Ok(counts)
 }
 
-/// A disk whose syncs do nothing must be noticed: the harness that does not is worth nothing.
+/// Negative control: true if the oracle detects a disk with no-op syncs.
 pub fn lying_disk_is_noticed() -> bool {
     cuts::lying_disk(0).is_err()
 }
 
-/// Does a piece of work for each item, on several threads; the results are added up, and the error of the first item counts.
+/// Runs `work` on each item in parallel. Returns the summed counts, or the violation with the lowest index.
 fn each<T: Sync>(
     extent: Extent,
     items: &[T],
