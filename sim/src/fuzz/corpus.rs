@@ -1,30 +1,29 @@
-//! The inputs that are worth changing: seeds, and those whose outcome was new.
+//! The corpus: seed inputs, and inputs that produced a new outcome.
 
 use super::Outcome;
 use super::probe::outcome_class;
 use crate::dice::Dice;
 use std::collections::BTreeSet;
 
-/// So many inputs are kept of those that were read as something, and of those that were refused; then a new one takes the place of another
-/// that is no seed.
+/// Capacity of the accepted and rejected pools, each. When one is full, a new input replaces a random non-seed.
 const KEPT_MAX: usize = 512;
-/// So many outcomes are told apart: a target whose outcomes depend on the bytes themselves must not take all memory.
+/// Bounds memory for a target whose outcome classes depend on the input bytes.
 const OUTCOMES_MAX: usize = 1 << 16;
-/// The share of inputs that are made from what was accepted: what comes of refused ones is mostly refused for the same reason.
+/// Fraction of inputs derived from accepted ones. Mutations of a rejected input mostly fail for the same reason.
 const FROM_ACCEPTED: f64 = 0.75;
 
 pub(super) struct Corpus {
-    /// The seeds, and behind them what was read as something.
+    /// The seeds, followed by accepted inputs.
     accepted: Vec<Vec<u8>>,
     refused: Vec<Vec<u8>>,
     seeds: usize,
-    /// What was new when it was met: an outcome, and the size and the memory of its input.
+    /// Combinations seen so far of (outcome class, size bucket, memory bucket).
     novelties: BTreeSet<(u64, u32, u32)>,
     pub(super) outcomes: BTreeSet<u64>,
 }
 
 impl Corpus {
-    /// Requires: there is a seed.
+    /// Panics if `seeds` is empty.
     pub(super) fn new(seeds: Vec<Vec<u8>>) -> Corpus {
         assert!(!seeds.is_empty(), "there is something to begin with");
         let (novelties, outcomes) = (BTreeSet::new(), BTreeSet::new());
@@ -62,12 +61,12 @@ impl Corpus {
     }
 }
 
-/// Bytes as people pass them on.
+/// Encodes bytes as hex.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The way back; what is no digit is passed over.
+/// Decodes hex, skipping other characters.
 pub fn from_hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.chars().filter_map(|c| c.to_digit(16)).map(|digit| digit as u8).collect();
     digits.as_chunks::<2>().0.iter().map(|[high, low]| high << 4 | low).collect()

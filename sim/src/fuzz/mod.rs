@@ -1,12 +1,12 @@
-//! A fuzzer for everything that reads bytes from outside: frames, messages, contexts, entries, documents, paths, `load` lines, and what
-//! stands on disks.
+//! A mutation fuzzer for all decoders of external input: frames, messages, contexts, entries, documents, paths, `load` lines and
+//! disk formats.
 //!
-//! It changes known inputs, looks at what becomes of each, and keeps those whose *outcome* is new: which error, or which kind and size
-//! of thing was read, and how much memory it took. That stands in for coverage, which needs a compiler that counts branches. Three
-//! laws are asked of every input: no panic; no more memory than the target allows for so many bytes; and the target's own, mostly
-//! that what was read is written again to the same, and read again alike.
+//! An input joins the corpus if its *outcome* is new: the error, or the kind and size of the decoded value, plus the memory used.
+//! This approximates coverage guidance without compiler instrumentation. Every input must satisfy three properties: no panic,
+//! memory within the target's limit for that length, and the target's own check, usually a round trip.
 //!
-//! One seed is one run, whatever the number of threads: each target is cut into [`SHARDS`], each with its own dice and corpus.
+//! Results depend on the seed but not the thread count: each target is split into [`SHARDS`] shards, each with its own RNG and
+//! corpus.
 
 mod corpus;
 mod mutate;
@@ -27,71 +27,71 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Each target is cut into so many independent runs.
+/// Independent runs per target.
 pub const SHARDS: u64 = 8;
-/// Inputs are kept below this, in bytes: enough for the longest path and its leaf, little enough to be quick.
+/// Maximum input length: enough for the longest path and its leaf, small enough to be fast.
 pub const INPUT_BYTES_MAX: usize = 6_000;
-/// The share of inputs whose lengths and checksums are made right again: without it hardly any would get past them.
+/// Fraction of inputs whose lengths and checksums are fixed up. Otherwise few would get past those checks.
 const MENDED: f64 = 0.8;
-/// The share of inputs that are changed by the rules of their format too.
+/// Fraction of inputs that also get a structure-aware mutation.
 const PERTURBED: f64 = 0.4;
 
-/// Something that reads bytes from outside.
+/// A decoder under test.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// Its name, for people and `--target`.
+    /// Name used in reports and by `--target`.
     pub name: &'static str,
-    /// Inputs to begin with; never none.
+    /// Seed inputs; must not be empty.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// Pieces that mean something in this format, put in here and there.
+    /// Dictionary of tokens to insert.
     pub words: &'static [&'static [u8]],
-    /// Makes lengths and checksums right again. Twice is once.
+    /// Fixes up lengths and checksums. Idempotent.
     pub mend: fn(&mut Vec<u8>),
-    /// Changes an input by the rules of its format, with the help of another one.
+    /// Structure-aware mutation, which may splice from a second input.
     pub perturb: fn(&mut Vec<u8>, &[u8], &mut Dice),
-    /// Reads an input, inside of [`Probe::decode`], and asks the laws. The error says which one is broken.
+    /// Decodes an input inside [`Probe::decode`] and checks the target's properties. The error describes the violated one.
     pub check: fn(&[u8], &mut Probe) -> Result<Outcome, String>,
-    /// The memory that reading so many bytes may hold at one time, in bytes.
+    /// Peak memory allowed for an input of the given length, in bytes.
     pub memory_max: fn(usize) -> usize,
 }
 
-/// How much to try.
+/// Settings of a fuzz run.
 #[derive(Clone, Copy, Debug)]
 pub struct Extent {
     /// Inputs for each target.
     pub runs: u64,
     /// The seed.
     pub seed: u64,
-    /// So many threads.
+    /// Worker threads.
     pub jobs: usize,
-    /// Tells how far it is on standard error.
+    /// Prints progress to stderr.
     pub shows_progress: bool,
 }
 
-/// What became of a target.
+/// Results for one target.
 #[derive(Clone, Default, Debug)]
 pub struct Report {
     /// The target.
     pub name: &'static str,
-    /// Inputs that were judged.
+    /// Inputs run.
     pub runs: u64,
-    /// Of these, how many were read as something.
+    /// Inputs that decoded successfully.
     pub accepted: u64,
-    /// The different outcomes that were met.
+    /// Distinct outcome classes.
     pub outcomes: BTreeSet<u64>,
     /// Inputs that were kept, seeds included.
     pub kept: u64,
-    /// Most memory held while reading, in bytes for each byte of the input, of inputs from 64 bytes up.
+    /// Highest ratio of peak memory to input length, over inputs of at least 64 bytes.
     pub ratio_max: f64,
-    /// Most memory held while reading, as a share of what is allowed for the input.
+    /// Highest ratio of peak memory to the input's limit.
     pub share_max: f64,
-    /// Time spent, on one core.
+    /// Time summed over all shards.
     pub elapsed: Duration,
-    /// The first failure (of the first shard that has one): the input, and what is wrong.
+    /// The failing input and its failure, from the first shard that has one.
     pub failure: Option<(Vec<u8>, Failure)>,
 }
 
-/// Tries targets; the reports are in the order of the targets.
+/// Fuzzes the targets and returns their reports in the same order.
 pub fn fuzz(targets: &[Target], extent: Extent) -> Vec<Report> {
     listen_to_panics();
     let reports: Mutex<Vec<Vec<Option<Report>>>> = Mutex::new(vec![vec![None; SHARDS as usize]; targets.len()]);
@@ -120,7 +120,7 @@ pub fn fuzz(targets: &[Target], extent: Extent) -> Vec<Report> {
 
 fn run_shard(target: &Target, runs: u64, seed: u64, shard: u64, progress: &Progress) -> Report {
     let begin = Instant::now();
-    // A stream of its own for each target and shard, so that another target more or less changes nothing.
+    // A separate RNG stream per target and shard, so that adding a target does not affect the others.
     let mut dice = Dice::of(seed, outcome_class(target.name, &[]) << 8 | shard);
     let seeds = (target.seeds)();
     let mut corpus = Corpus::new(seeds.clone());
@@ -153,14 +153,14 @@ fn run_shard(target: &Target, runs: u64, seed: u64, shard: u64, progress: &Progr
     report
 }
 
-/// The next input: one of the corpus, changed some times.
+/// Generates an input by mutating one from the corpus.
 fn draw(target: &Target, corpus: &Corpus, dice: &mut Dice) -> Vec<u8> {
     let mut input = corpus.pick(dice).to_vec();
     let other = corpus.pick(dice);
     if dice.chance(PERTURBED) {
         (target.perturb)(&mut input, other, dice);
     }
-    // Mostly one or two changes: many at once hardly ever get far.
+    // Favour one or two mutations: heavily mutated inputs are rejected early.
     for _ in 0..dice.spread(1, 9).saturating_sub(u64::from(dice.chance(0.3))) {
         mutate(&mut input, other, target.words, dice);
     }
@@ -185,7 +185,6 @@ fn together(target: &Target, shards: impl Iterator<Item = Report>) -> Report {
     })
 }
 
-/// How far it is.
 struct Progress {
     done: AtomicU64,
     all: u64,
@@ -196,7 +195,7 @@ struct Progress {
 impl Progress {
     fn add(&self, runs: u64, name: &str) {
         let done = self.done.fetch_add(runs, Ordering::Relaxed) + runs;
-        // About twice a second, whoever comes by.
+        // About twice a second, from whichever thread reaches the count.
         if self.extent.shows_progress && (done / 1_024).is_multiple_of(32) {
             let rate = done as f64 / self.begin.elapsed().as_secs_f64();
             eprint!("\r{:>3} %  {rate:>9.0} runs a second  {name:<20}", done * 100 / self.all.max(1));
@@ -205,7 +204,7 @@ impl Progress {
     }
 }
 
-/// The table, for people.
+/// Prints the reports as a table.
 pub fn print(reports: &[Report]) {
     println!(
         "{:<12} {:>12} {:>10} {:>9} {:>7} {:>13} {:>13} {:>11}",

@@ -1,15 +1,15 @@
-//! Small changes of bytes, blind to what they mean.
+//! Format-agnostic byte mutations.
 
 use super::INPUT_BYTES_MAX;
 use crate::dice::Dice;
 
-/// Bytes at the edges of something: of numbers, of varints, of MessagePack's markers.
+/// Boundary values of integers, varints and MessagePack markers.
 const EDGES: [u8; 28] = [
     0x00, 0x01, 0x02, 0x10, 0x20, 0x30, 0x7f, 0x80, 0x81, 0x8f, 0x90, 0x91, 0x9f, 0xa0, 0xbf, 0xc0, 0xc1, 0xc2, 0xc4, 0xc6, 0xcc,
     0xcf, 0xd3, 0xd9, 0xdc, 0xdd, 0xdf, 0xff,
 ];
 
-/// Varints at their edges: long spellings of nothing, the greatest numbers, one beyond.
+/// Varint edge cases: an overlong zero, maximum values and an overflow.
 const VARINTS: [&[u8]; 7] = [
     b"\x80\x00",
     b"\xff\x7f",
@@ -20,7 +20,7 @@ const VARINTS: [&[u8]; 7] = [
     b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x02",
 ];
 
-/// Changes an input in one place, or in one way. `other` is another input of the same target; `words` mean something in its format.
+/// Applies one mutation. `other` is an input to splice from and `words` is the target's dictionary.
 pub fn mutate(input: &mut Vec<u8>, other: &[u8], words: &[&[u8]], dice: &mut Dice) {
     if input.is_empty() {
         input.extend_from_slice(&other[..other.len().min(dice.spread(1, 64) as usize)]);
@@ -50,7 +50,7 @@ pub fn mutate(input: &mut Vec<u8>, other: &[u8], words: &[&[u8]], dice: &mut Dic
             input.extend(more);
         }
         12 => {
-            // Once mostly, and sometimes very often: that is what claims memory.
+            // Occasionally repeat the slice many times, to provoke large allocations.
             let piece = piece(input, dice);
             let times = if dice.chance(0.8) { 1 } else { dice.spread(2, 2_000) as usize };
             let times = times.min(INPUT_BYTES_MAX.saturating_sub(input.len()) / piece.len().max(1) + 1);
@@ -74,20 +74,20 @@ pub fn mutate(input: &mut Vec<u8>, other: &[u8], words: &[&[u8]], dice: &mut Dic
     input.truncate(INPUT_BYTES_MAX);
 }
 
-/// A piece of some bytes; short ones are as likely as long ones.
+/// A random slice, with a length spread across orders of magnitude.
 fn piece(from: &[u8], dice: &mut Dice) -> Vec<u8> {
     let at = dice.below(from.len() as u64) as usize;
     let length = dice.spread(1, 256) as usize;
     from.iter().skip(at).take(length).copied().collect()
 }
 
-/// Puts bytes in the place of so many others.
+/// Replaces `gone` bytes at `at` with `by`.
 fn replace(input: &mut Vec<u8>, at: usize, gone: usize, by: &[u8]) {
     let end = input.len().min(at + gone);
     input.splice(at..end, by.iter().copied());
 }
 
-/// Writes a whole number over what stands there: a length that is right, just wrong, or absurd.
+/// Overwrites bytes with an integer that resembles a correct, off-by-one or huge length.
 fn put_number(input: &mut [u8], at: usize, dice: &mut Dice) {
     let left = (input.len() - at) as u64;
     let number =

@@ -1,4 +1,4 @@
-//! Judging one input: panics are caught, memory is counted, the target's law is asked.
+//! Runs one input, catching panics, measuring memory and checking the target's property.
 
 use super::Target;
 use super::corpus::hex;
@@ -9,32 +9,32 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Once;
 use twox_hash::XxHash3_64;
 
-/// What became of an input: alike for inputs of which nothing new can be learnt.
+/// The equivalence class of a decoding result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// It was read as something, of this class.
+    /// Decoded to a value of this class.
     Accepted(u64),
-    /// It was refused, for a reason of this class.
+    /// Rejected with an error of this class.
     Refused(u64),
 }
 
-/// What every input has to keep.
+/// A property that must hold for every input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Law {
     /// No panic.
     NoPanic,
     /// No more memory than the input's length allows.
     Memory,
-    /// The target's own.
+    /// The target-specific check.
     Own,
 }
 
-/// A law that is broken, and how.
+/// A property violation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
-    /// Which law.
+    /// The violated property.
     pub law: Law,
-    /// How, for people.
+    /// Description of the violation.
     pub what: String,
 }
 
@@ -49,17 +49,17 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Counts the memory of what is read.
+/// Measures a decoder's peak memory.
 #[derive(Default, Debug)]
 pub struct Probe {
     memory: u64,
 }
 
 impl Probe {
-    /// Reads something. What it holds at one time, its result included, is held against what the target allows.
+    /// Runs `decode`. Its peak memory, including the result, counts against the target's limit.
     pub fn decode<T>(&mut self, decode: impl FnOnce() -> T) -> T {
         let mut result = None;
-        // A panic must not fly past the count, which would go on for ever.
+        // Unwinding through `measure` would leave the measurement running.
         let info = allocation_counter::measure(|| result = Some(catch_unwind(AssertUnwindSafe(decode))));
         self.memory = self.memory.max(info.bytes_max);
         match result.expect("it was called") {
@@ -70,13 +70,13 @@ impl Probe {
 }
 
 thread_local! {
-    /// The target and the input that are being tried on this thread, as long as they are.
+    /// The target and input currently running on this thread.
     static TRIED: RefCell<Option<(&'static str, Vec<u8>)>> = const { RefCell::new(None) };
-    /// What the last panic on this thread said.
+    /// The last panic message on this thread.
     static SAID: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Tries an input: what became of it, or which law it broke; and the memory that was held while it was read, in bytes.
+/// Runs one input. Returns its outcome or failure, and the peak decoding memory in bytes.
 pub fn judge(target: &Target, input: &[u8]) -> (Result<Outcome, Failure>, u64) {
     let mut probe = Probe::default();
     TRIED.with_borrow_mut(|tried| {
@@ -109,8 +109,8 @@ fn said(panic: &dyn Any) -> String {
     }
 }
 
-/// From here on a panic of what is being tried is noted and not printed. In a build in which a panic ends the process, it is printed with
-/// the input, and the line that tries it again.
+/// Installs a hook that records a target's panic instead of printing it. With `panic = "abort"`, prints the panic and a command to
+/// reproduce it.
 pub fn listen_to_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -129,12 +129,12 @@ pub fn listen_to_panics() {
     });
 }
 
-/// The line that tries an input again, in a build that survives panics.
+/// The command that reruns an input in a build that unwinds on panic.
 pub fn retry_line(name: &str, input: &[u8]) -> String {
     format!("cargo run -p sim -- fuzz --target {name} --input {}", hex(input))
 }
 
-/// A number for an outcome: of what a text says without the numbers in it, up to the first quotation, and of some numbers' sizes.
+/// Hashes `text`, without digits and up to its first quote, together with the bit lengths of `sizes`.
 pub fn outcome_class(text: &str, sizes: &[usize]) -> u64 {
     let plain = text.bytes().take_while(|byte| !matches!(byte, b'"' | b'\'' | b'`')).filter(|byte| !byte.is_ascii_digit());
     let sizes = sizes.iter().map(|size| usize::BITS.saturating_sub(size.leading_zeros()) as u8 | 0x80);

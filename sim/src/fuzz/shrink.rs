@@ -1,12 +1,12 @@
-//! Making a failing input shorter and plainer, as long as it breaks the same law.
+//! Minimises a failing input.
 
 use super::Target;
 use super::probe::{Law, judge};
 
-/// So many inputs are tried at most.
+/// Maximum candidates to try.
 const TRIES_MAX: usize = 20_000;
 
-/// The shortest and plainest input found that breaks the same law as this one.
+/// Removes and zeroes bytes while the input still violates `law`, and returns the smallest result.
 pub fn shrink(target: &Target, input: &[u8], law: Law) -> Vec<u8> {
     let mut best = input.to_vec();
     let mut tries = 0;

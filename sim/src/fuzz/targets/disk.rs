@@ -1,4 +1,4 @@
-//! What stands on disks: records and batches, headers of segments, the identity, members, membership changes.
+//! Disk format targets: records and batches, segment headers, the node identity, member records and membership changes.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{examples, msgpack, no_rules};
@@ -11,16 +11,16 @@ use henge::storage::coded::{
 };
 use henge::storage::{Record, SegmentInfo};
 
-/// The segment of the examples, and where each stands in it.
+/// The segment and offset used by the examples in docs/storage-format.md.
 const SEGMENT: SegmentInfo = SegmentInfo { id: 7, salt: 0x5a5b_5c5d_5e5f_6061, size: 1 << 20 };
 const OFFSET: u64 = 4_096;
-/// What stands before the kind of a record, and the kind.
+/// Record header length, including the kind byte.
 const FRAME_BYTES: usize = 17;
 const UNIT: usize = 8;
-/// What is written of a slot of the identity; zeros follow.
+/// Used length of an identity slot; the rest is zeros.
 const SLOT_BYTES: usize = 128;
 const MEMBER: u8 = 13;
-/// Placing all of them would take most of the time; the members are the same.
+/// Larger rings are not placed: that would dominate the run time and exercise the same member lists.
 const PARTITIONS_PLACED_MAX: u16 = 32;
 
 const WORDS: &[&[u8]] = &[
@@ -37,7 +37,7 @@ pub(super) fn targets() -> Vec<Target> {
     let target =
         |name, seeds, mend, perturb, check, memory_max| Target { name, seeds, words: WORDS, mend, perturb, check, memory_max };
     vec![
-        // Reading a record copies nothing.
+        // Record decoding is zero-copy.
         target("records", || examples("record"), mend_framed, perturb_record, check_record, |_| 0),
         target("members", member_records, mend_framed, perturb_record, check_member, |bytes| 512 + 4 * bytes),
         target(
@@ -47,8 +47,8 @@ pub(super) fn targets() -> Vec<Target> {
             msgpack::perturb,
             check_change,
             |bytes| {
-                // rmp-serde takes room for as many founders as are claimed, up to a mebibyte. These bytes come from the peer's own disk, under
-                // a checksum; what comes from others is walked first (`requests`).
+                // rmp-serde preallocates for the claimed number of founders, up to 1 MiB. That is acceptable for checksummed bytes
+                // from the local disk; network input is validated first (see the `requests` target).
                 (1 << 20) + 4_096 + 64 * bytes
             },
         ),
@@ -57,7 +57,7 @@ pub(super) fn targets() -> Vec<Target> {
     ]
 }
 
-/// One copy of the header, and both.
+/// Seeds with one copy of the header and with both.
 fn segments() -> Vec<Vec<u8>> {
     examples("segment-header").into_iter().chain([encode_segment_header(SEGMENT, 7)[..2_112].to_vec()]).collect()
 }
@@ -75,7 +75,7 @@ fn changes() -> Vec<Vec<u8>> {
     change.collect()
 }
 
-/// Makes length, padding and checksum right.
+/// Fixes up length, padding and checksum.
 fn mend_framed(record: &mut Vec<u8>) {
     if record.len() < FRAME_BYTES {
         return;
@@ -109,7 +109,7 @@ fn contents(record: &[u8]) -> Option<&[u8]> {
     record.get(FRAME_BYTES - 1..stated.clamp(FRAME_BYTES, record.len().max(FRAME_BYTES)))
 }
 
-/// Another kind, a batch of this record and another, one batch inside the next.
+/// Changes the kind, swaps in the other record's body, or builds a possibly nested batch.
 fn perturb_record(record: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
     let (Some(mine), Some(theirs)) = (contents(record), contents(other)) else { return };
     let one = |contents: &[u8]| {
@@ -140,7 +140,7 @@ fn perturb_record(record: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
 fn check_record(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let (position, record) = match probe.decode(|| decode_record(input, SEGMENT, OFFSET)) {
         None => {
-            // What a read job hands out has been checked; bytes that have not must do no harm all the same.
+            // Read jobs verify checksums first, but `Record::read` must also be safe on unverified bytes.
             let class = probe.decode(|| Record::read(input).is_ok());
             return Ok(Outcome::Refused(outcome_class("no record", &[usize::from(class)])));
         }
@@ -220,7 +220,7 @@ fn check_segment(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 }
 
 fn check_identity(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    // No more than this is read of the file.
+    // The store reads only this much of the file.
     let slot = &input[..input.len().min(SLOT_BYTES)];
     match probe.decode(|| decode_identity(slot)) {
         None => Ok(Outcome::Refused(outcome_class("no slot", &[]))),

@@ -1,4 +1,4 @@
-//! Frames: the stream, and every kind of body.
+//! Wire protocol targets: stream framing and every kind of frame body.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{msgpack, no_mending, no_rules, sample_frames};
@@ -13,15 +13,14 @@ use henge::wire::{
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 
-/// What stands before a body.
 const HEADER_BYTES: usize = 17;
 
-/// Kinds of messages between peers: what serves requests, gossip, and comparisons.
+/// Frame kinds of peer messages: request handling, gossip and anti-entropy.
 const MESSAGES: RangeInclusive<u8> = 64..=71;
 const GOSSIP: RangeInclusive<u8> = 72..=78;
 const COMPARING: RangeInclusive<u8> = 80..=91;
 
-/// Claims of much, and what stands in bodies.
+/// Huge length prefixes and common MessagePack values.
 const WORDS: &[&[u8]] = &[
     b"\xdd\xff\xff\xff\xff",
     b"\xdd\x00\x00\x10\x00",
@@ -62,7 +61,7 @@ pub(super) fn targets() -> Vec<Target> {
             mend: no_mending,
             perturb: no_rules,
             check: check_stream,
-            // A frame is a slice of what was received: a count of who holds it, and its place in the list that the check makes.
+            // Frames are slices of the receive buffer, so each costs only a refcount and a slot in the check's list.
             memory_max: |bytes| 512 + 16 * bytes,
         },
         body("hellos", || kinds(1..=3), check_hello, |bytes| 2_048 + 16 * bytes),
@@ -74,13 +73,13 @@ pub(super) fn targets() -> Vec<Target> {
     ]
 }
 
-/// An element of a list takes a byte at the least (an empty array in its place, which is refused, but room for all elements is taken
-/// before that), and up to some 100 in memory.
+/// A list element takes at least one byte on the wire and up to about 100 in memory. The list is allocated before an invalid
+/// one-byte element is rejected.
 fn lists_of_structs(bytes: usize) -> usize {
     2_048 + 128 * bytes
 }
 
-/// Two bytes may stand for a key of 4,096, in lists that have their own bound together (`limits::FRONT_CODED_BYTES_MAX`).
+/// Front coding can expand two bytes into a 4,096-byte key. `limits::FRONT_CODED_BYTES_MAX` bounds the total.
 fn front_coded(bytes: usize) -> usize {
     2_048 + 128 * bytes + (2_200 * bytes).min(2 * henge::limits::FRONT_CODED_BYTES_MAX)
 }
@@ -89,19 +88,19 @@ fn kinds(of: RangeInclusive<u8>) -> Vec<Vec<u8>> {
     sample_frames().iter().filter(|frame| of.contains(&frame[4])).cloned().collect()
 }
 
-/// Rows of three frames behind a byte that says how they are cut.
+/// Groups of three frames, prefixed with a byte that seeds the chunking.
 fn streams() -> Vec<Vec<u8>> {
     let small: Vec<&[u8]> = sample_frames().iter().map(Vec::as_slice).filter(|frame| frame.len() < 200).collect();
     small.chunks(3).zip(1..).map(|(row, cut)| [&[cut][..], &row.concat()].concat()).collect()
 }
 
-/// Makes the lengths in the header fit what is there. A body that is not longer than that stays as long as it says.
+/// Fixes up the header's lengths to match the data.
 fn mend_frame(frame: &mut [u8]) {
     let Some(room) = frame.len().checked_sub(HEADER_BYTES) else { return };
     let length = (frame.len() - 4) as u32;
     frame[..4].copy_from_slice(&length.to_be_bytes());
     let stated = u32::from_be_bytes([frame[13], frame[14], frame[15], frame[16]]);
-    // What is changed is mostly the body, and most kinds have no payload; small payloads stay.
+    // Most mutations hit the body and most kinds have no payload, so only small payloads are kept.
     let body =
         if (stated as usize) < room && room - stated as usize <= 32 && !room.is_multiple_of(3) { stated } else { room as u32 };
     frame[13..17].copy_from_slice(&body.to_be_bytes());
@@ -110,7 +109,7 @@ fn mend_frame(frame: &mut [u8]) {
 fn perturb_frame(frame: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
     let (Some(_), Some(theirs)) = (frame.get(HEADER_BYTES), other.get(HEADER_BYTES..)) else { return };
     if dice.chance(0.05) {
-        // The body of one kind under the name of another.
+        // Relabel the body as another kind.
         frame[4] = other[4];
     }
     let stated = u32::from_be_bytes([frame[13], frame[14], frame[15], frame[16]]) as usize;
@@ -123,7 +122,7 @@ fn perturb_frame(frame: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
     frame[..4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// All frames of a stream that arrives in pieces, what is left over, and why it ended.
+/// The frames of a chunked stream, the leftover bytes, and any error.
 type Cut = (Vec<Frame>, Vec<u8>, Option<String>);
 
 fn cut(stream: &[u8], max: usize, mut piece: impl FnMut() -> usize, probe: &mut Probe) -> Cut {
@@ -182,7 +181,7 @@ fn check_stream(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     Ok(if end.is_some() { Outcome::Refused(class) } else { Outcome::Accepted(class) })
 }
 
-/// Reads the first frame of an input, writes what it says, and reads that again.
+/// Decodes the first frame and checks that it round-trips.
 fn check_frame<T: PartialEq + Debug>(
     input: &[u8],
     probe: &mut Probe,
@@ -231,7 +230,7 @@ fn check_reply(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     check_frame(input, probe, decode_reply, encode_reply)
 }
 
-/// Of these kinds alone: each target has a bound of its own for the memory, and a byte that is changed may be the kind.
+/// Rejects kinds outside `of`: a mutation may change the kind, and each target has its own memory limit.
 fn check_message(of: RangeInclusive<u8>, input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     match input.get(4) {
         Some(kind) if !of.contains(kind) => Ok(Outcome::Refused(outcome_class("of another target", &[]))),

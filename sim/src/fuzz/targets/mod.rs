@@ -1,4 +1,4 @@
-//! What is tried: each target reads as the peer, the client or the command line does, and no other way.
+//! Fuzz targets. Each uses the same decoding path as the peer, client or CLI.
 
 mod address;
 mod disk;
@@ -31,7 +31,7 @@ fn no_mending(_: &mut Vec<u8>) {}
 /// For formats that are best changed byte by byte.
 fn no_rules(_: &mut Vec<u8>, _: &[u8], _: &mut Dice) {}
 
-/// The examples of the page of the storage format whose names begin so.
+/// The hex examples in docs/storage-format.md whose names start with `prefix`.
 fn examples(prefix: &str) -> Vec<Vec<u8>> {
     let page = include_str!("../../../../docs/storage-format.md");
     let example = |block: &str| {
@@ -43,7 +43,7 @@ fn examples(prefix: &str) -> Vec<Vec<u8>> {
     page.split("```hex ").skip(1).filter_map(example).collect()
 }
 
-/// The golden frames, one of each kind, and some odd ones.
+/// The golden frames, one of each kind, plus some edge cases.
 fn sample_frames() -> &'static [Vec<u8>] {
     static FRAMES: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
         let golden = include_str!("../../../../tests/golden/frames.txt").lines().filter(|line| !line.starts_with('#'));
@@ -53,7 +53,7 @@ fn sample_frames() -> &'static [Vec<u8>] {
     &FRAMES
 }
 
-/// The inputs of a file of the corpus: one a line, as text. Lines that begin with `#` say nothing.
+/// Splits a text corpus into one input per line, skipping `#` comments.
 fn lines(file: &str) -> Vec<Vec<u8>> {
     file.lines().filter(|line| !line.starts_with('#')).map(|line| line.as_bytes().to_vec()).collect()
 }

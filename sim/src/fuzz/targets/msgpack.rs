@@ -1,15 +1,15 @@
-//! Changes of MessagePack bodies by its rules: values are put in the place of others, repeated with their count, or taken away.
+//! Structure-aware MessagePack mutations: replace, repeat or remove values, keeping array lengths consistent.
 
 use crate::dice::Dice;
 use std::ops::Range;
 
-/// A value in a body, and the array that it is an element of: where its marker stands, if that is of the short form.
+/// A value's byte range and, if its parent is a fixarray, the offset of that array's marker.
 struct Place {
     value: Range<usize>,
     short_array: Option<usize>,
 }
 
-/// Where the values of a body lie, as far as they can be followed; those inside of others too.
+/// Locates all values, including nested ones, up to the first malformed one.
 fn places(body: &[u8]) -> Vec<Place> {
     let mut places = Vec::new();
     let mut at = 0;
@@ -55,7 +55,7 @@ fn walk(body: &[u8], at: usize, short_array: Option<usize>, depth: usize, places
     Some(end)
 }
 
-/// Changes one value of a body.
+/// Mutates one value of a body.
 pub(super) fn perturb(body: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
     let (mine, theirs) = (places(body), places(other));
     if mine.is_empty() || theirs.is_empty() {
@@ -65,7 +65,7 @@ pub(super) fn perturb(body: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
     let value = body[place.value.clone()].to_vec();
     let count = place.short_array.map(|at| body[at] & 0x0f);
     match (dice.below(5), place.short_array, count) {
-        // Another element, alike or from elsewhere.
+        // Add an element: a duplicate, or one from the other input.
         (0, Some(array), Some(count @ 0..15)) => {
             body[array] = 0x90 | (count + 1);
             let more = if dice.chance(0.5) { value } else { other[dice.pick(&theirs).value.clone()].to_vec() };
@@ -75,7 +75,7 @@ pub(super) fn perturb(body: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
             body[array] = 0x90 | (count - 1);
             body.drain(place.value.clone());
         }
-        // Very many elements.
+        // Repeat the element many times.
         (2, Some(array), Some(count)) if dice.chance(0.3) => {
             let more = dice.spread(1, 1_000) as usize;
             body.splice(place.value.end..place.value.end, value.repeat(more));

@@ -1,11 +1,11 @@
-//! What a Redis client sends: arrays of words, and lines typed by hand.
+//! RESP target: multibulk and inline commands.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{no_mending, no_rules};
 use bytes::BytesMut;
 use henge::gateway::resp::framing::{Bounds, Frame, Framing};
 
-/// Claims of much, ends, quotes and escapes.
+/// Huge lengths, terminators, quotes and escapes.
 const WORDS: &[&[u8]] = &[
     b"*",
     b"$",
@@ -39,13 +39,13 @@ pub(super) fn targets() -> Vec<Target> {
         mend: no_mending,
         perturb: no_rules,
         check,
-        // An inbox that grows doubles. A word typed by hand takes two bytes of its line and some hundred in memory; one of an array six, and a range
-        // and a slice.
+        // The input buffer grows by doubling. An inline argument takes two bytes of input and about a hundred in memory; a
+        // multibulk argument takes six bytes of input, a range and a slice.
         memory_max: |bytes| 2_048 + 128 * bytes,
     }]
 }
 
-/// Streams behind a byte that says how they are cut, and whether a stranger sends them.
+/// Streams prefixed with a byte that seeds the chunking and selects authenticated or unauthenticated limits.
 fn seeds() -> Vec<Vec<u8>> {
     let streams: [&[u8]; 9] = [
         b"*3\r\n$3\r\nSET\r\n$4\r\nname\r\n$3\r\nAda\r\n*2\r\n$3\r\nGET\r\n$4\r\nname\r\n",
@@ -61,7 +61,7 @@ fn seeds() -> Vec<Vec<u8>> {
     streams.iter().zip(0_u8..).map(|(stream, cut)| [&[cut][..], stream].concat()).collect()
 }
 
-/// Commands, and why the stream ended.
+/// The parsed commands and any protocol error.
 type Taken = (Vec<Vec<Vec<u8>>>, Option<String>);
 
 fn take(stream: &[u8], bounds: Bounds, mut piece: impl FnMut() -> usize, probe: &mut Probe) -> Taken {
@@ -84,7 +84,7 @@ fn take(stream: &[u8], bounds: Bounds, mut piece: impl FnMut() -> usize, probe: 
     }
 }
 
-/// However it is cut, a stream is the same commands, and these, written as arrays, are read as themselves.
+/// Checks that chunking does not affect parsing and that the commands round-trip as multibulk arrays.
 fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let Some((&seed, stream)) = input.split_first() else { return Ok(Outcome::Refused(0)) };
     let bounds = if seed & 128 == 0 { Bounds::CLIENT } else { Bounds::STRANGER };

@@ -1,4 +1,4 @@
-//! Texts: documents, patches, paths, the lines of `load`, contexts as text.
+//! Text targets: documents, patches, paths, `load` lines and text-encoded contexts.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{lines, no_mending, no_rules};
@@ -98,13 +98,14 @@ pub(super) fn targets() -> Vec<Target> {
         target("documents", documents, JSON_WORDS, check_document, leaves),
         target("patches", documents, JSON_WORDS, check_patch, leaves),
         target("paths", paths, PATH_WORDS, check_path, |bytes| 512 + 8 * bytes),
-        // A name of a map takes a string and its place in a tree beside its bytes; the shortest members have five.
+        // An object member takes as few as five bytes of input, but needs a `String` and a tree slot in memory.
         target("load", load_lines, LINE_WORDS, check_line, |bytes| 2_048 + 48 * bytes),
         target("tokens", tokens, &[b"-", b"_", b"=", b" ", b"AAAA"], check_token, |bytes| 256 + 2 * bytes),
     ]
 }
 
-/// Five bytes are a member, and then a leaf, of some 200 in all, in vectors that grow. Paths have their own bound, in a vector that grows.
+/// A five-byte member becomes a leaf of about 200 bytes, plus vector growth. Paths have a separate limit, also subject to vector
+/// growth.
 fn leaves(bytes: usize) -> usize {
     2_048 + 160 * bytes + (2_100 * bytes).min(3 * DOCUMENT_PATH_BYTES_MAX)
 }
@@ -130,14 +131,14 @@ fn tokens() -> Vec<Vec<u8>> {
     super::examples("sealed").iter().map(|sealed| Sealed::to_text(sealed).into_bytes()).chain([b"Zm9v".to_vec()]).collect()
 }
 
-/// An entry of these leaves, written by one actor after another.
+/// An entry of these leaves, written by a different actor in each round.
 fn written(leaves: &[Leaf], round: u64) -> Entry {
     let dot = |n| Dot { actor: Actor(round), counter: 7 << 32 | (n + 1) };
     let version = |(n, leaf): (u64, &Leaf)| leaf.clone().into_version(dot(n), Timestamp(round << 16), 0);
     Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), Seen::new())
 }
 
-/// What a reader sees of an entry; none if there is nothing. Siblings and bytes cannot come of one document.
+/// Renders an entry as JSON, or `None` if it is empty. A single document must not produce siblings or raw bytes.
 fn shown(entry: &Entry) -> Result<Option<Bytes>, String> {
     let Some(rendered) = render(entry, &Path::ROOT, 0, false) else { return Ok(None) };
     match rendered.value {
@@ -177,7 +178,7 @@ fn check_document(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
             other => return Err(format!("the first element of {:?} is read as {other:?}", leaf.value)),
         }
     }
-    // The same below a path: there may be no room for it.
+    // Parse again under a path prefix, which may legitimately exceed a limit.
     let path = Path::parse("a.b").expect("a path");
     if let Ok(below) = probe.decode(|| leaves_from_json(input, &path))
         && (below.len() != leaves.len() || !below.iter().all(|leaf| path.contains(&leaf.path)))
@@ -188,7 +189,7 @@ fn check_document(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     Ok(Outcome::Accepted(outcome_class("document", &[leaves.len(), depth, leaves[0].kind as usize])))
 }
 
-/// What a change makes of an entry.
+/// Applies a prepared patch to an entry.
 fn patched(entry: &Entry, draft: &Draft, round: u64) -> Entry {
     let (mut versions, context) = entry.clone().into_parts();
     versions.retain(|version| !draft.covers.contains(&version.dot));
@@ -250,7 +251,7 @@ fn check_path(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     Ok(if accepted { Outcome::Accepted(class) } else { Outcome::Refused(class) })
 }
 
-/// A text in quotes, all that is not plain in escapes.
+/// Encodes a JSON string literal.
 fn quoted(text: &str) -> String {
     let mut out = String::from("\"");
     for c in text.chars() {
@@ -268,7 +269,7 @@ fn check_line(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         Err(error) => {
             let reason = outcome_class(&error.reason, &[]);
             let width = String::from_utf8_lossy(input).chars().count();
-            // It points into the line, or just behind it.
+            // The column must be within the line or just past its end.
             return if (1..=width + 1).contains(&error.column) { Ok(Outcome::Refused(reason)) } else { Err(error.to_string()) };
         }
         Ok(None) => return Ok(Outcome::Accepted(outcome_class("blank", &[]))),

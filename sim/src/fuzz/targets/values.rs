@@ -1,4 +1,4 @@
-//! Sets of dots, sealed contexts, packed entries.
+//! Targets for dot sets, signed contexts and packed entries.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
 use super::{examples, no_mending};
@@ -10,7 +10,7 @@ use henge::vclock::{
     leaf_hash, leaves_from_json, pack, pack_bare, plain, plain_with_context, render, select, unpack,
 };
 
-/// The key of the cluster and of the store in the examples.
+/// The signing key and data key used by the examples in docs/storage-format.md.
 const KEYS: SealKeys = SealKeys { newest: SealKey { number: 0, secret: *b"sixteen byte key" }, previous: None };
 const KEY: &[u8] = b"user7";
 const MAC_BYTES: usize = 16;
@@ -39,13 +39,13 @@ pub(super) fn targets() -> Vec<Target> {
     ]
 }
 
-/// Two bytes are an interval of 16; a vector that grows holds three times what it needs for a moment.
+/// Two bytes decode to a 16-byte interval, and a growing vector briefly needs three times its contents.
 fn sets_of_dots(bytes: usize) -> usize {
     512 + 28 * bytes
 }
 
-/// Five bytes are a leaf of some 130, with its place and its dot, in vectors that grow. Its path may share all but a byte of the one before,
-/// and has its own bound: four of the largest documents, in a vector that grows.
+/// Five bytes decode to a leaf of about 130 bytes with its slot and dot, plus vector growth. A path may share all but one byte with
+/// the previous one, so paths have a separate limit: four maximum-size documents, also subject to vector growth.
 fn leaves(bytes: usize) -> usize {
     2_048 + 128 * bytes + (2_100 * bytes).min(12 * DOCUMENT_PATH_BYTES_MAX)
 }
@@ -97,7 +97,7 @@ fn read_sealed(mut body: &[u8]) -> Option<Sealed> {
     body.is_empty().then_some(Sealed { live, context })
 }
 
-/// What is whole but for its seal is sealed.
+/// Re-signs a context if its body is well-formed.
 fn seal_again(sealed: &mut Vec<u8>) {
     let body = sealed.get(2..sealed.len().saturating_sub(MAC_BYTES));
     if let Some(whole) = body.and_then(read_sealed) {
@@ -136,7 +136,7 @@ fn perturb_context(input: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
     *input = sealed.seal(&KEYS, KEY).to_vec();
 }
 
-/// Another version, one less, another value, path, time or expiry, what another entry has, a dot more in the context.
+/// Adds or removes a version, changes its kind, path, time or expiry, extends the context, or splices in another entry's versions.
 fn perturb_entry(input: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
     let Ok(entry) = unpack(&Bytes::copy_from_slice(input)) else { return };
     let (mut versions, mut context) = entry.into_parts();
@@ -210,7 +210,7 @@ fn check_entry(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         Ok(entry) => entry,
         Err(_) if head.is_some() || with_context.is_some() => return Err("it is no entry, and has the head of one".into()),
         Err(error) => {
-            // What is damaged elsewhere may go unnoticed here, and must do no harm.
+            // `select` may miss corruption outside the selected path, but must still be safe.
             let selected = probe.decode(|| select(&packed, &somewhere)).is_ok();
             return Ok(Outcome::Refused(outcome_class(&error.to_string(), &[usize::from(selected)])));
         }
@@ -230,7 +230,7 @@ fn check_entry(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         if !same(&selected, &Entry::new(wanted, entry.context().clone())) {
             return Err(format!("{path:?} is {selected:?}"));
         }
-        // What a client asks for next.
+        // Render as a client read would.
         let _ = render(&entry, path, 1, false);
         let _ = render(&entry, path, 0, true);
     }
