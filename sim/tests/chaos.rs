@@ -1,4 +1,4 @@
-//! A minute of storm over real processes with every `cargo test`, and its control; `cargo sim chaos` has more of it.
+//! A one-minute nemesis run against real processes, and its negative control. `cargo sim chaos` runs longer.
 
 #[path = "../../tests/harness/tools.rs"]
 mod tools;
@@ -18,7 +18,7 @@ fn options(faults: &[Kind], seconds: u64) -> Options {
 }
 
 #[tokio::test]
-async fn a_minute_of_everything_that_this_machine_allows_breaks_no_promise() {
+async fn a_short_nemesis_run_finds_no_violations() {
     let _alone = ALONE.lock().await;
     let program = Program::build().expect("cargo builds henge");
     let home = network();
@@ -28,7 +28,7 @@ async fn a_minute_of_everything_that_this_machine_allows_breaks_no_promise() {
     assert_eq!(summary.violations, Vec::<String>::new());
     assert!(summary.rounds > 0 && summary.acked > 0 && summary.reads > 0, "something was tried");
     assert!(summary.answered_share() >= 0.6, "most requests came to an answer: {:.2}", summary.answered_share());
-    // A cut that does nothing would have been a violation: where there are namespaces, each is looked at.
+    // With namespaces every cut is verified, so an ineffective one would have been a violation.
     let is_cut = summary.network.starts_with("namespaces; the cut is real");
     assert!(is_cut || summary.skipped.contains_key("loss"), "{} and {:?}", summary.network, summary.skipped);
     assert!(summary.rounds < 2 || summary.faults.contains_key("cuts"), "of two rounds, one has a cut");
@@ -41,13 +41,13 @@ async fn a_minute_of_everything_that_this_machine_allows_breaks_no_promise() {
 }
 
 #[tokio::test]
-async fn disks_that_lie_about_their_syncs_are_found_out() {
+async fn no_op_syncs_are_detected() {
     let _alone = ALONE.lock().await;
     let program = Program::build().expect("cargo builds henge").with_lying_syncs();
     let options = Options { only_blackouts: true, ..options(&[Kind::Power, Kind::Fsync], 50) };
     let summary = storm::run(&program, &options, |_| ()).await;
     println!("{summary}");
-    // The one needs disks, the other a tracer: this needs both.
+    // This test needs both per-peer disks (as for `Power`) and strace (as for `Fsync`).
     if let Some((kind, reason)) = summary.skipped.iter().find(|(kind, _)| **kind != "clock") {
         report_skipped(kind, reason);
         return;
@@ -73,14 +73,14 @@ fn report_skipped(fault: &str, reason: &str) {
     }
 }
 
-/// Where this thread is, and the names of the links there.
+/// This thread's network namespace and its interface names.
 fn network() -> (Option<PathBuf>, Vec<String>) {
     let links = std::fs::read_to_string("/proc/thread-self/net/dev").unwrap_or_default();
     let names = links.lines().filter_map(|line| Some(line.split_once(':')?.0.trim().to_string()));
     (std::fs::read_link("/proc/thread-self/ns/net").ok(), names.collect())
 }
 
-/// No mount, and no loop device of this process. The system takes a moment to let go of the latter.
+/// Asserts that this process left no mount or loop device. The kernel releases loop devices asynchronously.
 fn nothing_is_left() {
     let own = format!("henge-chaos-{}-", std::process::id());
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();

@@ -1,12 +1,12 @@
-//! A slice of the crash exhaustion; `cargo sim crash` does all of it.
+//! A sample of the exhaustive crash tests. `cargo sim crash` runs them all.
 
 use sim::crash::{Extent, exhaust, lying_disk_is_noticed};
 
 #[test]
-fn what_was_synced_survives_every_crash_and_damage_is_refused() {
+fn synced_data_survives_crashes_and_corruption_is_reported() {
     let counts = exhaust(Extent::slice()).unwrap_or_else(|violation| panic!("{violation}"));
     println!("{counts:#?}");
-    // A slice that has shrunk to nothing would prove nothing.
+    // Guard against a vacuous sample.
     let tried = [counts.subsets, counts.second_crashes, counts.torn, counts.faults, counts.damages];
     let flipped = [counts.flips_refused, counts.flips_harmless, 20 * counts.flips_in_last_batch];
     let healed = [counts.healed, counts.healings - counts.healed];
@@ -15,6 +15,6 @@ fn what_was_synced_survives_every_crash_and_damage_is_refused() {
 }
 
 #[test]
-fn a_disk_that_lies_about_its_syncs_is_noticed() {
+fn no_op_syncs_are_detected() {
     assert!(lying_disk_is_noticed());
 }

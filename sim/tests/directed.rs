@@ -1,9 +1,9 @@
-//! The directed runs, while every rule is kept. `cargo sim rules` breaks the rule of each, and then it must be found.
+//! Runs the directed scenarios without mutants. `cargo sim rules` checks that each one catches its mutant.
 
 use sim::directed::DIRECTED;
 
 #[test]
-fn directed_runs_are_clean_while_every_rule_is_kept() {
+fn directed_runs_pass_without_mutants() {
     for directed in DIRECTED {
         for seed in 0..2 {
             let violations = (directed.run)(seed, false);

@@ -1,12 +1,11 @@
-//! Every decoder under some thousand changed inputs; `cargo sim fuzz` tries as many as one has time for. And decoders that are wrong on
-//! purpose: a fuzzer that does not find what is wrong with them finds nothing.
+//! A short fuzz run of every decoder, plus deliberately faulty decoders that test the fuzzer itself. `cargo sim fuzz` runs longer.
 
 use sim::dice::Dice;
 use sim::fuzz::{Extent, Failure, Law, Outcome, Probe, Report, Target, fuzz, judge, outcome_class, shrink, targets};
 
 const EXTENT: Extent = Extent { runs: 3_000, seed: 1, jobs: 2, shows_progress: false };
 
-/// A target that reads `henge` and numbers, and does so wrongly in one way.
+/// A target for a toy format: `henge`, a length byte, then data.
 fn wrong(check: fn(&[u8], &mut Probe) -> Result<Outcome, String>) -> Target {
     Target {
         name: "wrong",
@@ -19,7 +18,7 @@ fn wrong(check: fn(&[u8], &mut Probe) -> Result<Outcome, String>) -> Target {
     }
 }
 
-/// What is behind the beginning that all these decoders ask for.
+/// Strips the magic prefix and returns the length byte and the data.
 fn rest(input: &[u8]) -> Option<(u8, &[u8])> {
     input.strip_prefix(b"henge")?.split_first().map(|(count, rest)| (*count, rest))
 }
@@ -30,13 +29,13 @@ fn accepted(bytes: usize) -> Result<Outcome, String> {
 
 fn panics(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let Some((count, rest)) = rest(input) else { return Ok(Outcome::Refused(0)) };
-    // It trusts the count.
+    // Deliberate bug: trusts the length.
     accepted(probe.decode(|| rest[..usize::from(count)].len()))
 }
 
 fn takes_memory(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let Some((count, rest)) = rest(input) else { return Ok(Outcome::Refused(0)) };
-    // It makes room before it looks whether there is so much.
+    // Deliberate bug: allocates before validating the length.
     let read = probe.decode(|| {
         let mut room: Vec<u8> = Vec::with_capacity(usize::from(count) * 8);
         room.extend(rest.iter().take(usize::from(count)));
@@ -47,7 +46,7 @@ fn takes_memory(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 
 fn has_two_spellings(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let Some((count, rest)) = rest(input) else { return Ok(Outcome::Refused(0)) };
-    // It passes over what follows.
+    // Deliberate bug: ignores trailing bytes.
     let Some(read) = probe.decode(|| rest.get(..usize::from(count))) else { return Ok(Outcome::Refused(1)) };
     let written = [b"henge", &[count][..], read].concat();
     if written == input { accepted(read.len()) } else { Err(format!("{written:?} instead of {input:?}")) }
@@ -59,7 +58,7 @@ fn is_right(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     read.map_or(Ok(Outcome::Refused(1)), |read| accepted(read.len()))
 }
 
-/// What the fuzzer finds in this decoder, and the shortest input that shows it.
+/// Fuzzes a decoder and returns the failure with its minimised input.
 fn found(check: fn(&[u8], &mut Probe) -> Result<Outcome, String>) -> Option<(Failure, Vec<u8>)> {
     let target = wrong(check);
     let (input, failure) = fuzz(&[target], EXTENT).remove(0).failure?;
@@ -69,7 +68,7 @@ fn found(check: fn(&[u8], &mut Probe) -> Result<Outcome, String>) -> Option<(Fai
 }
 
 #[test]
-fn a_decoder_that_panics_takes_too_much_or_has_two_spellings_is_found_and_its_input_made_short() {
+fn faulty_decoders_are_caught_and_their_inputs_minimised() {
     let (failure, shortest) = found(panics).expect("a panic");
     assert_eq!((failure.law, shortest.len()), (Law::NoPanic, 6), "{failure}");
     assert!(failure.what.contains("out of range"), "{failure}");
@@ -81,7 +80,7 @@ fn a_decoder_that_panics_takes_too_much_or_has_two_spellings_is_found_and_its_in
 }
 
 #[test]
-fn memory_is_counted_at_its_height_and_only_inside_of_a_probe() {
+fn peak_memory_is_measured_only_inside_a_probe() {
     let counted = |check| judge(&wrong(check), b"").1;
     assert_eq!(counted(|_, probe| accepted(probe.decode(|| vec![0u8; 1_000]).len())), 1_000);
     let one_after_the_other = |_: &[u8], probe: &mut Probe| {
@@ -96,12 +95,12 @@ fn memory_is_counted_at_its_height_and_only_inside_of_a_probe() {
 }
 
 #[test]
-fn no_decoder_panics_takes_too_much_memory_or_reads_back_something_else() {
+fn decoders_round_trip_without_panics_or_excess_memory() {
     let reports = fuzz(&targets::all(), EXTENT);
     for Report { name, runs, accepted, outcomes, failure, .. } in reports {
         assert_eq!(failure, None, "{name}");
         assert_eq!(runs, EXTENT.runs, "{name}");
-        // Else nothing got as far as what it is to try.
+        // Guard against a run that never gets past the first validity checks.
         assert!(
             accepted * 100 >= runs && accepted < runs && outcomes.len() >= 3,
             "{name}: {accepted} of {runs}, {}",
@@ -111,7 +110,7 @@ fn no_decoder_panics_takes_too_much_memory_or_reads_back_something_else() {
 }
 
 #[test]
-fn one_seed_is_one_run_whatever_the_number_of_threads() {
+fn results_depend_on_the_seed_but_not_the_thread_count() {
     let target = targets::named("requests").expect("a target");
     let run = |seed, jobs| {
         let report = fuzz(&[target], Extent { seed, jobs, ..EXTENT }).remove(0);
@@ -122,11 +121,11 @@ fn one_seed_is_one_run_whatever_the_number_of_threads() {
 }
 
 #[test]
-fn every_seed_of_the_frames_and_of_the_disk_is_read_as_something() {
+fn seed_inputs_decode() {
     for target in targets::all() {
         let seeds = (target.seeds)();
         let accepted = seeds.iter().filter(|seed| matches!(judge(&target, seed).0, Ok(Outcome::Accepted(_)))).count();
-        // Among the texts there are some that are none.
+        // The text corpora include invalid seeds.
         let least = if matches!(target.name, "documents" | "patches" | "paths" | "load") { seeds.len() / 2 } else { seeds.len() };
         assert!(accepted >= least, "{}: {accepted} of {}", target.name, seeds.len());
     }

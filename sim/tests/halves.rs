@@ -1,4 +1,4 @@
-//! Real peers that are cut in two, with every `cargo test`; `cargo sim chaos` plays more of it.
+//! A network partition between real peers. `cargo sim chaos` runs more variants.
 
 use super::ALONE;
 use sim::chaos::cluster::{Cluster, Shape};
@@ -7,7 +7,7 @@ use sim::chaos::halves;
 use sim::chaos::program::Program;
 
 #[tokio::test]
-async fn two_parts_that_do_not_hear_each_other_lose_nothing_and_bring_nothing_back() {
+async fn a_network_partition_neither_loses_nor_resurrects_data() {
     let _alone = ALONE.lock().await;
     let program = Program::build().expect("cargo builds henge");
     let report = halves::run(&program, Cut::Halves, 96).await.expect("the scenario can be played");
@@ -16,7 +16,7 @@ async fn two_parts_that_do_not_hear_each_other_lose_nothing_and_bring_nothing_ba
 }
 
 #[tokio::test]
-async fn peers_are_killed_started_again_and_paused_and_end_with_their_cluster() {
+async fn the_harness_kills_restarts_pauses_and_cleans_up_peers() {
     let _alone = ALONE.lock().await;
     let program = Program::build().expect("cargo builds henge");
     let mut cluster = Cluster::form(&program, Shape { peers: 3, partitions: 8, ..Shape::default() }).await.expect("a cluster");

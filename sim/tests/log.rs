@@ -1,4 +1,4 @@
-//! The log on a simulated disk: what it does when nothing crashes, and what it says when something is wrong.
+//! The WAL on a simulated disk: normal operation and error reporting.
 
 use henge::limits::RECORD_BYTES_MAX;
 use henge::message::Position;
@@ -13,7 +13,7 @@ fn options(wall_ms: u64) -> OpenOptions {
     OpenOptions { segment_bytes_min: 8 << 10, segment_bytes_max: 32 << 10, ..OpenOptions::new(wall_ms, wall_ms + 1) }
 }
 
-/// Opens the store; also says what it found: keys and positions.
+/// Opens the store and also returns the recovered keys and LSNs.
 fn open_at(disk: &SimDisk, wall_ms: u64) -> (Opened, Vec<(Vec<u8>, Position)>) {
     let mut found = Vec::new();
     let opened = open(disk, &options(wall_ms), &mut |_, position, record| match record {
@@ -31,7 +31,7 @@ fn entry<'a>(key: &'a [u8], entry: &'a [u8]) -> Record<'a> {
     Record::Entry { partition: 1, epoch: 1, key, entry, gone: &[], retry: None }
 }
 
-/// Does all that there is to do; gives back how many batches were written and how many of them synced.
+/// Runs all pending disk jobs. Returns the number of batches written and the number synced.
 fn run(disk: &SimDisk, log: &mut Log, sync: bool) -> (usize, usize) {
     let mut files = OpenFiles::default();
     let (mut batches, mut synced) = (0, 0);
@@ -51,7 +51,7 @@ fn run(disk: &SimDisk, log: &mut Log, sync: bool) -> (usize, usize) {
 }
 
 #[test]
-fn a_store_comes_back_with_all_its_records_over_many_segments_and_starts() {
+fn all_records_are_recovered_across_segments_and_restarts() {
     let disk = SimDisk::new();
     let mut expected = Vec::new();
     for life in 0..5u32 {
@@ -77,12 +77,12 @@ fn a_store_comes_back_with_all_its_records_over_many_segments_and_starts() {
 }
 
 #[test]
-fn a_clean_stop_counts_only_for_the_start_that_it_names() {
+fn a_clean_stop_applies_only_to_its_own_generation() {
     let disk = SimDisk::new();
     let (mut opened, _) = open_at(&disk, 0);
     opened.log.stop();
     run(&disk, &mut opened.log, true);
-    // The next start is never heard of again: it may have issued dots.
+    // The next generation writes nothing and does not stop cleanly, but it may have issued dots.
     let (opened, _) = open_at(&disk, 0);
     assert!(opened.stopped_cleanly);
     let (opened, _) = open_at(&disk, 0);
@@ -90,7 +90,7 @@ fn a_clean_stop_counts_only_for_the_start_that_it_names() {
 }
 
 #[test]
-fn start_numbers_follow_the_wall_clock_forwards_only() {
+fn generations_follow_the_wall_clock_but_never_decrease() {
     let disk = SimDisk::new();
     assert_eq!(open_at(&disk, 50_000).0.identity.start, Start(50));
     let (first, second) = (open_at(&disk, 50_000).0.identity, open_at(&disk, 9_000).0.identity);
@@ -99,7 +99,7 @@ fn start_numbers_follow_the_wall_clock_forwards_only() {
 }
 
 #[test]
-fn one_batch_is_on_its_way_and_the_next_is_what_came_meanwhile() {
+fn appends_during_a_write_form_the_next_batch() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
     let mut files = OpenFiles::default();
@@ -128,7 +128,7 @@ fn one_batch_is_on_its_way_and_the_next_is_what_came_meanwhile() {
 }
 
 #[test]
-fn without_a_sync_records_are_written_and_not_durable_until_one_comes() {
+fn written_records_are_not_durable_until_synced() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
     let appended = log.append(&entry(b"a", b"1")).expect("it is small");
@@ -156,7 +156,7 @@ fn an_idle_log_syncs_one_mark_and_then_nothing() {
     let DiskDone::Written(done) = execute(&disk, &mut OpenFiles::default(), DiskJob::Write(write)) else { unreachable!() };
     log.on_write_done(done).expect("the disk works");
     assert_eq!(log.take_idle_mark(), None);
-    // Now damage of that batch is told from a torn write.
+    // The mark distinguishes corruption of that batch from a torn write.
     disk.damage(&segment_path(1), |bytes| bytes[appended.location.byte() as usize + 20] ^= 1);
     let OpenError::Recovery(RecoveryError::Rot(rot)) = refusal(&disk) else { panic!("it is rot") };
     assert_eq!((rot.file, rot.offset, rot.position), (segment_path(1), appended.location.byte(), appended.position));
@@ -168,7 +168,7 @@ fn a_failed_sync_ends_the_log() {
     let mut log = open_at(&disk, 0).0.log;
     log.append(&entry(b"a", b"1")).expect("it is small");
     let write = log.take_write(true).expect("there is something to write");
-    // The segment is opened, written and synced.
+    // The calls are open, write, sync; fail the sync.
     disk.set_faults(Faults { fail: Some(2), ..Faults::default() });
     let DiskDone::Written(done) = execute(&disk, &mut OpenFiles::default(), DiskJob::Write(write)) else { unreachable!() };
     assert!(log.on_write_done(done).is_err());
@@ -178,7 +178,7 @@ fn a_failed_sync_ends_the_log() {
 }
 
 #[test]
-fn a_full_disk_is_waited_for_and_nothing_is_lost() {
+fn writes_resume_without_loss_after_a_full_disk() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
     disk.set_faults(Faults { capacity: Some(20 << 10), ..Faults::default() });
@@ -215,7 +215,7 @@ fn a_record_larger_than_a_segment_gets_one_that_holds_it() {
     assert_eq!(open_at(&disk, 0).1.len(), 3);
 }
 
-/// A life that appends two records in one batch of some sectors; the disk before and after its sync.
+/// Writes two records in one multi-sector batch. Returns the disk before and after the batch is durable.
 fn two_records_in_one_batch() -> (SimDisk, SimDisk) {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
@@ -227,13 +227,13 @@ fn two_records_in_one_batch() -> (SimDisk, SimDisk) {
 }
 
 #[test]
-fn what_a_torn_batch_has_left_behind_its_lost_sector_never_joins_a_later_batch() {
+fn the_tail_of_a_torn_batch_never_joins_a_later_batch() {
     let (unsynced, _) = two_records_in_one_batch();
-    // The sector with the mark and most of the first record is lost; the second record is whole.
+    // Lose the sector with the mark and most of the first record. The second record stays intact.
     let disk = unsynced.after_power_cut(|piece| if piece == 0 { Fate::Lost } else { Fate::Kept });
     let (mut opened, found) = open_at(&disk, 0);
     assert!(found.is_empty() && opened.recovered.cut_bytes > 700);
-    // The same first record again: it ends where the lost batch's second one begins, and that would have the next position.
+    // Append the first record again. It ends where the stale second record begins, which has the next LSN.
     opened.log.append(&entry(b"first", &[1; 500])).expect("it is small");
     run(&disk, &mut opened.log, true);
     let keys: Vec<_> = open_at(&disk, 0).1.into_iter().map(|(key, _)| key).collect();
@@ -241,7 +241,7 @@ fn what_a_torn_batch_has_left_behind_its_lost_sector_never_joins_a_later_batch()
 }
 
 #[test]
-fn a_lost_sector_that_comes_back_after_the_log_has_gone_on_brings_nothing_back() {
+fn a_reappearing_sector_does_not_resurrect_truncated_records() {
     let (unsynced, whole) = two_records_in_one_batch();
     let disk = unsynced.after_power_cut(|piece| if piece == 2 { Fate::Lost } else { Fate::Kept });
     let (mut opened, found) = open_at(&disk, 0);
@@ -276,7 +276,7 @@ fn a_damaged_record_is_not_read() {
 }
 
 #[test]
-fn files_that_are_no_segments_are_left_alone_and_those_under_way_are_wiped() {
+fn unknown_files_are_kept_and_temporary_files_removed() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
     log.append(&entry(b"a", b"1")).expect("it is small");
@@ -291,7 +291,7 @@ fn files_that_are_no_segments_are_left_alone_and_those_under_way_are_wiped() {
 }
 
 #[test]
-fn one_slot_of_the_identity_may_be_hurt_but_not_both() {
+fn one_corrupt_identity_slot_is_tolerated_but_not_two() {
     let disk = SimDisk::new();
     let identity = open_at(&disk, 0).0.identity;
     for slot in ["NODE.0", "NODE.1"] {

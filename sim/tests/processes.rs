@@ -1,10 +1,10 @@
-//! Real processes in trouble, with every `cargo test`; `cargo sim chaos` has more of it.
+//! Fault tests against real processes. `cargo sim chaos` runs longer versions.
 
 mod chaos;
 mod halves;
 
 use tokio::sync::Mutex;
 
-/// One cluster at a time: they would only wait for each other.
+/// Runs one cluster at a time; in parallel they would only slow each other down.
 static ALONE: Mutex<()> = Mutex::const_new(());
 mod soak;

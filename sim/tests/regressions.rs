@@ -1,10 +1,10 @@
-//! Seeds that once found something find nothing any more.
+//! Replays the regression seeds.
 
 use sim::conversation::Telling;
 use sim::regressions;
 
 #[test]
-fn seeds_that_once_failed_keep_every_promise() {
+fn regression_seeds_pass() {
     for regression in regressions::all() {
         let report = regression.case.run(Telling::Nothing);
         let objection = report.violations.first().map(|violation| regression.objection(&violation.to_string()));

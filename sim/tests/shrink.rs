@@ -1,4 +1,4 @@
-//! Shrinking, tried with bugs that are planted: what is left still shows them, is much less, and without it all is well.
+//! Tests fault schedule shrinking with injected bugs: the result must be much smaller and still fail.
 
 use sim::conversation::Telling;
 use sim::plan::Plant;
@@ -7,10 +7,10 @@ use sim::schedule::{Kind, Selection};
 use sim::shrink::{Limit, shrink};
 use std::time::Duration;
 
-/// However slow the machine is, it is the runs that are bounded.
+/// Bounded by run count, so that results do not depend on machine speed.
 const LIMIT: Limit = Limit { runs: 300, time: Duration::from_secs(3_600) };
 
-/// Seeds that find the bug, and in which there is much to leave out.
+/// Failing seeds with enough faults to be worth shrinking.
 fn failing(plant: Plant) -> impl Iterator<Item = Case> {
     let is_rich = |case: &Case| {
         let report = case.run(Telling::Nothing);
@@ -20,7 +20,7 @@ fn failing(plant: Plant) -> impl Iterator<Item = Case> {
     (0..100).map(move |seed| Case::of(seed, plant)).filter(is_rich)
 }
 
-/// What is left of a failing seed shows the same with few faults, and without them all is well.
+/// Asserts that shrunk cases violate the same oracle with fewer faults, and pass with none.
 fn shrinks(plant: Plant) {
     let mut left = Vec::new();
     for case in failing(plant).take(3) {
@@ -30,38 +30,38 @@ fn shrinks(plant: Plant) {
         assert!(shrunk.faults().all(|fault| !fault.words.is_empty()) && shrunk.runs <= LIMIT.runs);
         left.push((shrunk.faults().count(), shrunk.faults_before));
 
-        // The line that is printed says all of it.
+        // The shrunk case alone reproduces the run.
         let again = shrunk.case.run(Telling::Nothing);
         assert_eq!((again.hash, &again.violations), (shrunk.report.hash, &shrunk.report.violations));
-        // Nothing goes wrong by itself.
+        // The run passes without faults.
         let calm = Case { selection: Selection::no_faults(), ..case }.run(Telling::Nothing);
         assert!(calm.violations.is_empty() && calm.stats.acked > 0, "{plant:?}: {:?}", calm.violations);
         assert!(calm.schedule.iter().all(|occurrence| occurrence.name.0 == Kind::Client), "{:?}", calm.schedule);
     }
     println!("{plant:?}: {left:?}");
-    // Some stories need many small things to come together; most do not.
+    // A few cases need many faults, so check the total and the best case.
     let (all_left, all_before) = left.iter().fold((0, 0), |sum, (left, before)| (sum.0 + left, sum.1 + before));
     assert!(all_left * 2 <= all_before && left.iter().any(|(left, _)| *left <= 16), "{plant:?}: {left:?}");
 }
 
 #[test]
-fn what_is_left_of_a_seed_with_a_lying_disk_shows_the_same() {
+fn shrinking_preserves_a_no_op_sync_failure() {
     shrinks(Plant::LyingSync);
 }
 
 #[test]
-fn what_is_left_of_a_seed_with_an_early_release_shows_the_same() {
+fn shrinking_preserves_an_early_release_failure() {
     shrinks(Plant::EarlyRelease);
 }
 
 #[test]
-fn a_seed_that_keeps_every_promise_is_not_made_small() {
+fn a_passing_seed_is_not_shrunk() {
     assert!(shrink(&Case::of(0, Plant::None), LIMIT).is_none());
 }
 
 #[test]
-fn a_fault_that_is_left_out_leaves_the_others_what_they_are() {
-    // Links are cut at times and for lengths of their own, whoever crashes meanwhile.
+fn omitting_a_fault_leaves_the_others_unchanged() {
+    // The timing of cuts and pauses does not depend on other faults.
     let cuts = |selection: Selection| {
         let report = Case { selection, ..Case::of(3, Plant::None) }.run(Telling::Nothing);
         let cuts = report.schedule.into_iter().filter(|occurrence| matches!(occurrence.name.0, Kind::Pause | Kind::Cut));

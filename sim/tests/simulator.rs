@@ -1,4 +1,4 @@
-//! What needs no process but this one: the simulator, its oracles, the disk in memory, the decoders.
+//! In-process tests: the simulator, its oracles, the simulated disk and the decoders.
 
 mod bad_histories;
 mod crash_exhaustion;

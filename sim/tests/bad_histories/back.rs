@@ -1,4 +1,4 @@
-//! Oracle b: something is there that was replaced or removed, or that a write without a context had to cover.
+//! Oracle b: a value is live although it was overwritten or deleted, or a write without a context should have superseded it.
 
 use super::Trial;
 use super::story::{delete, json, put, read, remove, set};

@@ -1,4 +1,4 @@
-//! Oracle a″, and what else a receipt may not say.
+//! Oracle a″ (dot uniqueness) and the other checks on write receipts.
 
 use super::Trial;
 use super::story::{Story, delete, json, put, remove, set};
@@ -17,13 +17,13 @@ fn members(ids: &[u128]) -> BTreeSet<MemberId> {
 }
 
 impl Story {
-    /// The receipt of a write tells these dots, in partition 0.
+    /// Checks a receipt that reports these dots in partition 0.
     fn is_given(&mut self, id: WriteId, dots: &[u64]) {
         let dots: Vec<_> = dots.iter().map(|counter| dot(*counter)).collect();
         self.noted.extend(self.dots.note_receipt(self.history.write(id), 0, &dots));
     }
 
-    /// The receipt of a write with W=2 says who has acknowledged it, and who stood in for whom.
+    /// Checks a W=2 receipt with these acks and these (fallback node, hint targets) pairs.
     fn is_taken_by(&mut self, id: WriteId, acked: &[u128], stood_in: &[(u128, &[u128])]) {
         let stand_in =
             |(member, owed): &(u128, &[u128])| StoodIn { member: MemberId(*member), owed: members(owed).into_iter().collect() };
@@ -32,7 +32,7 @@ impl Story {
         self.noted.extend(receipts::judge_acks(self.history.write(id), 2, &takers));
     }
 
-    /// The receipt of a write is judged by what it covers.
+    /// Checks that a write superseded only values within its scope.
     fn covers_no_more_than_it_may(&mut self, id: WriteId) {
         self.noted.extend(receipts::judge_scope(&self.history, self.history.write(id)));
     }

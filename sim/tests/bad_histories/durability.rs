@@ -1,4 +1,4 @@
-//! Oracle a′: a peer that comes back has not what it had promised.
+//! Oracle a′: a peer recovers without data that it had acknowledged or returned.
 
 use super::Trial;
 use super::story::Story;
@@ -12,12 +12,12 @@ const KEY: Bytes = Bytes::from_static(b"key:0");
 const FOR: MemberId = MemberId(9);
 
 impl Story {
-    /// The peer acknowledges that it keeps an entry of key 0 for another one.
+    /// The peer acknowledges a hint for key 0.
     fn keeps(&mut self, taken: Entry) {
         self.shadow.on_kept(&KEY, &taken, &[FOR]);
     }
 
-    /// The peer dies while it keeps this of key 0, and recovers with the other.
+    /// The peer crashes with the hint `held` for key 0 and recovers with `found`.
     fn dies_keeping(&mut self, held: Entry, found: Option<Entry>) {
         self.shadow.kept_before_crash(|_| Some((held.clone(), vec![FOR])));
         let owed = found.as_ref().map(|_| FOR).into_iter().collect::<Vec<_>>();
@@ -29,12 +29,12 @@ impl Story {
         self.shadow.on_applied(&KEY, &taken);
     }
 
-    /// The peer dies while it holds this of key 0.
+    /// The peer crashes with this entry for key 0.
     fn dies_with(&mut self, held: Entry) {
         self.shadow.before_crash(|_| Some(held.clone()));
     }
 
-    /// The peer recovers, with this of key 0; none if it listens to nobody yet.
+    /// The peer recovers with this entry for key 0; `None` if it is not serving yet.
     fn recovers(&mut self, found: Option<Entry>) {
         self.noted.extend(self.shadow.after_recovery(|_| found.clone()));
     }

@@ -1,4 +1,4 @@
-//! Oracle x, and what a and b have to say of what expires.
+//! Oracle x (expiry), and oracles a and b applied to expiring values.
 
 use super::Trial;
 use super::story::{Story, ids, put, read};
@@ -8,12 +8,12 @@ use sim::history::KeyId;
 use sim::oracle::expiry;
 
 impl Story {
-    /// A peer whose clock says this shows values of key 0.
+    /// A peer returns these values of key 0 at wall-clock time `wall_ms`.
     fn shows(&mut self, values: &[u64], wall_ms: u64) {
         self.noted.extend(expiry::shown(&self.history, ("A", wall_ms), KeyId(0), &ids(values)));
     }
 
-    /// An owner holds in the end what expired at this moment, and all that expired up to `due_ms` is to be dropped.
+    /// An owner still holds a value that expires at `expiry_ms`, when everything expired by `due_ms` must have been dropped.
     fn keeps_until(&mut self, expiry_ms: u64, due_ms: u64) {
         let kept = Entry::new(vec![Version { expiry_ms, ..version(1, "", "v1") }], entry(&[], &[]).context().clone());
         self.noted.extend(expiry::kept("A", KeyId(0), &kept, due_ms));

@@ -1,4 +1,4 @@
-//! Oracle c: when all is healed, whoever is asked says the same, and what is listed is there.
+//! Oracle c: after healing, all peers agree and scans return exactly the live keys.
 
 use super::Trial;
 use super::story::{Story, ids, put};
@@ -8,7 +8,7 @@ use sim::history::KeyId;
 use sim::oracle::owners::{self, Held};
 
 impl Story {
-    /// R=all reads these values of key 0, and the owners hold this at this moment: each dot names the value with its number.
+    /// An R=all read of key 0 returns `live` while the owners hold `entries`. Dot n carries value n.
     fn owners_hold(&mut self, live: &[u64], entries: [Option<Entry>; 2], wall_ms: u64) {
         let hold = |(name, entry): (&str, Option<Entry>)| {
             let named: Vec<u64> = entry.iter().flat_map(Entry::dots).map(|dot| dot.counter).collect();
@@ -19,7 +19,7 @@ impl Story {
     }
 }
 
-/// Dot 1, and another timestamp.
+/// Dot 1 with a later timestamp.
 fn later() -> Entry {
     let (versions, context) = entry(&[1], &[]).into_parts();
     let later = versions.into_iter().map(|version| Version { time: henge::vclock::Timestamp(9), ..version });
@@ -126,7 +126,7 @@ pub const TRIALS: &[Trial] = &[
     },
 ];
 
-/// Dot 1, which expires at this moment.
+/// Dot 1 with an expiry.
 fn entry_until(expiry_ms: u64) -> Entry {
     let (versions, context) = entry(&[1], &[]).into_parts();
     Entry::new(versions.into_iter().map(|version| Version { expiry_ms, ..version }).collect::<Vec<_>>(), context)

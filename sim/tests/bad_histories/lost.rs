@@ -1,4 +1,4 @@
-//! Oracles a and b: something that was acknowledged is not there, and nobody may have replaced it.
+//! Oracles a and b: an acknowledged value is missing although no write could have superseded it.
 
 use super::Trial;
 use super::story::{delete, json, put, remove, set};

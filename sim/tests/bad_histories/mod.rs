@@ -1,8 +1,8 @@
-//! The judge is judged, too: each trial is a small history that the oracles must accept, and the same history with one fact changed, which
-//! they must refuse, in the words of the right oracle and for no other reason.
+//! Tests of the oracles. Each trial is a small valid history and a copy with one fact changed. The oracles must accept the first
+//! and reject the second with exactly the expected violations.
 //!
-//! A trial reads like a story; `either(right, wrong)` is the one fact. What is tried here: the oracles over a history (`siblings`, `reads`),
-//! those over versions and dots (`dots`, `expiry`), the shadow of a peer (`durability`), and the verdict on what real processes said.
+//! `either(right, wrong)` marks the changed fact. The trials cover the history oracles (`siblings`, `reads`), the version oracles
+//! (`dots`, `expiry`), the per-peer durability model (`durability`) and the chaos harness's `verdict`.
 
 mod back;
 mod dots;
@@ -21,13 +21,13 @@ use sim::oracle::Violation;
 use std::collections::BTreeSet;
 use story::Story;
 
-/// One way to be wrong.
+/// One anomaly that the oracles must detect.
 pub struct Trial {
-    /// What is wrong.
+    /// Description of the anomaly.
     pub way: &'static str,
-    /// Who must say so, and a part of what it must say. Whatever else is said fails the trial.
+    /// Expected violations, as (oracle, message substring). Any other violation fails the trial.
     pub said: &'static [(&'static str, &'static str)],
-    /// The story.
+    /// Builds the history.
     pub story: fn(&mut Story),
 }
 
@@ -55,7 +55,7 @@ fn verdict(trial: &Trial, is_wrong: bool) -> Vec<Violation> {
     story.judge()
 }
 
-/// What is wrong with the verdict on what is wrong.
+/// Describes any missing or unexpected violations for the trial's invalid history.
 fn misjudged(trial: &Trial) -> Option<String> {
     let violations = verdict(trial, true);
     let says = |violation: &Violation, (oracle, what): &(&str, &str)| violation.oracle == *oracle && violation.what.contains(what);
@@ -66,7 +66,7 @@ fn misjudged(trial: &Trial) -> Option<String> {
 }
 
 #[test]
-fn what_is_right_in_every_trial_is_accepted() {
+fn valid_histories_are_accepted() {
     for trial in trials() {
         let violations = verdict(trial, false);
         assert!(violations.is_empty(), "the good twin of: {}: {violations:#?}", trial.way);
@@ -74,20 +74,20 @@ fn what_is_right_in_every_trial_is_accepted() {
 }
 
 #[test]
-fn what_is_wrong_in_every_trial_is_refused_by_the_right_oracle_and_for_no_other_reason() {
+fn invalid_histories_produce_exactly_the_expected_violations() {
     let failed: Vec<String> = trials().filter_map(misjudged).collect();
     assert!(failed.is_empty(), "{failed:#?}");
 }
 
 #[test]
-fn there_are_many_ways_to_be_wrong_and_each_is_told_once() {
+fn there_are_at_least_thirty_distinct_trials() {
     let ways: BTreeSet<_> = trials().map(|trial| trial.way).collect();
     assert_eq!(ways.len(), trials().count());
     assert!(ways.len() >= 30 && trials().all(|trial| !trial.said.is_empty()), "{}", ways.len());
 }
 
 #[test]
-fn every_oracle_that_judges_a_history_has_refused_one() {
+fn every_history_oracle_has_a_trial() {
     let heard: BTreeSet<_> = trials().flat_map(|trial| trial.said).map(|(oracle, _)| *oracle).collect();
     let judges = [
         "a",

@@ -1,4 +1,4 @@
-//! Oracle b: something is there, or is shown, that nobody wrote there.
+//! Oracle b: a value is stored or returned where it was never written.
 
 use super::Trial;
 use super::story::{json, put, read, set};

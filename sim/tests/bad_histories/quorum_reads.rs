@@ -1,4 +1,4 @@
-//! Oracle e: a read of a quorum has not seen what was acknowledged before it began.
+//! Oracle e: a quorum read misses a write acknowledged before the read began.
 
 use super::Trial;
 use super::story::{delete, json, put, read, set};

@@ -1,4 +1,4 @@
-//! Oracle d: what a session has seen is not taken back, however few replicas answer.
+//! Oracle d: reads in a session are monotonic for any R.
 
 use super::Trial;
 use super::story::{json, put, read, set};

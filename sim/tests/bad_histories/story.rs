@@ -1,4 +1,4 @@
-//! How a history is told: one thing after the other, ten milliseconds apart, and each takes five.
+//! A builder for test histories. Operations start 10 ms apart and take 5 ms.
 
 use bytes::Bytes;
 use sim::chaos::verdict::{self, Aftermath};
@@ -9,12 +9,12 @@ use sim::oracle::siblings::{self, Healed};
 use sim::oracle::{Violation, reads};
 use std::cell::Cell;
 
-/// N.
+/// The replication factor N.
 pub const REPLICAS: usize = 3;
 const STEP: u64 = 10_000;
 const LASTS: u64 = 5_000;
 
-/// A history, as far as it is told.
+/// A history under construction.
 pub struct Story {
     is_wrong: bool,
     choices: Cell<usize>,
@@ -23,7 +23,7 @@ pub struct Story {
     pub dots: Dots,
     pub shadow: Shadow,
     pub aftermath: Aftermath,
-    /// What was found at once, and not at the end.
+    /// Violations reported by checks that run immediately.
     pub noted: Vec<Violation>,
     disks_lost: bool,
     clocks_jumped: bool,
@@ -31,10 +31,10 @@ pub struct Story {
     has_listings: bool,
 }
 
-/// A write, as it is told: acknowledged by two replicas if nothing else is said, without a context, of key 0.
+/// Write builder. Defaults: key 0, no context, acknowledged by two replicas.
 pub struct Deed(Write, Pace);
 
-/// A read, as it is told: of the whole of key 0, from two replicas, without a session.
+/// Read builder. Defaults: all of key 0, two replicas, no session.
 pub struct Look(Read, Pace);
 
 #[derive(Clone, Copy, PartialEq)]
@@ -67,7 +67,7 @@ impl Story {
         if self.is_wrong { wrong } else { right }
     }
 
-    /// How often something was chosen.
+    /// Number of calls to `either`.
     pub fn choices(&self) -> usize {
         self.choices.get()
     }
@@ -89,28 +89,28 @@ impl Story {
         self.history.note_read(read);
     }
 
-    /// What begins meanwhile begins a millisecond later.
+    /// Start time of the next operation. A concurrent one starts 1 ms after the previous one.
     fn begin(&mut self, pace: Pace) -> u64 {
         self.time += if pace == Pace::After { STEP } else { 1_000 };
         self.time
     }
 
-    /// After healing, whoever is asked says that these values of key 0 are live.
+    /// After healing, every peer returns these values for key 0.
     pub fn ends_with(&mut self, live: &[u64]) {
         self.key_ends_with(0, live);
     }
 
-    /// After healing, whoever is asked says that these values of a key are live.
+    /// After healing, every peer returns these values for `key`.
     pub fn key_ends_with(&mut self, key: u16, live: &[u64]) {
         ["A", "B"].into_iter().for_each(|who| self.says(who, key, live));
     }
 
-    /// After healing, somebody says that these values of a key are live.
+    /// After healing, `who` returns these values for `key`.
     pub fn says(&mut self, who: &str, key: u16, live: &[u64]) {
         self.aftermath.note(who.to_string(), KeyId(key), ids(live));
     }
 
-    /// After healing, somebody lists these keys. Where nobody does, everybody lists what is there.
+    /// After healing, `who` lists these keys. Without this call, a correct listing is assumed.
     pub fn lists(&mut self, who: &str, names: &[&'static str]) {
         self.has_listings = true;
         self.aftermath.listings.push((who.to_string(), names.iter().map(|name| Bytes::from_static(name.as_bytes())).collect()));
@@ -126,12 +126,12 @@ impl Story {
         self.clocks_jumped = jumps;
     }
 
-    /// What clocks say in the end (milliseconds).
+    /// Sets the final wall-clock time.
     pub fn it_is(&mut self, wall_ms: u64) {
         self.wall_ms = wall_ms;
     }
 
-    /// Everything that all oracles say, once.
+    /// Runs all oracles and returns the distinct violations.
     pub fn judge(mut self) -> Vec<Violation> {
         if !self.has_listings {
             let there = self.aftermath.states.iter().filter(|(_, said)| said.iter().any(|(_, live)| !live.is_empty()));
@@ -140,7 +140,7 @@ impl Story {
         }
         let (history, mut said) = (&self.history, self.noted);
         let (disks_lost, clocks_agree, wall_ms) = (self.disks_lost, !self.clocks_jumped, self.wall_ms);
-        // As the simulator does it.
+        // The simulator's checks.
         let least = if disks_lost { REPLICAS / 2 + 1 } else { 1 };
         said.extend(reads::judge(history, REPLICAS, least));
         for (key, states) in &self.aftermath.states {
@@ -148,7 +148,7 @@ impl Story {
                 |live: &Values| Healed { key: *key, live: live.clone(), replicas: REPLICAS, disks_lost, clocks_agree, wall_ms };
             said.extend(states.iter().flat_map(|(_, live)| siblings::judge(history, &healed(live))));
         }
-        // As the harness for real processes does it, where nothing is excused.
+        // The chaos harness's checks, which here make no allowance for faults or expiry.
         if !disks_lost && clocks_agree && wall_ms == 0 {
             said.extend(verdict::judge(history, &self.aftermath, REPLICAS));
         }
@@ -182,12 +182,12 @@ pub fn remove(path: &str) -> Deed {
     deed(target(path, true), &[])
 }
 
-/// The key is removed.
+/// The key is deleted.
 pub fn delete() -> Deed {
     deed(Scope::Whole, &[])
 }
 
-/// An answer shows these values.
+/// A read that returns these values.
 pub fn read(shown: &[u64]) -> Look {
     let read = Read {
         client: 2,
@@ -203,7 +203,7 @@ pub fn read(shown: &[u64]) -> Look {
     Look(read, Pace::After)
 }
 
-/// Names of values.
+/// Converts numbers to value IDs.
 pub fn ids(values: &[u64]) -> Values {
     values.iter().map(|value| ValueId(*value)).collect()
 }
@@ -230,110 +230,110 @@ fn deed(scope: Scope, leaves: &[(&str, u64)]) -> Deed {
 }
 
 impl Deed {
-    /// With a context that had shown these.
+    /// Uses a context that includes these values.
     pub fn seen(mut self, values: &[u64]) -> Deed {
         self.0.context = Some(ids(values));
         self
     }
 
-    /// Its receipt says that it covered these.
+    /// The receipt reports these values as superseded.
     pub fn covering(mut self, values: &[u64]) -> Deed {
         self.0.covered = ids(values);
         self
     }
 
-    /// Acknowledged by so many replicas.
+    /// Acknowledged by `w` replicas.
     pub fn by(mut self, w: usize) -> Deed {
         self.0.outcome = Outcome::Acked { at: 0, w };
         self
     }
 
-    /// No answer came.
+    /// The outcome is unknown.
     pub fn unanswered(mut self) -> Deed {
         self.0.outcome = Outcome::Unknown;
         self
     }
 
-    /// No answer came, and whatever is under way may arrive at any time.
+    /// The outcome is unknown, and the write may take effect at any later time.
     pub fn pending_for_ever(mut self) -> Deed {
         self.0.until = u64::MAX;
         self.unanswered()
     }
 
-    /// Its client was told that nothing was done.
+    /// The write was rejected.
     pub fn refused(mut self) -> Deed {
         self.0.outcome = Outcome::Refused;
         self
     }
 
-    /// Of another key.
+    /// Sets the key.
     pub fn of_key(mut self, key: u16) -> Deed {
         self.0.key = KeyId(key);
         self
     }
 
-    /// It expires at this moment (milliseconds).
+    /// Expires at exactly `at_ms`.
     pub fn until_ms(mut self, at_ms: u64) -> Deed {
         self.0.expiry = Expiry { ttl_ms: 10, at_ms, is_known: true };
         self
     }
 
-    /// It is to expire not before this moment (milliseconds); no version has said when.
+    /// Expires no earlier than `at_ms`; the exact time has not been observed.
     pub fn not_before_ms(mut self, at_ms: u64) -> Deed {
         self.0.expiry = Expiry { ttl_ms: 10, at_ms, is_known: false };
         self
     }
 
-    /// It begins while what was told last is under way.
+    /// Overlaps the previous operation.
     pub fn meanwhile(mut self) -> Deed {
         self.1 = Pace::Meanwhile;
         self
     }
 
-    /// It begins when what was told last is over; that is so if nothing else is said.
+    /// Starts after the previous operation ends (the default).
     pub fn afterwards(self) -> Deed {
         self
     }
 }
 
 impl Look {
-    /// So many replicas answered.
+    /// Answered by `r` replicas.
     pub fn from(mut self, r: usize) -> Look {
         self.0.r = r;
         self
     }
 
-    /// The session had seen these.
+    /// The session has already seen these values.
     pub fn in_session(mut self, values: &[u64]) -> Look {
         self.0.session = ids(values);
         self
     }
 
-    /// Of a path alone.
+    /// Reads only this path.
     pub fn at(mut self, path: &str) -> Look {
         self.0.path = path.into();
         self
     }
 
-    /// Of another key.
+    /// Sets the key.
     pub fn of_key(mut self, key: u16) -> Look {
         self.0.key = KeyId(key);
         self
     }
 
-    /// No clock was further than this when the answer came (milliseconds).
+    /// Sets the upper bound on all wall clocks at the time of the response.
     pub fn when_it_is(mut self, wall_ms: u64) -> Look {
         self.0.wall_ms = wall_ms;
         self
     }
 
-    /// It begins while what was told last is under way.
+    /// Overlaps the previous operation.
     pub fn meanwhile(mut self) -> Look {
         self.1 = Pace::Meanwhile;
         self
     }
 
-    /// It begins when what was told last is over; that is so if nothing else is said.
+    /// Starts after the previous operation ends (the default).
     pub fn afterwards(self) -> Look {
         self
     }

@@ -1,4 +1,4 @@
-//! Oracle m: a peer believes older things of a member than it did, or others than that member says of itself.
+//! Oracle m: a peer's view of a member regresses, or differs from that member's own record.
 
 use super::Trial;
 use henge::message::{MemberRecord, Rank};
