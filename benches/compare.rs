@@ -1,4 +1,4 @@
-//! What comparing two owners of a partition of a million keys costs, in bytes and frames of both directions, headers included.
+//! Network cost of an anti-entropy exchange over a million-key partition: bytes and frames in both directions, including headers.
 //!
 //! `cargo bench --bench compare [-- KEYS]`
 

@@ -1,10 +1,10 @@
-//! Synced 256-byte records through the log with group commit, beside plain writes and syncs of the same batches.
+//! WAL group commit throughput for 256-byte records, compared with raw writes and syncs of the same batch sizes.
 //!
-//! A core thread appends, a disk thread writes and syncs, another one prepares segments, as in a peer: each of the one before the present one, as in a store
-//! whose old segments have gone. So many waiters each append one record and wait until it is durable before they append the next. Beside it, in turns: one
-//! thread that writes as many times 256 bytes into a file and syncs it, through the same file again and again.
+//! As in a peer, one thread appends, one writes and syncs, and one prepares segments. Segments are recycled, as in a store in
+//! steady state. Each waiter appends one record and waits until it is durable before appending the next. The baseline runs in
+//! alternating rounds: one thread writes 256 bytes per waiter and syncs, cycling through one file.
 //!
-//! Run with `cargo bench --bench log`; `HENGE_BENCH_DIR` says on which disk.
+//! Run with `cargo bench --bench log`. `HENGE_BENCH_DIR` selects the scratch directory, which is deleted before and after the run.
 
 use henge::message::Position;
 use henge::server::file_disk::FileDisk;
@@ -34,7 +34,7 @@ fn main() {
         for round in 0..=ROUNDS {
             let with_log = log_round(&mut log, &mut threads, waiters);
             let without = raw.round(&disk, waiters);
-            // The first round is for the caches.
+            // Round 0 is a warm-up.
             if round > 0 {
                 rounds.push((with_log, without));
             }
@@ -58,12 +58,12 @@ fn median(figures: impl Iterator<Item = f64>) -> f64 {
     figures[figures.len() / 2]
 }
 
-/// The log's thread and the one that prepares segments; what they have done comes back in one queue.
+/// The WAL writer and segment preparation threads, with a shared completion queue.
 struct Threads {
     write: Sender<DiskJob>,
     prepare: Sender<DiskJob>,
     done: Receiver<DiskDone>,
-    /// The segments that have been prepared last, with their sizes: the one that is written to, and the one before it.
+    /// ID and size of the previous and current segments.
     last: [(u32, u64); 2],
 }
 
@@ -133,7 +133,7 @@ fn log_round(log: &mut Log, threads: &mut Threads, waiters: usize) -> f64 {
     records as f64 / begin.elapsed().as_secs_f64()
 }
 
-/// A file of zeros that is written through from its beginning again and again.
+/// The baseline: a zero-filled file, overwritten cyclically.
 struct Raw {
     file: <FileDisk as Disk>::File,
     at: u64,

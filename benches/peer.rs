@@ -1,7 +1,8 @@
-//! What a put and a get cost the core: three peers in one thread, every message through the codec, the log on a file that is never synced.
+//! CPU cost of puts and gets in the sans-I/O core: three peers on one thread, every message through the codec, and an unsynced WAL
+//! file.
 //!
-//! `cargo bench --bench peer [-- SECONDS [KEYS]] [NAME…]` prints nanoseconds of CPU for one request, over all three peers together. Client, sockets and
-//! threads are not in it.
+//! `cargo bench --bench peer [-- SECONDS [KEYS]] [NAME…]` prints nanoseconds per request, summed over all three peers. The client,
+//! sockets and threads are excluded.
 
 use bytes::{Bytes, BytesMut};
 use henge::message::{Body, Form, Get, Message, Position, Put, Quorum, Reply, Request, SyncMode};
@@ -25,7 +26,7 @@ struct Machine {
 struct Cluster {
     machines: Vec<Machine>,
     ids: Vec<MemberId>,
-    /// What each peer has sent to each.
+    /// Encoded messages in flight, indexed by sender and receiver.
     mail: [[BytesMut; 3]; 3],
     replies_sent: BytesMut,
     inputs: Vec<Input>,
@@ -89,7 +90,7 @@ impl Cluster {
         self.turn_of(at, &mut vec![input]);
     }
 
-    /// What a server does in a turn: takes what has arrived, settles it, and puts what comes out of it into the buffers of its connections.
+    /// Processes one batch as the server does: handles the inputs, flushes, and encodes the outputs into connection buffers.
     fn turn_of(&mut self, at: usize, inputs: &mut Vec<Input>) {
         let mut outbox = std::mem::take(&mut self.outbox);
         let peer = &mut self.machines[at].peer;
@@ -128,7 +129,7 @@ impl Cluster {
         self.outbox = outbox;
     }
 
-    /// Delivers what the peers have for each other until there is nothing left.
+    /// Delivers messages until none are left.
     fn run(&mut self) {
         let start = self.machines[0].peer.introduction().start;
         while self.mail.iter().flatten().any(|buffer| !buffer.is_empty()) {
@@ -199,7 +200,7 @@ impl Cluster {
     }
 }
 
-/// So many requests arrive together.
+/// Requests per batch, across all peers.
 const BATCH: u64 = 48;
 
 fn machine(folder: &Path, at: u64, now: Now) -> Machine {
@@ -241,7 +242,7 @@ fn main() {
         Bytes::from_static(br#"{"name":"Ada","born":1815,"city":"London","tags":["a","b"],"address":{"street":"x","no":12}}"#);
     let values = [("100 bytes", Body::Bytes(Bytes::from(vec![b'x'; 100]))), ("document of 6 leaves", Body::Json(document))];
     for (value, body) in values {
-        // Every key is there before anything is measured.
+        // Load every key before measuring.
         for first in (0..key_count).step_by(BATCH as usize) {
             cluster.turn(first, &mut |n| put(keys[(n % key_count) as usize].clone(), body.clone()));
         }

@@ -1,9 +1,9 @@
-//! The trie beside `BTreeMap` and `hashbrown`: bytes per key, inserts and gets a second.
+//! Compares the trie with `BTreeMap` and `hashbrown`: bytes per key, and inserts and gets per second.
 //!
-//! `cargo bench --bench trie [-- KEYS [ROUNDS]]`, 1,000,000 keys and 3 rounds unless told. The same keys in random order, the same
-//! 256 partitions, 24-byte values; the maps hold boxed keys. Every structure is measured in a child process of its own, so that
-//! none finds memory that another has used; a rate is keys per second of the process's own user and system CPU time, which other
-//! programs on the machine disturb least. Shown is the median of the rounds; ratios are taken within a round.
+//! `cargo bench --bench trie [-- KEYS [ROUNDS]]` defaults to 1,000,000 keys and 3 rounds. All structures get the same keys in
+//! random order, 256 partitions and 24-byte values; the maps hold boxed keys. Each runs in its own child process, so that none
+//! reuses another's memory. Rates are per second of user plus system CPU time, which is least affected by other load. Results are
+//! medians across rounds; ratios are computed within a round.
 
 use henge::storage::trie::{Slot, Trie};
 use std::collections::BTreeMap;
@@ -13,11 +13,11 @@ const PARTITIONS: usize = 256;
 const STRUCTURES: [&str; 3] = ["trie", "BTreeMap", "hashbrown"];
 const SHAPES: [&str; 2] = ["random", "user"];
 
-/// What is compared.
+/// An index under test.
 trait Directory: Default {
     fn insert(&mut self, key: &[u8], slot: Slot);
     fn get(&self, key: &[u8]) -> Option<Slot>;
-    /// Bytes by its own account, if it keeps one.
+    /// Self-reported memory use in bytes, or 0 if not tracked.
     fn bytes(&self) -> usize {
         0
     }
@@ -53,12 +53,12 @@ impl Directory for hashbrown::HashMap<Box<[u8]>, Slot> {
     }
 }
 
-/// What one child process found.
+/// Results from one child process.
 #[derive(Clone, Copy, Default)]
 struct Figures {
-    /// Resident bytes a key, beyond the key's own bytes.
+    /// Resident bytes per key, excluding the key itself.
     resident: f64,
-    /// The same by the structure's own account.
+    /// The same, as reported by the structure.
     own: f64,
     inserts: f64,
     gets: f64,
@@ -71,7 +71,7 @@ fn mix(number: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// The `index`-th key in an order without pattern, made on the spot: keeping ten million keys would disturb what is measured.
+/// The `index`-th key in pseudorandom order. Generated on demand, since storing ten million keys would distort the measurement.
 fn key<'buffer>(shape: &str, index: u64, count: u64, salt: u64, buffer: &'buffer mut [u8; 24]) -> &'buffer [u8] {
     let number = shuffled(index, count, salt);
     if shape == "random" {
@@ -105,7 +105,7 @@ fn shuffled(index: u64, count: u64, salt: u64) -> u64 {
     }
 }
 
-/// The partition of a key: some hash of it.
+/// Maps a key to a partition with an arbitrary hash.
 fn partition(key: &[u8]) -> usize {
     let folded = key.chunks(8).fold(7, |hash, part| {
         let mut eight = [0; 8];
@@ -135,10 +135,10 @@ fn resident_bytes() -> f64 {
     String::from_utf8_lossy(&ps.stdout).trim().parse::<f64>().expect("a number of KiB") * 1_024.0
 }
 
-/// In the child: builds one structure, asks it for every key in another order, prints the figures.
+/// Runs in the child: builds one structure, looks up every key in a different order, and prints the results.
 fn measure<D: Directory>(shape: &str, count: u64) {
     let mut buffer = [0; 24];
-    // What making the keys costs is taken off again.
+    // Measure key generation, to subtract it later.
     let start = cpu_seconds();
     let mut sink = 0;
     for index in 0..count {

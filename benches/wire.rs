@@ -1,7 +1,7 @@
-//! What a frame costs: nanoseconds for writing and reading the requests, replies and messages of the hot path.
+//! Encode and decode time for the requests, responses and peer messages on the hot path.
 //!
-//! `cargo bench --bench wire`. Each figure is the best of nine runs, frames being written in batches of 64 into one buffer and read
-//! out of it again, as a connection with a deep pipeline does.
+//! Run with `cargo bench --bench wire`. Each result is the best of nine runs. Frames pass through one buffer in batches of 64, as
+//! on a deeply pipelined connection.
 
 use bytes::{Bytes, BytesMut};
 use henge::limits::FRAME_BYTES_MAX;
@@ -15,7 +15,7 @@ use std::time::Instant;
 const BATCH: usize = 64;
 const BATCHES: usize = 2_000;
 
-/// Writes and reads, and prints the nanoseconds for each.
+/// Prints encode and decode time per frame in nanoseconds and returns their sum.
 fn measure(name: &str, encode: impl Fn(u64, &mut BytesMut), decode: impl Fn(&Frame)) -> f64 {
     let (mut encode_ns, mut decode_ns, mut bytes) = (f64::MAX, f64::MAX, 0);
     for _ in 0..9 {
@@ -105,7 +105,7 @@ fn main() {
         stood_in: 0,
         expiry_ms: 0,
     };
-    // What cannot be saved as long as frames are slices of the receive buffer: counting its users up and down.
+    // Baseline: the refcounting that every frame costs as a slice of the receive buffer.
     let mut alone = [0; 141];
     alone[3] = 137;
     measure("(a frame alone, not looked into)", |_, out| out.extend_from_slice(&alone), |_| {});

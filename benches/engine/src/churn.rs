@@ -1,4 +1,4 @@
-//! What a store costs its disk when it is written to for long: how much it takes, and how much is written for each byte that a client writes.
+//! Space and write amplification under sustained overwrites.
 
 use crate::engine::{Engine, Written};
 use crate::{Args, TURN, disk_bytes, fill, names, value};
@@ -8,12 +8,12 @@ use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::time::{Duration, Instant};
 
-/// All data is overwritten so often.
+/// Each round writes as much as the live data set.
 const ROUNDS: usize = 12;
-/// How long a store has to give back what it does not need; what is left is printed each time.
+/// Idle periods in which the store can reclaim space. Disk usage is printed after each.
 const REST: [Duration; 3] = [Duration::from_secs(3), Duration::from_secs(7), Duration::from_secs(10)];
 
-/// Loads all keys, then writes as many as there are in each round: 90 % of the writes go to 10 % of the keys.
+/// Loads all keys, then issues that many writes per round, 90% of them to 10% of the keys.
 pub fn run(args: &Args) {
     let value = value(args);
     let dir = args.dir.join("henge");

@@ -1,4 +1,4 @@
-//! Reads of records that are on the disk alone, beside plain reads of as many bytes anywhere in the same files, 16 at a time.
+//! Uncached gets, compared with raw random reads of the same size from the same files at queue depth 16.
 
 use crate::engine::Engine;
 use crate::{Args, fill, median, names, value};
@@ -14,11 +14,11 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// Plain reads under way. A peer may have as many as it has disk threads.
+/// Concurrent raw reads. A peer's own concurrency is limited by its disk threads.
 const DEPTH: usize = 16;
-/// Gets under way. More than there are threads, so that each finds the next one when it is done with one.
+/// Concurrent gets. More than there are disk threads, so that no thread goes idle.
 const GETS: usize = 8 * DEPTH;
-/// Of so many keys one is read in a round: few, so that hardly one finds what another one has brought into memory.
+/// Each round reads one key in this many, so that reads rarely hit pages cached by another.
 const KEYS_PER_READ: usize = 15;
 
 pub fn run(args: &Args) {
@@ -30,7 +30,7 @@ pub fn run(args: &Args) {
     let mut engine = Engine::open(&dir, SyncMode::Never, 1 << 20);
     let keys: Vec<Bytes> = names(args, 1).collect();
     let log = dir.join("log");
-    // What is full of records: the newest segments are not.
+    // Skip the newest segments, which are not full.
     let mut names: Vec<_> = std::fs::read_dir(&log).expect("the log is there").flatten().map(|entry| entry.path()).collect();
     names.sort();
     names.truncate(names.len() - 2);
@@ -61,7 +61,7 @@ pub fn run(args: &Args) {
     println!("| median | | | {:.2} |", median(rounds.iter().map(|round| round.0 / round.1)));
 }
 
-/// Lets the system forget what it has in memory of the files of a folder.
+/// Evicts a directory's files from the page cache.
 #[cfg(target_os = "linux")]
 fn forget(folder: &Path) {
     for entry in std::fs::read_dir(folder).expect("it is there").flatten() {
@@ -77,7 +77,7 @@ fn forget(_: &Path) {
     assert!(purged, "cold reads need an empty page cache, and `purge` failed; run as root");
 }
 
-/// Files with their lengths.
+/// Issues raw random reads. `files` pairs each file with its length.
 fn read(files: &[(File, u64)], bytes: usize, reads: usize, seed: u64) {
     let count = AtomicU64::new(0);
     std::thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! henge's store with the threads that a peer gives it.
+//! Drives henge's store with the same disk threads as a peer.
 
 use bytes::Bytes;
 use henge::message::SyncMode;
@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-/// As many as a cluster has by default.
+/// The cluster default.
 const PARTITIONS: u16 = 256;
-/// Bytes of the log that may wait for the disk.
+/// Unwritten WAL bytes allowed before the writer blocks.
 const PENDING_BYTES_MAX: usize = 4 << 20;
 
-/// A store, and the threads that do its jobs: those of a peer.
+/// A store and its disk threads.
 pub struct Engine {
     pub store: Store,
     disk: Arc<FileDisk>,
@@ -26,11 +26,11 @@ pub struct Engine {
     done: UnboundedReceiver<DiskDone>,
     under_way: usize,
     pub written: Written,
-    /// The longest that the core took to take in what a disk job has done.
+    /// Longest time that the core spent handling a disk completion.
     pub longest: Duration,
 }
 
-/// Bytes that the disk has been asked to write since the start.
+/// Bytes submitted to the disk since the store was opened.
 #[derive(Clone, Copy, Default)]
 pub struct Written {
     pub log: u64,
@@ -44,7 +44,7 @@ impl Written {
         match job {
             DiskJob::Write(job) => self.log += job.bytes.len() as u64,
             DiskJob::StoreImage(job) => self.images += (job.bytes.len() + job.spare.as_ref().map_or(0, |spare| spare.len())) as u64,
-            // The manifest is written with a spare.
+            // The manifest is written twice.
             DiskJob::StoreManifest(job) => self.images += 2 * job.bytes.len() as u64,
             DiskJob::Copy(job) => self.copies += job.records.iter().map(|(_, size)| u64::from(*size)).sum::<u64>(),
             DiskJob::Prepare(job) if job.of.is_none() && job.with_zeros => self.zeros += job.segment.size,
@@ -58,7 +58,7 @@ impl Written {
 }
 
 impl Engine {
-    /// Opens a store, and forms a cluster of it alone if it is new. Its values are cached in so many bytes.
+    /// Opens a store with a value cache of `cache_bytes`, bootstrapping a one-member cluster if it is new.
     pub fn open(root: &FilePath, sync: SyncMode, cache_bytes: usize) -> Engine {
         let disk = Arc::new(FileDisk::open(root).expect("the folder can be used"));
         let log = OpenOptions::new(wall_ms(), rand::random());
@@ -94,18 +94,18 @@ impl Engine {
         }
     }
 
-    /// Brings near what the next turn will need.
+    /// Prefetches the next batch's data into the CPU cache.
     pub fn look_ahead(&self, keys: &[Bytes], are_read: bool) {
         self.store.look_ahead(keys.iter().map(|key| Some((partition_of(key), &key[..], are_read))));
     }
 
-    /// Writes a value over whatever a key holds.
+    /// Overwrites a key.
     pub fn put(&mut self, key: &Bytes, value: &Bytes) {
         let partition = partition_of(key);
         let dot = self.store.mint(partition, 1);
         let time = Timestamp(dot.counter);
         let version = Version { dot, path: Path::default(), kind: Kind::Bytes, value: value.clone(), time, expiry_ms: 0 };
-        // What a coordinator sends along is what its client has seen: here, all that there is.
+        // Act as a coordinator whose client has seen all current versions.
         let context = match self.store.read_dots(partition, key) {
             Ok((entry, _)) => entry.dots().collect(),
             Err(error) => panic!("the dot of a plain value stands in memory: {error:?}"),
@@ -130,8 +130,8 @@ impl Engine {
         }
     }
 
-    /// Reads values, so many of them from the disk at a time, in turns as a peer takes them: whatever has come by then, looked ahead at together. Says how many
-    /// there were.
+    /// Reads keys with up to `depth` disk reads in flight, batching and prefetching as a peer does. Returns the number of values
+    /// found.
     pub fn get_all(&mut self, keys: &[Bytes], depth: usize) -> usize {
         let (mut found, mut asked, mut waiting) = (0, 0, 0);
         let mut records = Vec::new();
@@ -168,7 +168,7 @@ impl Engine {
         found
     }
 
-    /// Takes in what is done, hands over what is to be done; waits only where a peer would refuse.
+    /// Handles completions and submits new jobs. Blocks only where a peer would reject writes.
     pub fn turn(&mut self) {
         while let Ok(done) = self.done.try_recv() {
             self.take(done);
@@ -179,7 +179,7 @@ impl Engine {
         }
     }
 
-    /// Waits until all that was written is in the hands of the operating system, or durable, as the mode says.
+    /// Waits until all writes have reached the OS or are durable, according to the sync mode.
     pub fn settle(&mut self) {
         loop {
             self.hand_over();
@@ -190,7 +190,7 @@ impl Engine {
         }
     }
 
-    /// Stops the store cleanly, and gives its folder back.
+    /// Stops the store cleanly and releases its data directory.
     pub fn stop(mut self) {
         self.store.stop();
         while !self.store.is_stopped() {
@@ -199,7 +199,7 @@ impl Engine {
         }
         self.settle();
         drop(self.threads);
-        // They hold the folder until they have ended.
+        // The disk threads hold the directory lock until they exit.
         while Arc::strong_count(&self.disk) > 1 {
             std::thread::yield_now();
         }
@@ -239,7 +239,7 @@ impl Engine {
     }
 }
 
-/// A plain version as it travels: with a context that its receiver covers.
+/// Packs a plain version for replication, with the context that it supersedes.
 fn pack_with(version: &Version, context: Seen) -> Bytes {
     henge::vclock::pack(&henge::vclock::Entry::new(vec![version.clone()], context))
 }

@@ -1,15 +1,15 @@
-//! henge's storage engine beside fjall, in turns in one run: what counts is the ratio. Nothing is synced while it is measured (`benches/log.rs` has
-//! synced writes beside those of the plain disk).
+//! Compares henge's storage engine with fjall in alternating rounds; the ratio is the result. The comparison runs without syncs.
+//! See `benches/log.rs` for synced writes against the raw disk.
 //!
 //! ```sh
 //! cd benches/engine
-//! cargo run --release -- puts                  # 256-byte values under random keys of 16 bytes, one writer
-//! cargo run --release -- gets                  # random ones of them, cached
-//! cargo run --release -- cold --value 1000     # random ones of them from the disk, 16 reads at a time, beside plain reads of the same files
-//! cargo run --release -- keys --count 10000000 # bytes of memory per key, scans, starts; then all of it overwritten three times
-//! cargo run --release -- churn --count 200000 --value 1000 # disk use and write amplification, 90 % of the writes to 10 % of the keys
+//! cargo run --release -- puts                  # 256-byte values, random 16-byte keys, one writer
+//! cargo run --release -- gets                  # random cached reads
+//! cargo run --release -- cold --value 1000     # random uncached reads against raw reads at queue depth 16
+//! cargo run --release -- keys --count 10000000 # memory per key, scans and startup, before and after three overwrites
+//! cargo run --release -- churn --count 200000 --value 1000 # disk use and write amplification, 90% of writes to 10% of keys
 //! ```
-//! `--dir` says on which disk; the folder is removed at the end.
+//! `--dir` selects the disk. That directory is deleted before and after the run.
 
 mod churn;
 mod cold;
@@ -29,28 +29,28 @@ use std::time::Instant;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const CACHE_BYTES: usize = 1 << 30;
-/// A peer looks ahead at what has arrived, takes it in, and then has its disk's turn.
+/// Operations per batch. Like a peer, the benchmark prefetches a batch, applies it, then submits disk jobs.
 const TURN: usize = 64;
 
 #[derive(Parser)]
 #[command(version, about = "henge's storage engine beside others")]
 struct Args {
-    /// What is measured
+    /// Benchmark to run
     #[arg(value_enum)]
     what: What,
-    /// So many keys
+    /// Number of keys
     #[arg(long, default_value_t = 1_000_000)]
     count: usize,
-    /// Bytes of each value
+    /// Value size in bytes
     #[arg(long, default_value_t = 256)]
     value: usize,
-    /// Rounds in turns; the median counts
+    /// Number of alternating rounds; the median is reported
     #[arg(long, default_value_t = 3)]
     rounds: usize,
     /// `random`: 16 random bytes; `user`: `user:00000123:profile`
     #[arg(long, value_enum, default_value_t = Names::Random)]
     names: Names,
-    /// Where the files lie
+    /// Scratch directory; deleted before and after the run
     #[arg(long, default_value = "target/bench-engine")]
     dir: PathBuf,
 }
@@ -83,7 +83,7 @@ fn main() {
     let _ = std::fs::remove_dir_all(&args.dir);
 }
 
-/// The keys, the same ones each time.
+/// Generates keys deterministically.
 fn names(args: &Args, seed: u64) -> impl Iterator<Item = Bytes> + use<> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let names = args.names;
@@ -171,7 +171,7 @@ fn gets(args: &Args) {
     let mut random = ChaCha8Rng::seed_from_u64(9);
     let mut some = || (0..args.count).map(|_| keys[random.next_u64() as usize % keys.len()].clone()).collect::<Vec<_>>();
     let mut rounds = Vec::new();
-    // The first round is for the caches: all that is there.
+    // Round 0 reads every key to warm the caches.
     for round in 0..=args.rounds {
         let asked = if round == 0 { keys.clone() } else { some() };
         let begun = Instant::now();
