@@ -1,4 +1,4 @@
-//! What comparing two owners costs in bytes. `cargo bench --bench compare` prints the same for a million keys.
+//! Network cost of an anti-entropy exchange. `cargo bench --bench compare` measures it for a million keys.
 
 #[path = "harness/two_owners.rs"]
 mod two_owners;
@@ -8,7 +8,7 @@ use two_owners::{Cost, TwoOwners, counted, scattered};
 const KEYS: u64 = 100_000;
 
 #[test]
-fn equal_owners_compare_for_less_than_a_hundred_bytes_and_few_differences_cost_little() {
+fn anti_entropy_traffic_scales_with_the_number_of_differences() {
     for (kind, name) in [("counted", counted as fn(u64) -> String), ("scattered", scattered)] {
         let mut owners = TwoOwners::new(&format!("comparing-bytes-{kind}"));
         owners.fill((0..KEYS).map(name));

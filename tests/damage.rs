@@ -1,4 +1,4 @@
-//! A log that was cut or damaged: what a crash can do is mended, what it cannot do is refused, and nothing is changed by a refusal.
+//! Disk corruption and repair. Startup recovers from a torn WAL write, but refuses other WAL corruption without changing the log.
 
 use crate::harness;
 use crate::harness::values::{bytes, document, key, put, read_all, value, write};
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const DOCUMENTS: usize = 300;
-/// Before the first record of a segment (docs/storage-format.md).
+/// Segment header length (docs/storage-format.md).
 const HEADER_BYTES: usize = 4_096;
 
 /// The segments of a peer's log, in order, and their bytes.
@@ -19,11 +19,11 @@ fn log_of(peer: &Peer) -> Vec<(PathBuf, Vec<u8>)> {
     paths.into_iter().map(|path| (path.clone(), std::fs::read(path).expect("read"))).collect()
 }
 
-/// The segment that was written last, and where what was written in it ends.
+/// The last written segment: its path, its bytes and the end offset of its records.
 fn end_of_log(peer: &Peer) -> (PathBuf, Vec<u8>, usize) {
     let written = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let segments = log_of(peer).into_iter().map(|(path, bytes)| (written(&bytes), path, bytes));
-    // One that was only prepared has a header and nothing behind.
+    // Skip preallocated segments, which contain only a header.
     let (end, path, bytes) = segments.rev().find(|(end, ..)| *end > HEADER_BYTES).expect("a segment with records");
     (path, bytes, end)
 }
@@ -38,10 +38,10 @@ async fn with_one_stopped(name: &str) -> Cluster {
 }
 
 #[tokio::test]
-async fn a_log_whose_last_batches_never_reached_the_disk_is_cut_and_the_others_have_the_rest() {
+async fn a_torn_log_is_truncated_and_other_replicas_serve_the_rest() {
     let mut cluster = with_one_stopped("damage-torn").await;
     let (path, mut bytes, end) = end_of_log(&cluster.peers[0]);
-    // What a power cut leaves in a file that has its size already: the beginning of a record, and zeros.
+    // A power cut leaves a partial record followed by zeros in a preallocated file.
     let torn = (end - (end - HEADER_BYTES) / 3) | 1;
     bytes[torn..].fill(0);
     std::fs::write(&path, &bytes).expect("written");
@@ -50,7 +50,7 @@ async fn a_log_whose_last_batches_never_reached_the_disk_is_cut_and_the_others_h
     says(&cluster.peers[0].complained(), &["the log has been read", "cut_bytes="]);
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
-    // Also when one of those that have everything is away: read repair has brought the first up to date, for what was read.
+    // Read repair has updated the first peer for the keys just read. New writes must work too.
     let written = write(&cluster.client().await, DOCUMENTS..2 * DOCUMENTS, |_| {}).await;
     assert_eq!(written.acknowledged, DOCUMENTS);
     read_all(&cluster.client().await, 0..2 * DOCUMENTS).await;
@@ -58,13 +58,13 @@ async fn a_log_whose_last_batches_never_reached_the_disk_is_cut_and_the_others_h
 }
 
 #[tokio::test]
-async fn a_log_file_that_was_cut_off_or_has_a_flipped_bit_is_refused_and_not_touched() {
+async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
     let mut cluster = with_one_stopped("damage-rot").await;
     let peer = &mut cluster.peers[0];
     let (path, sound, end) = end_of_log(peer);
     let name = format!("log/{}", path.file_name().expect("a name").to_string_lossy());
 
-    // A file that is shorter than its header says was cut by no crash.
+    // A crash cannot make a file shorter than the size in its header.
     std::fs::write(&path, &sound[..end - 101]).expect("written");
     let before = log_of(peer);
     let (code, said) = peer.refuse().await;
@@ -72,7 +72,7 @@ async fn a_log_file_that_was_cut_off_or_has_a_flipped_bit_is_refused_and_not_tou
     says(&said, &[&name, "is damaged", &format!("it has {} bytes", end - 101), "its header says", "Nothing was changed"]);
     assert!(log_of(peer) == before, "the refusal has changed the log");
 
-    // One bit, in the middle of what was durable long ago.
+    // Flip one bit in data known to be durable.
     for at in [HEADER_BYTES + (end - HEADER_BYTES) / 2, HEADER_BYTES + (end - HEADER_BYTES) / 5] {
         let mut flipped = sound.clone();
         flipped[at] ^= 0x10;
@@ -88,7 +88,7 @@ async fn a_log_file_that_was_cut_off_or_has_a_flipped_bit_is_refused_and_not_tou
         assert!(log_of(peer) == before, "the refusal has changed the log");
     }
 
-    // A look at the folder finds the same, and the keys that lie there; at that of a peer that runs nobody looks.
+    // `henge check` finds the same corruption, and refuses a running peer's directory.
     let check = async |dir: PathBuf| henge(&["check", &dir.to_string_lossy()]).await;
     let dir = peer.dir.clone();
     let looked = check(dir.clone()).await;
@@ -102,7 +102,7 @@ async fn a_log_file_that_was_cut_off_or_has_a_flipped_bit_is_refused_and_not_tou
     assert_eq!(looked.code, Some(3), "{}", looked.said);
     says(&looked.complained, &["is using the folder"]);
 
-    // The others go on meanwhile; and with the sound file back, so does this one.
+    // The other peers keep serving, and this one starts once the intact file is restored.
     let client = harness::connect(&cluster.addresses()[1..]).await;
     read_all(&client, 0..DOCUMENTS).await;
     cluster.peers[0].start().await;
@@ -111,7 +111,7 @@ async fn a_log_file_that_was_cut_off_or_has_a_flipped_bit_is_refused_and_not_tou
     cluster.check_events();
 }
 
-/// Waits until a peer misses nothing any more, and raises no alarm.
+/// Waits until a peer has no incomplete partitions, asserting that it raises no alarm.
 async fn whole(peer: &Peer) {
     until("a peer that is whole", async || {
         let status = peer.status().await?.member;
@@ -122,7 +122,7 @@ async fn whole(peer: &Peer) {
 }
 
 #[tokio::test]
-async fn a_damaged_log_is_salvaged_and_the_other_owners_make_the_peer_whole_while_reads_stay_right() {
+async fn a_quarantined_log_is_repaired_from_replicas_while_reads_stay_correct() {
     let mut cluster = with_one_stopped("damage-quarantine").await;
     let (path, mut bytes, end) = end_of_log(&cluster.peers[0]);
     bytes[HEADER_BYTES + (end - HEADER_BYTES) / 2] ^= 0x10;
@@ -139,7 +139,7 @@ async fn a_damaged_log_is_salvaged_and_the_other_owners_make_the_peer_whole_whil
     let kept = std::fs::read_dir(cluster.peers[0].dir.join("quarantine")).expect("a folder").count();
     assert_eq!(kept, 1, "the damaged log is kept for a look");
 
-    // The flag left there does no harm, and what was mended stays.
+    // Leaving the flag set is harmless, and the repair persists.
     assert!(cluster.peers[0].stop().await.success());
     cluster.peers[0].start().await;
     cluster.linked().await;
@@ -150,7 +150,7 @@ async fn a_damaged_log_is_salvaged_and_the_other_owners_make_the_peer_whole_whil
 }
 
 #[tokio::test]
-async fn a_fresh_folder_takes_the_place_of_a_lost_one_and_is_filled_by_the_others() {
+async fn a_replacement_peer_is_rebuilt_from_replicas() {
     let mut cluster = with_one_stopped("damage-lost").await;
     std::fs::remove_dir_all(&cluster.peers[0].dir).expect("removed");
     let from = cluster.addresses()[1].clone();
@@ -170,7 +170,7 @@ async fn a_fresh_folder_takes_the_place_of_a_lost_one_and_is_filled_by_the_other
 }
 
 #[tokio::test]
-async fn a_fresh_folder_takes_a_place_also_where_the_secret_stands_in_a_file_of_options() {
+async fn replace_uses_the_secret_from_a_config_file() {
     let folder = Folder::new("damage-secret");
     let [secret, options] = ["secret", "henge.toml"].map(|file| folder.path().join(file).display().to_string());
     std::fs::write(&secret, "what the standing stones have heard").expect("written");
@@ -195,12 +195,12 @@ async fn a_fresh_folder_takes_a_place_also_where_the_secret_stands_in_a_file_of_
 }
 
 #[tokio::test]
-async fn a_record_that_is_damaged_under_a_running_peer_is_fetched_from_the_others() {
+async fn a_corrupt_record_is_repaired_online() {
     let mut cluster = with_one_stopped("damage-record").await;
-    // Started anew it has nothing in memory.
+    // Restart with an empty cache.
     cluster.peers[0].start().await;
     cluster.linked().await;
-    // One that the client asks this very peer for: its first owner.
+    // Pick a key whose first owner is this peer, so that the client routes to it.
     let client = harness::connect(&cluster.addresses()[..1]).await;
     let me = cluster.peers[0].status().await.expect("it answers").member.member;
     let ring = client.ring_table().await.expect("a ring");
@@ -224,7 +224,7 @@ async fn a_record_that_is_damaged_under_a_running_peer_is_fetched_from_the_other
     until("the damage in the log of events", async || cluster.peers[0].complained().contains("written anew").then_some(())).await;
     assert_eq!(cluster.peers[0].status().await.expect("it answers").member.alarms, Vec::<String>::new());
 
-    // What has been healed is passed over by the next start, and by the one after that.
+    // All later startups skip the repaired range.
     until("a note of it", async || cluster.peers[0].complained().contains("the next start passes over it").then_some(())).await;
     for is_clean in [true, false] {
         match is_clean {
@@ -244,7 +244,7 @@ async fn a_record_that_is_damaged_under_a_running_peer_is_fetched_from_the_other
     cluster.check_events();
 }
 
-/// Flips a bit of a file, as a disk does, under whoever uses it.
+/// Flips one bit in place, even if the file is in use.
 fn flip(path: &std::path::Path, at: u64) {
     use std::os::unix::fs::FileExt;
     let file = std::fs::OpenOptions::new().read(true).write(true).open(path).expect("a file");
@@ -253,7 +253,8 @@ fn flip(path: &std::path::Path, at: u64) {
     file.write_all_at(&[byte[0] ^ 0x10], at).expect("written");
 }
 
-/// Hurts the first of these images of a stopped peer that a start would read: others may have taken its place, or be about to.
+/// Corrupts a stopped peer's checkpoint files until it hits one that startup would read. Others may be obsolete or not yet in the
+/// manifest.
 async fn hurt_one(peer: &Peer, images: Vec<PathBuf>) -> PathBuf {
     for path in images {
         flip(&path, 50);
@@ -265,7 +266,7 @@ async fn hurt_one(peer: &Peer, images: Vec<PathBuf>) -> PathBuf {
     panic!("a start of {} would read none of them", peer.name);
 }
 
-/// The files of a folder, in order.
+/// The sorted entries of a directory.
 fn files_in(dir: PathBuf) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("listed").path()).collect();
@@ -274,11 +275,11 @@ fn files_in(dir: PathBuf) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_each_kind_of_file_of_one_peer_under_load_is_reported_and_healed_and_every_read_is_right() {
+async fn corrupt_checkpoint_and_identity_files_are_repaired_under_load() {
     let mut cluster = Cluster::formed("damage-each", 3).await;
     let client = cluster.client().await;
     assert_eq!(write(&client, 0..DOCUMENTS, |_| {}).await.acknowledged, DOCUMENTS);
-    // As much as it takes until images are made.
+    // Write until a checkpoint is triggered.
     let large = bytes(&vec![7; 256 << 10]);
     let checkpoint = cluster.peers[0].dir.join("checkpoint");
     for number in 0..400 {
@@ -288,7 +289,7 @@ async fn a_flipped_bit_in_each_kind_of_file_of_one_peer_under_load_is_reported_a
         client.put(put(&format!("large:{number}"), large.clone())).await.expect("it is taken");
     }
     until("images", async || checkpoint.join("MANIFEST.1").exists().then_some(())).await;
-    // From here on both slots of the identity say the same, and nothing is in memory.
+    // After a restart both identity slots are identical and the cache is empty.
     cluster.peers[0].kill().await;
     cluster.peers[0].start().await;
     cluster.linked().await;
@@ -306,7 +307,7 @@ async fn a_flipped_bit_in_each_kind_of_file_of_one_peer_under_load_is_reported_a
     let damage = async {
         let peer = &mut cluster.peers[0];
         peer.kill().await;
-        // The tables are those with something kept beside them.
+        // Only the checkpoint file of the tables has a spare.
         let is_of_tables = |path: &PathBuf| path.with_extension("spare").exists();
         let images = files_in(checkpoint.clone()).into_iter().filter(|path| path.extension().is_some_and(|end| end == "img"));
         let (tables, partitions): (Vec<PathBuf>, Vec<PathBuf>) = images.partition(is_of_tables);
@@ -323,7 +324,7 @@ async fn a_flipped_bit_in_each_kind_of_file_of_one_peer_under_load_is_reported_a
         whole(peer).await;
         let start = files_in(peer.dir.join("quarantine"));
         assert!(start.len() == 1 && files_in(start[0].clone()).len() == 3, "the bad files are kept for a look: {start:?}");
-        // The next start finds nothing bad any more.
+        // The next startup finds no corruption.
         assert!(peer.stop().await.success());
         let before = peer.complained().len();
         peer.start().await;
@@ -335,13 +336,13 @@ async fn a_flipped_bit_in_each_kind_of_file_of_one_peer_under_load_is_reported_a
     let (end, ()) = tokio::join!(load, damage);
     cluster.linked().await;
     read_all(&cluster.client().await, 0..end).await;
-    // What it has is right also where another one is away.
+    // Reads stay correct when the quorum must include the repaired peer.
     cluster.peers[1].kill().await;
     read_all(&harness::connect(&cluster.addresses()[..1]).await, 0..end).await;
     cluster.check_events();
 }
 
-/// What a peer answers at its HTTP door.
+/// Fetches a raw HTTP response from a peer.
 async fn page(http: &str, path: &str) -> Option<String> {
     let mut stream = tokio::net::TcpStream::connect(http).await.ok()?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: {http}\r\n\r\n").as_bytes()).await.ok()?;
@@ -351,7 +352,7 @@ async fn page(http: &str, path: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_peer_that_finds_the_keys_of_an_unused_partition_damaged_starts_anew_by_itself_and_has_them() {
+async fn a_corrupt_unloaded_partition_triggers_a_restart_and_recovery() {
     const MANY: usize = 3_000;
     let folder = Folder::new("damage-unused");
     let mut peers: Vec<Peer> = (1..=3).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
@@ -374,7 +375,7 @@ async fn a_peer_that_finds_the_keys_of_an_unused_partition_damaged_starts_anew_b
     let images = files_in(peer.dir.join("checkpoint"));
     let largest = images.iter().max_by_key(|path| std::fs::metadata(path).expect("a file").len()).expect("there are images");
     flip(largest, 20_000);
-    // This very peer is asked. The others have the answer.
+    // Read through the affected peer; the other owners supply the value.
     let read = page(&http, &format!("/doc/{}", key(7))).await.expect("it is up");
     says(&read, &["200 OK", &document(7).to_string()]);
     until("another start", async || (peer.status().await?.member.start > start).then_some(())).await;

@@ -1,4 +1,4 @@
-//! Peers find each other again wherever they are, and know who is there.
+//! Peer discovery after address changes, and failure detection.
 
 use crate::harness::values::{read_all, write};
 use crate::harness::{Cluster, Peer, free_ports, until};
@@ -12,12 +12,12 @@ fn moved() -> String {
 }
 
 #[tokio::test]
-async fn peers_that_come_back_at_other_addresses_find_each_other_from_any_one_that_is_where_it_was() {
+async fn moved_peers_reconnect_through_any_peer_that_kept_its_address() {
     let mut cluster = Cluster::formed("gossip-moved", 4).await;
     write(&cluster.client().await, 0..DOCUMENTS, |_| {}).await;
 
     let founding = cluster.peers[1].address.clone();
-    // Two at once: they meet each other only through the two that stayed.
+    // Move two at once. They can find each other only through the two that stayed.
     for at in [1, 2] {
         assert!(cluster.peers[at].stop().await.success());
         cluster.peers[at].address = moved();
@@ -28,7 +28,7 @@ async fn peers_that_come_back_at_other_addresses_find_each_other_from_any_one_th
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
 
-    // All of them, so that nobody remembers anything, and the one that is where it was comes last.
+    // Restart all peers to clear in-memory state. The only one at its old address starts last.
     for peer in &mut cluster.peers {
         assert!(peer.stop().await.success());
     }
@@ -40,8 +40,8 @@ async fn peers_that_come_back_at_other_addresses_find_each_other_from_any_one_th
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
 
-    // One goes back to where it was founded, while one that stayed remembers where it was in between; its place of then is held by another. Each
-    // is told from who was there by its id.
+    // One peer returns to its bootstrap address while a running peer remembers the later one, and another takes over a third's
+    // address. Member IDs tell them apart.
     for at in [0, 1, 3] {
         assert!(cluster.peers[at].stop().await.success());
     }
@@ -55,7 +55,7 @@ async fn peers_that_come_back_at_other_addresses_find_each_other_from_any_one_th
     cluster.check_events();
 }
 
-/// Stops these, lets them move, and starts them in this order.
+/// Stops these peers, changes addresses with `move_all`, and starts them in this order.
 async fn restart_moved(cluster: &mut Cluster, order: &[usize], move_all: impl FnOnce(&mut [Peer])) {
     for at in order {
         assert!(cluster.peers[*at].stop().await.success());
@@ -73,25 +73,25 @@ fn swap(peers: &mut [Peer], a: usize, b: usize) {
 }
 
 #[tokio::test]
-async fn five_peers_that_have_all_been_down_find_each_other_by_what_they_remember_in_any_order() {
+async fn peers_reconnect_from_persisted_addresses_after_a_full_restart() {
     let mut cluster = Cluster::formed("gossip-all-moved", 5).await;
     write(&cluster.client().await, 0..DOCUMENTS, |_| {}).await;
     let reversed = [4, 3, 2, 1, 0];
 
-    // Nobody is where it was; one is where another was when the cluster was formed.
+    // All peers move, one of them to another's bootstrap address.
     restart_moved(&mut cluster, &reversed, |peers| {
         let old = peers[0].address.clone();
         peers.iter_mut().for_each(|peer| peer.address = moved());
         peers[4].address = old;
     })
     .await;
-    // One is where it was, and that is nobody's place of then: the others remember it.
+    // One peer stays at a non-bootstrap address, which the others have persisted.
     restart_moved(&mut cluster, &reversed, |peers| [0, 1, 2, 4].into_iter().for_each(|at| peers[at].address = moved())).await;
-    // Two swap their places while the others run.
+    // Two peers swap addresses while the others run.
     restart_moved(&mut cluster, &[1, 2], |peers| swap(peers, 1, 2)).await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
 
-    // Two swap their places, and nobody else is there to ask: each looks where it was itself.
+    // Two peers swap addresses while the others are down, so each must dial its own previous address.
     for peer in &mut cluster.peers {
         assert!(peer.stop().await.success());
     }
@@ -109,7 +109,7 @@ async fn five_peers_that_have_all_been_down_find_each_other_by_what_they_remembe
 }
 
 #[tokio::test]
-async fn a_peer_that_stands_still_is_dead_to_the_others_and_takes_nobody_for_dead_when_it_goes_on() {
+async fn a_paused_peer_is_declared_dead_and_declares_no_others_dead_on_resume() {
     let mut cluster = Cluster::formed("gossip-paused", 4).await;
     let paused = cluster.peers[3].status().await.expect("it answers").member.member;
     let state = |status: &Status| status.gossip.others.iter().find(|view| view.member == paused).expect("a member").state;

@@ -1,4 +1,4 @@
-//! Two of five peers are killed: writes go on, other peers stand in, and hand everything over when the two are back.
+//! Hinted handoff: fallback nodes accept writes while two peers are down, and deliver the hints when they return.
 
 use crate::harness::values::{document, found, key, value, write};
 use crate::harness::{Cluster, get, henge, json, put, says, until};
@@ -7,7 +7,7 @@ use henge::message::{Get, Put, Quorum};
 
 const WRITES: usize = 400;
 
-/// How many keys all running peers keep for others.
+/// Total pending hints on the running peers.
 async fn owed(cluster: &mut Cluster) -> Option<u64> {
     let mut owed = 0;
     for peer in &mut cluster.peers {
@@ -22,19 +22,19 @@ async fn drained(cluster: &mut Cluster) {
     until("the end of all debts", async || (owed(cluster).await? == 0).then_some(())).await;
 }
 
-/// Every owner has each document, and answers for it.
+/// Reads every document with R=all.
 async fn read_at_all_owners(client: &Client) {
     for number in 0..WRITES {
         let read = client.get(Get { r: Quorum::All, ..get(&key(number)) }).await;
         let found = found(read);
         assert_eq!(value(&found), document(number), "document {number}");
-        // A copy beyond W may have been on its way to the disk when its peer was killed: so not all three need to have agreed.
+        // A copy beyond W may not have been durable when its peer was killed, so only two need to agree.
         assert!(found.answered == 3 && found.agreed >= 2, "document {number}: {} of {} agree", found.agreed, found.answered);
     }
 }
 
 #[tokio::test]
-async fn with_two_of_five_killed_writes_go_on_and_reach_them_when_they_are_back() {
+async fn writes_continue_with_two_of_five_down_and_hints_are_delivered() {
     let mut cluster = Cluster::formed("handoff", 5).await;
     let client = cluster.client().await;
     cluster.peers[1].kill().await;
@@ -45,7 +45,7 @@ async fn with_two_of_five_killed_writes_go_on_and_reach_them_when_they_are_back(
     let before = owed(&mut cluster).await.expect("three peers answer");
     assert!(before > WRITES as u64, "two of five own six fifths of a key of three: {before}");
 
-    // People are told, on a write and in the status.
+    // Receipts show fallback writes and `status` shows pending hints.
     let addresses = cluster.addresses();
     let receipt = henge(&["--peer", &addresses[0], "--json", "put", "shown", "1", "-w", "all"]).await;
     assert_eq!(receipt.code, Some(0), "{receipt:?}");
@@ -53,12 +53,12 @@ async fn with_two_of_five_killed_writes_go_on_and_reach_them_when_they_are_back(
     let status = henge(&["--peer", &addresses[0], "status"]).await;
     says(&status.said, &["keeps", "for peer-2, the oldest for", "for peer-4, the oldest for"]);
 
-    // A stand-in keeps what it owes over a restart.
+    // Hints survive a restart.
     cluster.peers[0].kill().await;
     cluster.peers[0].start().await;
     cluster.linked().await;
     let kept = owed(&mut cluster).await.expect("three peers answer");
-    // A copy beyond W may have been on its way to the disk; without all that this stand-in owes it would be a third less.
+    // Copies beyond W may not have been durable yet, but losing all of this peer's hints would cut the total by a third.
     assert!(kept > WRITES as u64, "{kept} of {before}");
 
     cluster.peers[1].start().await;
@@ -70,7 +70,7 @@ async fn with_two_of_five_killed_writes_go_on_and_reach_them_when_they_are_back(
 }
 
 #[tokio::test]
-async fn strict_and_removals_without_a_context_need_the_owners_themselves() {
+async fn strict_writes_and_deletes_without_a_context_require_owners() {
     let mut cluster = Cluster::formed("handoff-strict", 4).await;
     let client = cluster.client().await;
     cluster.peers[1].kill().await;

@@ -1,4 +1,4 @@
-//! The HTTP door, as its users meet it: through sockets, byte for byte.
+//! Tests of the HTTP frontend over raw sockets.
 
 mod access;
 mod proxy;
@@ -15,17 +15,17 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// An answer, taken apart.
+/// A parsed HTTP response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Answer {
     status: u16,
-    /// Names in small letters.
+    /// Header names are lowercase.
     headers: Vec<(String, String)>,
     body: Vec<u8>,
 }
 
 impl Answer {
-    /// Takes the first answer off what was received; none if it is not complete.
+    /// Consumes the first response in `received`; `None` if it is incomplete.
     fn take(received: &mut &[u8], to_head: bool) -> Option<Answer> {
         let end = received.windows(4).position(|window| window == b"\r\n\r\n")?;
         let head = std::str::from_utf8(&received[..end]).expect("a head is text");
@@ -58,7 +58,7 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("JSON: {error}: {self:?}"))
     }
 
-    /// Asserts the status; of an error also that it is a problem of this type.
+    /// Asserts the status and, unless `kind` is empty, the problem type.
     #[track_caller]
     fn is(&self, status: u16, kind: &str) -> &Answer {
         assert_eq!(self.status, status, "{self:?} {}", String::from_utf8_lossy(&self.body));
@@ -75,22 +75,22 @@ impl Answer {
     }
 }
 
-/// One peer's door.
+/// A peer's HTTP address.
 #[derive(Clone)]
 struct Site(String);
 
 impl Site {
-    /// Sends these bytes, and nothing more, and reads until the peer closes the connection.
+    /// Sends raw bytes and reads until the peer closes the connection.
     async fn raw(&self, sent: &[u8]) -> Vec<u8> {
         let mut socket = TcpStream::connect(&self.0).await.expect("the door is open");
-        // A peer that has heard enough may close while we speak.
+        // The peer may reject the request and close before the write finishes.
         let _ = socket.write_all(sent).await;
         let mut received = Vec::new();
         let _ = timeout(PATIENCE, socket.read_to_end(&mut received)).await.expect("the peer closes the connection");
         received
     }
 
-    /// One request on a connection of its own, with the headers given, and a body if there is one.
+    /// Sends one request on a new connection.
     async fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: Option<&[u8]>) -> Answer {
         let mut sent = format!("{method} {path} HTTP/1.1\r\nConnection: close\r\n");
         if headers.iter().all(|(name, _)| *name != "Host") {
@@ -123,7 +123,7 @@ impl Site {
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
-/// A cluster of three with this door open at each of them.
+/// A three-peer cluster with HTTP enabled on each peer.
 async fn three(name: &str) -> (Cluster, Vec<Site>) {
     three_with(name, &[]).await
 }
@@ -156,7 +156,7 @@ async fn values_are_written_read_and_removed_byte_for_byte() {
     );
     assert_eq!(found.header("x-content-type-options"), Some("nosniff"));
 
-    // Whatever a key is made of, and whoever is asked.
+    // Keys may contain any bytes and can be read through any peer.
     let odd: Vec<u8> = (0..=255).collect();
     for key in ["a/b//c/", "%00%ff%FE", "%2F", "..%2f..", ".", "k%C3%A4se", "a+b%20c", &"k".repeat(4_096)] {
         one.ask("PUT", &format!("/kv/{key}"), &[], Some(&odd)).await.is(201, "");
@@ -164,16 +164,16 @@ async fn values_are_written_read_and_removed_byte_for_byte() {
     }
     other.get("/kv/a%2Fb//c/").await.is(200, "");
 
-    // An empty value is a value.
+    // An empty value differs from a missing key.
     one.put("/kv/empty", "").await.is(201, "");
     assert_eq!(other.get("/kv/empty").await.is(200, "").header("content-length"), Some("0"));
 
-    // JSON is a document, kept to the last digit.
+    // JSON is stored as a document, with numbers preserved exactly.
     one.send_json("PUT", "/kv/doc", r#"{"b": 1.0, "a": [1e400]}"#).await.is(201, "");
     let found = other.get("/kv/doc").await;
     assert_eq!((found.body.as_slice(), found.header("content-type")), (&br#"{"a":[1e400],"b":1.0}"#[..], Some("application/json")));
 
-    // HEAD says what GET says, without the body.
+    // HEAD returns the same status and headers as GET.
     for path in ["/kv/a", "/kv/doc", "/kv/missing", "/kv/", "/doc/doc/b", "/status?x", "/nowhere", "/healthz"] {
         let without = |answer: Answer| {
             let headers: Vec<_> = answer.headers.into_iter().filter(|(name, _)| name != "date").collect();
@@ -181,11 +181,11 @@ async fn values_are_written_read_and_removed_byte_for_byte() {
         };
         let (get, head) = (one.get(path).await, one.ask("HEAD", path, &[], None).await);
         assert_eq!(head.body, b"");
-        // The context of two reads of the same state is the same.
+        // Two reads of the same state return the same context.
         assert_eq!(without(head), without(get), "{path}");
     }
 
-    // A receipt, if it is wanted.
+    // Receipts are returned on request.
     let receipt = one.put("/kv/a?receipt&w=all&ttl=3600&strict", "again").await.is(201, "").json();
     assert_eq!((receipt["acks"].as_array().map(Vec::len), &receipt["key"], &receipt["written"]), (Some(3), &json!("a"), &json!(1)));
 
@@ -213,7 +213,7 @@ async fn documents_are_read_and_changed_path_by_path() {
     one.ask("DELETE", "/doc/ada/home/a%2Fb", &[], None).await.is(204, "");
     assert_eq!(other.get("/doc/ada/home").await.json(), json!({"city": "Paris"}));
 
-    // A key with a slash is one segment here, and everything behind /kv/ there.
+    // The key is one path segment under /doc/, but the whole remaining path under /kv/.
     one.send_json("PUT", "/kv/x/y", r#"{"z":7}"#).await.is(201, "");
     assert_eq!(other.get("/doc/x%2Fy/z").await.json(), json!(7));
 
@@ -237,7 +237,7 @@ async fn documents_are_read_and_changed_path_by_path() {
 }
 
 #[tokio::test]
-async fn writes_that_did_not_know_of_each_other_are_shown_side_by_side_until_one_has_seen_both() {
+async fn concurrent_writes_are_returned_as_siblings_until_resolved() {
     let (cluster, sites) = three("http-siblings").await;
     let [one, other] = [&sites[0], &sites[1]];
     let created = one.put("/kv/plain?w=all", "first").await;
@@ -262,12 +262,12 @@ async fn writes_that_did_not_know_of_each_other_are_shown_side_by_side_until_one
     let newest = other.get("/kv/plain?lww").await;
     assert_eq!((newest.is(200, "").body.as_slice(), newest.header("henge-hidden")), (&b"\xff\xfe"[..], Some("1")));
 
-    // A write that knows only the first joins them; one that has seen them all replaces them.
+    // A write whose context includes all siblings replaces them.
     put(one, both.context(), b"resolved").await;
     let resolved = other.get("/kv/plain").await;
     assert_eq!(resolved.is(200, "").body, b"resolved");
 
-    // In a document only the path that both have changed.
+    // In a document, only the path changed by both writes conflicts.
     one.send_json("PUT", "/doc/d?w=all", r#"{"a":1,"b":2}"#).await.is(201, "");
     let seen = one.get("/doc/d").await;
     let headers = [JSON, ("Henge-Context", seen.context())];
@@ -280,7 +280,7 @@ async fn writes_that_did_not_know_of_each_other_are_shown_side_by_side_until_one
     one.ask("PUT", "/doc/d/a", &[JSON, ("Henge-Context", seen.is(300, "").context())], Some(b"\"both\"")).await.is(201, "");
     assert_eq!(other.get("/doc/d").await.is(200, "").json(), json!({"a": "both", "b": 2, "x": 1, "y": 2}));
 
-    // A context as the session of a read, and contexts that are none.
+    // A context works as a read session token. Invalid contexts are rejected.
     let written = one.put("/kv/mine", "1").await;
     let session = [("Henge-Context", written.context())];
     assert_eq!(other.ask("GET", "/kv/mine?r=one", &session, None).await.is(200, "").body, b"1");
@@ -291,7 +291,7 @@ async fn writes_that_did_not_know_of_each_other_are_shown_side_by_side_until_one
     cluster.check_events();
 }
 
-/// The first bytes of a picture, which are no UTF-8.
+/// The start of a PNG file; not valid UTF-8.
 const PICTURE: &[u8] = b"\x89PNG\r\n\x1a\n\0\xff";
 
 fn of_type(content_type: &str) -> [(&str, &str); 1] {
@@ -299,7 +299,7 @@ fn of_type(content_type: &str) -> [(&str, &str); 1] {
 }
 
 #[tokio::test]
-async fn a_content_type_belongs_to_its_value_whoever_is_asked_and_whatever_became_of_the_peers() {
+async fn content_types_survive_replication_restart_and_repair() {
     let (mut cluster, sites) = three("http-types").await;
     let [one, other] = [&sites[0], &sites[1]];
     one.ask("PUT", "/kv/cat?w=all", &of_type("image/png"), Some(PICTURE)).await.is(201, "");
@@ -310,7 +310,7 @@ async fn a_content_type_belongs_to_its_value_whoever_is_asked_and_whatever_becam
         let part = site.ask("GET", "/kv/cat", &[("Range", "bytes=1-3")], None).await;
         assert_eq!((part.is(206, "").body.as_slice(), part.header("content-type")), (&b"PNG"[..], Some("image/png")));
     }
-    // As it was said, but for the spaces around it; of no type, JSON, and form data as well.
+    // Content types are stored verbatim after trimming, except that empty, plain octet-stream and JSON types are normalised.
     for (said, kept) in [
         ("Text/HTML;Charset=\"utf-8\"", "Text/HTML;Charset=\"utf-8\""),
         ("  text/plain ; x=y  ", "text/plain ; x=y"),
@@ -324,7 +324,7 @@ async fn a_content_type_belongs_to_its_value_whoever_is_asked_and_whatever_becam
         let found = other.get("/kv/said").await;
         assert_eq!((found.is(200, "").body.as_slice(), found.header("content-type")), (&b"1"[..], Some(kept)), "{said}");
     }
-    // Nothing stored may act as a page of this peer, nor be shown by another site's.
+    // Stored content must not run in this origin or be embeddable by another site.
     one.ask("PUT", "/kv/page", &of_type("text/html"), Some(b"<script>alert(1)</script>")).await.is(201, "");
     let page = other.get("/kv/page").await;
     for (name, value) in [
@@ -343,7 +343,7 @@ async fn a_content_type_belongs_to_its_value_whoever_is_asked_and_whatever_becam
     one.ask("PUT", "/kv/page", &[of_type("a/b")[0], of_type("a/b")[0]], Some(b"x")).await.is(400, "bad-header");
     assert_eq!(other.get("/kv/page").await.header("etag"), page.header("etag"), "nothing was written");
 
-    // Only the type is another one: another ETag, and siblings that are told apart.
+    // Values that differ only in content type are distinct siblings and have different ETags.
     let context = page.context();
     for content_type in ["text/html", "text/plain"] {
         let headers = [of_type(content_type)[0], ("Henge-Context", context)];
@@ -365,7 +365,7 @@ async fn a_content_type_belongs_to_its_value_whoever_is_asked_and_whatever_becam
     let known = etag(&html).expect("an ETag");
     other.ask("GET", "/kv/page", &[("If-None-Match", &known)], None).await.is(200, "");
 
-    // Many at once.
+    // Batch endpoints.
     let entries = json!({"entries": [
         {"key": "b:css", "text": "a{}", "content_type": "text/css"},
         {"key": "b:png", "base64": "//4=", "content_type": "image/png"},
@@ -378,7 +378,7 @@ async fn a_content_type_belongs_to_its_value_whoever_is_asked_and_whatever_becam
     assert_eq!(shown[1], &json!({"content_type": "image/png", "base64": "//4="}));
     assert_eq!(results["results"][1]["kind"], "bytes");
 
-    // One misses a write, all are killed, and what it missed comes from the others: with its type.
+    // One peer misses a write and all peers restart. The value is repaired with its content type.
     cluster.peers[2].kill().await;
     until("a write without the third", async || {
         Some(one.ask("PUT", "/kv/late", &of_type("image/png"), Some(PICTURE)).await).filter(|answer| answer.status == 201)
@@ -394,7 +394,7 @@ async fn a_content_type_belongs_to_its_value_whoever_is_asked_and_whatever_becam
         let path = format!("/kv/{key}");
         let found = sites[2].get(&format!("{path}?r=all")).await;
         assert_eq!((found.is(200, "").body.as_slice(), found.header("content-type")), (PICTURE, Some("image/png")), "{key}");
-        // That has given it to the third, which says the same by itself.
+        // After read repair, the third peer returns the same with R=1.
         let own = until("the third's own answer", async || {
             Some(sites[2].get(&format!("{path}?r=one")).await).filter(|answer| answer.status == 200)
         })
@@ -405,7 +405,7 @@ async fn a_content_type_belongs_to_its_value_whoever_is_asked_and_whatever_becam
 }
 
 #[tokio::test]
-async fn etags_and_ranges_mean_what_they_mean_elsewhere() {
+async fn etags_and_ranges_follow_http_semantics() {
     let (cluster, sites) = three("http-conditions").await;
     let [one, other] = [&sites[0], &sites[1]];
     one.put("/kv/digits?w=all", "0123456789").await.is(201, "");
@@ -431,7 +431,7 @@ async fn etags_and_ranges_mean_what_they_mean_elsewhere() {
     assert_eq!(get(&[("Range", "bytes=0-1"), ("If-Range", &etag)]).await.is(206, "").body, b"01");
     get(&[("Range", "bytes=0-1"), ("If-Range", "\"other\"")]).await.is(200, "");
 
-    // Another write of the same bytes is another ETag; a removal is none.
+    // Rewriting the same bytes changes the ETag.
     one.put("/kv/digits?w=all", "0123456789").await.is(201, "");
     get(&[("If-None-Match", &etag)]).await.is(200, "");
 
@@ -466,11 +466,11 @@ async fn many_keys_are_listed_read_and_written_at_once() {
     assert_eq!(shown[0], (&json!("n:007"), &json!(200), &json!({"n": 7})));
     assert_eq!(shown[1], (&json!({"base64": "/w=="}), &json!(200), &json!({"base64": "//4="})));
     assert_eq!((shown[2], shown[3].1), ((&json!("text"), &json!(200), &json!({"text": "hi"})), &json!(404)));
-    // What came out of a batch goes into the next one.
+    // A context from a batch get works in a batch put.
     let again = json!({"entries": [{"key": "text", "text": "ho", "context": results[2]["context"]}]}).to_string();
     assert_eq!(one.send_json("POST", "/batch/put", &again).await.json()["results"][0]["status"], 201);
 
-    // Page by page.
+    // Pagination.
     let (mut keys, mut next) = (Vec::new(), "/keys?prefix=n%3A&limit=64&r=all".to_string());
     loop {
         let page = other.get(&next).await.is(200, "").json();
@@ -496,13 +496,13 @@ async fn many_keys_are_listed_read_and_written_at_once() {
         one.send_json("POST", path, body).await.is(status, if status == 413 { "too-large" } else { "" });
     }
     one.get("/kv/ok").await.is(404, "not-found");
-    // A page of elsewhere can send text without asking; it must not be taken for a batch.
+    // A cross-origin page can POST text/plain without a preflight, so it must not be accepted as a batch.
     one.ask("POST", "/batch/put", &[("Content-Type", "text/plain")], Some(b"{}")).await.is(415, "unsupported-type");
     cluster.check_events();
 }
 
 #[tokio::test]
-async fn the_cluster_is_shown_to_people_and_machines() {
+async fn status_metrics_and_dashboard_endpoints_respond() {
     let (cluster, sites) = three("http-insight").await;
     let one = &sites[0];
     one.put("/kv/a/b", "1").await.is(201, "");
@@ -525,7 +525,7 @@ async fn the_cluster_is_shown_to_people_and_machines() {
     let openapi = one.get("/openapi.json").await.is(200, "").json();
     assert_eq!(openapi["openapi"], "3.1.0");
 
-    // The page brings everything along that it needs, and nothing else may run in it.
+    // The page is self-contained, and its CSP allows no other script.
     let page = one.get("/").await;
     let text = String::from_utf8(page.is(200, "").body.clone()).unwrap();
     let policy = page.header("content-security-policy").unwrap();
@@ -537,7 +537,7 @@ async fn the_cluster_is_shown_to_people_and_machines() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_refused_with_a_reason_and_harms_nobody() {
+async fn malformed_requests_are_rejected_without_affecting_other_clients() {
     let (cluster, sites) = three("http-refusals").await;
     let one = &sites[0];
     for (method, path, status, kind) in [
@@ -573,13 +573,13 @@ async fn what_cannot_be_read_is_refused_with_a_reason_and_harms_nobody() {
     assert!(options.headers.iter().all(|(name, _)| !name.starts_with("access-control")));
     one.ask("PUT", "/kv/a", &[("Content-Range", "bytes 0-1/3")], Some(b"ab")).await.is(400, "bad-header");
 
-    // A page of elsewhere whose name has been made to lead here.
+    // DNS rebinding.
     let elsewhere = one.raw(b"GET /kv/a HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n").await;
     Answer::take(&mut elsewhere.as_slice(), false).unwrap().is(421, "misdirected");
     let nobody = one.raw(b"GET /kv/a HTTP/1.1\r\nConnection: close\r\n\r\n").await;
     Answer::take(&mut nobody.as_slice(), false).unwrap().is(400, "bad-header");
 
-    // Bodies are refused before they are read, and counted where nobody says how long they are.
+    // An oversized body is rejected from its declared length, or while it is read if chunked.
     let first = |received: &[u8]| Answer::take(&mut &received[..], false).map(|answer| answer.status);
     let head = |rest: &str| format!("PUT /kv/a HTTP/1.1\r\nHost: localhost\r\n{rest}\r\n\r\n");
     let huge = one.raw(head("Content-Length: 99999999999").as_bytes()).await;
@@ -604,7 +604,7 @@ async fn what_cannot_be_read_is_refused_with_a_reason_and_harms_nobody() {
     let sent = head(&format!("X: {}", "x".repeat(200_000)));
     assert!(matches!(first(&one.raw(sent.as_bytes()).await), Some(431)));
 
-    // What is no HTTP at all.
+    // Input that is not HTTP/1.
     let mut noise = 1u64;
     let garbage: Vec<u8> = std::iter::repeat_with(|| {
         noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -633,7 +633,7 @@ async fn what_cannot_be_read_is_refused_with_a_reason_and_harms_nobody() {
         assert!(first(&one.raw(odd.as_bytes()).await).is_some_and(|status| status < 500), "{odd}");
     }
 
-    // Half a request, and gone; and one that is not finished: neither holds up anybody else.
+    // Abandoned and stalled partial requests do not block other clients.
     for half in ["GET /kv/a HT", &head("Content-Length: 10"), &(head("Content-Length: 10") + "half")] {
         let mut socket = TcpStream::connect(&one.0).await.unwrap();
         socket.write_all(half.as_bytes()).await.unwrap();
@@ -650,7 +650,7 @@ async fn what_cannot_be_read_is_refused_with_a_reason_and_harms_nobody() {
 }
 
 #[tokio::test]
-async fn requests_may_follow_each_other_on_one_connection_and_wait_for_a_go_ahead() {
+async fn pipelining_and_expect_continue_work() {
     let (cluster, sites) = three("http-pipelines").await;
     let one = &sites[0];
     let mut sent = String::new();
@@ -678,14 +678,14 @@ async fn requests_may_follow_each_other_on_one_connection_and_wait_for_a_go_ahea
     let mut received = Vec::new();
     socket.read_to_end(&mut received).await.unwrap();
     assert_eq!(Answer::take(&mut received.as_slice(), false).unwrap().status, 201);
-    // Who is refused is not told to go ahead.
+    // A rejected request gets no 100 Continue.
     let refused = one.raw(head.replace("Content-Length: 5", "Content-Length: 5000000").as_bytes()).await;
     assert!(refused.starts_with(b"HTTP/1.1 413 "));
     cluster.check_events();
 }
 
 #[tokio::test]
-async fn with_a_token_only_who_shows_it_gets_to_see_anything() {
+async fn a_configured_token_is_required_except_on_public_endpoints() {
     let folder = Folder::new("http-token-file");
     let file = folder.path().join("token");
     std::fs::write(&file, "correct-horse-battery\n").unwrap();
@@ -719,7 +719,7 @@ async fn with_a_token_only_who_shows_it_gets_to_see_anything() {
 }
 
 #[tokio::test]
-async fn a_peer_that_stops_answers_what_it_has_begun() {
+async fn shutdown_completes_in_flight_requests() {
     let (mut cluster, sites) = three("http-stop").await;
     let site = sites[0].clone();
     site.put("/kv/s0", "x").await.is(201, "");
@@ -729,7 +729,7 @@ async fn a_peer_that_stops_answers_what_it_has_begun() {
         let (site, tell) = (site.clone(), tell.clone());
         writers.spawn(async move {
             let mut written = 0;
-            // Until the door is closed.
+            // Write until the listener closes.
             while let Ok(mut socket) = TcpStream::connect(&site.0).await {
                 let sent =
                     format!("PUT /kv/s{writer} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 1\r\n\r\nx");
@@ -759,7 +759,7 @@ async fn a_peer_that_stops_answers_what_it_has_begun() {
 }
 
 #[tokio::test]
-async fn without_a_majority_requests_are_turned_away_and_the_peer_is_not_ready() {
+async fn requests_and_readiness_fail_without_a_majority() {
     let (mut cluster, sites) = three("http-majority").await;
     let one = &sites[0];
     one.put("/kv/a?w=all", "x").await.is(201, "");
@@ -769,7 +769,7 @@ async fn without_a_majority_requests_are_turned_away_and_the_peer_is_not_ready()
     cluster.linked().await;
     for (method, body) in [("GET", None), ("PUT", Some(&b"y"[..])), ("DELETE", None)] {
         let refused = one.ask(method, "/kv/a?deadline=1000", &[], body).await;
-        // A write that has begun before the links were known to be down may not know its outcome.
+        // A write that began before the failures were detected may have an unknown outcome.
         if refused.status != 504 {
             let retry: u32 = refused.is(503, "unavailable").header("retry-after").expect("when").parse().expect("seconds");
             assert!(retry >= 1);
@@ -816,12 +816,12 @@ async fn a_large_document_that_two_clients_patch_at_once_loses_nothing() {
 const SCHEMATHESIS_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[tokio::test]
-async fn the_server_does_what_its_openapi_document_says() {
+async fn the_server_conforms_to_its_openapi_document() {
     if !tools::available("schemathesis", &["--version"]) {
         return;
     }
     let (cluster, sites) = three("http-openapi").await;
-    // Some of its requests have a deadline that nobody can keep.
+    // Some generated requests have deadlines that cannot be met.
     let settings = r#"
 [checks.not_a_server_error]
 expected-statuses = ["2xx", "3xx", "4xx", "503", "504"]
@@ -847,7 +847,7 @@ expected-statuses = ["400", "401", "404", "405", "409", "411", "412", "413", "41
     let output = timeout(SCHEMATHESIS_TIMEOUT, running).await.expect("schemathesis finishes").expect("schemathesis starts");
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
-    // It has looked at all there is, but for the document itself.
+    // It must have tested every operation except /openapi.json.
     let paths = sites[0].get("/openapi.json").await.json()["paths"].clone();
     let members = paths.as_object().expect("paths").values().flat_map(|path| path.as_object().expect("operations").keys());
     let operations = members.filter(|member| *member != "parameters").count() - 1;
@@ -857,7 +857,7 @@ expected-statuses = ["400", "401", "404", "405", "409", "411", "412", "413", "41
 
 const PAGE: &str = include_str!("../docs/http.md");
 
-/// The commands of all `console` blocks, and what is printed below each.
+/// The commands in all `console` blocks, each with its expected output.
 fn steps() -> Vec<(String, String)> {
     let mut steps: Vec<(String, String)> = Vec::new();
     let mut is_console = false;
@@ -876,7 +876,7 @@ fn steps() -> Vec<(String, String)> {
     steps
 }
 
-/// Contexts, ETags and the time are other ones each time, and which of several siblings comes first.
+/// Normalises nondeterministic output: contexts, ETags, dates and sibling order.
 fn without_chance(text: &str) -> String {
     if text.contains(r#""conflicts":[{"#) {
         let mut parts: Vec<&str> = text.trim_end().split(['{', '}']).collect();
@@ -898,7 +898,7 @@ fn without_chance(text: &str) -> String {
 }
 
 #[tokio::test]
-async fn every_command_of_the_page_about_this_door_prints_what_the_page_says() {
+async fn http_doc_examples_print_the_documented_output() {
     if !tools::available("curl", &["--version"]) {
         return;
     }
@@ -929,7 +929,7 @@ async fn every_command_of_the_page_about_this_door_prints_what_the_page_says() {
 }
 
 #[test]
-fn only_what_chance_decides_is_left_out_of_the_comparison() {
+fn only_nondeterministic_output_is_masked() {
     let etag = "etag: \"0123456789abcdef0123456789abcdef\"";
     assert_eq!(without_chance(&format!("HTTP/1.1 200 OK\r\n{etag}\r\nDate: now\r\n")), "HTTP/1.1 200 OK\netag: \"#\"\n");
     assert_eq!(without_chance(r#"{"context":"AAECAAECAAECAAECAAECAAEC","n":1}"#), "{\"context\":\"#\",\"n\":1}\n");

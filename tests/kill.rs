@@ -1,4 +1,4 @@
-//! One peer of three is killed while writes are in flight: all of them are acknowledged in the end, and none is lost.
+//! Kills one of three peers with writes in flight. Every write must eventually be acknowledged and none may be lost.
 
 use crate::harness::Cluster;
 use crate::harness::values::{read_all, write};
@@ -6,11 +6,11 @@ use std::sync::Mutex;
 use tokio::sync::oneshot;
 
 const WRITES: usize = 2_000;
-/// The peer is killed when so many are acknowledged.
+/// The peer is killed after this many acks.
 const KILLED_AT: usize = WRITES / 5;
 
 #[tokio::test]
-async fn a_peer_killed_among_two_thousand_writes_loses_none_that_was_acknowledged() {
+async fn killing_a_peer_under_load_loses_no_acknowledged_write() {
     let mut cluster = Cluster::formed("kill", 3).await;
     let client = cluster.client().await;
 
@@ -40,7 +40,7 @@ async fn a_peer_killed_among_two_thousand_writes_loses_none_that_was_acknowledge
     cluster.peers[1].start().await;
     cluster.linked().await;
     read_all(&cluster.client().await, 0..WRITES).await;
-    // What the killed peer has acknowledged itself it knows again: all three answer, and read repair has its turn.
+    // Read again through the original client, now that the peer has recovered and read repair has had a chance to run.
     read_all(&client, 0..WRITES).await;
     cluster.check_events();
 }

@@ -1,10 +1,10 @@
-//! The modules and what each of them may import: a table, held against the `use crate::` lines and paths of the code.
+//! Enforces module layering by checking every `crate::` path in the source against a table.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Each module with the modules that it may name; `limits` and `broken` may be named by all. In layer order, like `src/lib.rs`.
+/// Each module and its allowed imports, in the order of `src/lib.rs`. Any module may import `limits` and `broken`.
 const LAYERS: &[(&str, &[&str])] = &[
     ("limits", &[]),
     ("broken", &[]),
@@ -43,7 +43,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The modules below the rim: no clock, socket, thread, file, async or randomness of their own.
+/// The sans-I/O core: these modules may not use clocks, sockets, threads, files, async or their own randomness.
 const CORE: &[&str] = &["vclock", "ring", "message", "storage", "gossip", "coordinator", "hinted_handoff", "anti_entropy", "peer"];
 
 #[test]
@@ -90,7 +90,7 @@ fn the_architecture_page_has_the_same_table() {
 }
 
 #[test]
-fn the_core_is_forbidden_what_clippy_toml_names() {
+fn core_modules_forbid_io_and_async() {
     for module in CORE {
         let face = fs::read_to_string(format!("src/{module}/mod.rs")).expect("a core module is a folder");
         assert!(
@@ -107,7 +107,7 @@ fn the_core_is_forbidden_what_clippy_toml_names() {
 }
 
 #[test]
-fn every_file_with_tests_is_a_part_of_a_program_that_runs_them() {
+fn every_test_file_belongs_to_a_test_binary() {
     for (folder, programs) in [("tests", &["main"][..]), ("sim/tests", &["simulator", "processes"])] {
         let text = |name: &&str| fs::read_to_string(format!("{folder}/{name}.rs")).expect("the program is there");
         let named: String = programs.iter().map(text).collect();
@@ -122,7 +122,7 @@ fn every_file_with_tests_is_a_part_of_a_program_that_runs_them() {
 }
 
 #[test]
-fn the_table_is_read_strictly() {
+fn crate_paths_finds_inline_and_grouped_imports() {
     assert_eq!(
         crate_paths("use crate::ring::A;\nlet x = crate::peer::Peer::new();"),
         BTreeSet::from(["ring".into(), "peer".into()])

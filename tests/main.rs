@@ -1,5 +1,5 @@
-//! What users meet, tried with real processes, and what is to hold of the sources. All of it is one program: each further one would be linked with all
-//! of henge, and wait for its turn. A file that is not named here is not run; `layers` looks for that.
+//! End-to-end tests with real processes, and checks on the source tree. They share one binary because each extra one would link all
+//! of henge and run sequentially. Only files listed here are run; `layers` checks that none is missing.
 
 mod harness;
 mod resp_client;

@@ -1,4 +1,5 @@
-//! A peer that is started from an old copy of its folder has lost what it acknowledged since: the others tell, and refuse it.
+//! A peer restarted from a stale copy of its data directory has lost acknowledged writes. The other peers must detect this and
+//! reject it.
 
 use crate::harness;
 use crate::harness::values::{read_all, write};
@@ -9,12 +10,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const DOCUMENTS: usize = 200;
 
 #[tokio::test]
-async fn an_old_copy_of_a_folder_is_refused_also_by_peers_that_have_started_anew_and_takes_nothing_back() {
+async fn a_stale_data_directory_is_rejected_after_a_full_restart_without_data_loss() {
     let mut cluster = Cluster::formed("old-copy", 3).await;
     let written = write(&cluster.client().await, 0..DOCUMENTS, |_| {}).await;
     assert_eq!(written.acknowledged, DOCUMENTS);
 
-    // The copy is made after a clean stop, and then the peer goes on writing in a new start.
+    // Copy after a clean stop, then write more in a new generation.
     assert!(cluster.peers[0].stop().await.success());
     let (dir, copy) = (cluster.peers[0].dir.clone(), cluster.peers[0].dir.with_extension("copy"));
     copy_folder(&dir, &copy);
@@ -25,16 +26,16 @@ async fn an_old_copy_of_a_folder_is_refused_also_by_peers_that_have_started_anew
 
     let newest = cluster.peers[0].status().await.expect("it answers").member.start;
 
-    // Nobody remembers more than what stands on the disks.
+    // Stop all peers, so that detection depends only on persisted state.
     for peer in &mut cluster.peers {
         assert!(peer.stop().await.success());
     }
     std::fs::remove_dir_all(&dir).expect("removed");
     copy_folder(&copy, &dir);
-    // A start takes the number of the second, if that is above the last one of its folder.
+    // The generation is the current Unix time in seconds, if that exceeds the directory's last generation.
     let seconds = || SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
     until("the next second", async || (seconds() > u64::from(newest.0)).then_some(())).await;
-    // Started twice before anybody meets it: its last start but one is newer then than all that the others know.
+    // Start the copy twice in isolation, so that even its previous generation is newer than any that the others know.
     for _ in 0..2 {
         cluster.peers[0].start().await;
         assert!(cluster.peers[0].stop().await.success());
@@ -53,7 +54,7 @@ async fn an_old_copy_of_a_folder_is_refused_also_by_peers_that_have_started_anew
     let others: Vec<String> = cluster.peers[1..].iter().map(|peer| peer.address.clone()).collect();
     read_all(&harness::connect(&others).await, 0..2 * DOCUMENTS).await;
 
-    // With the newest folder lost: all that the copy holds is moved aside, and the others fill the peer again.
+    // If the current directory is lost, `--quarantine` sets the stale data aside and the other owners rebuild the peer.
     cluster.peers[0].arguments = vec!["--quarantine".into()];
     cluster.peers[0].start().await;
     cluster.linked().await;

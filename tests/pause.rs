@@ -1,4 +1,4 @@
-//! Peers that stand still for a while. One of five is not down, and nobody who asks for anything needs to wait for it; two of three hold all writes up.
+//! Peers paused with SIGSTOP. Requests route around one paused peer of five; two of three block all writes.
 
 use crate::harness::values::{bytes, found, get, json, put, value};
 use crate::harness::{Cluster, PATIENCE, until};
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 const KEYS: usize = 200;
 
 #[tokio::test]
-async fn while_a_peer_stands_still_every_read_is_answered_and_so_is_every_write() {
+async fn reads_and_writes_succeed_while_a_peer_is_paused() {
     let mut cluster = Cluster::formed("pause", 5).await;
     let client = cluster.client().await;
     for n in 0..KEYS {
@@ -23,13 +23,13 @@ async fn while_a_peer_stands_still_every_read_is_answered_and_so_is_every_write(
     let mut read = 0;
     for round in 0..3 {
         for n in 0..KEYS {
-            // The first request to the peer that stands still is waited for a moment, then another owner is asked.
+            // The first read sent to the paused peer is hedged to another owner.
             let found = found(client.get(get(&format!("key{n}"))).await);
             assert_eq!(value(&found)["n"], text!(n), "round {round}");
             read += 1;
         }
     }
-    // By then it has been found out, and nothing new is sent there.
+    // After this delay the peer is marked slow and gets no new requests.
     tokio::time::sleep(Duration::from_millis(SLOW_MS_MAX)).await;
     for n in 0..KEYS {
         let written = client.put(put(&format!("key{n}"), json(&text!({ "n": n, "again": true })))).await;
@@ -45,10 +45,10 @@ async fn while_a_peer_stands_still_every_read_is_answered_and_so_is_every_write(
 }
 
 #[tokio::test]
-async fn a_peer_with_too_much_to_do_says_so_and_answers_all_that_it_has_begun() {
+async fn an_overloaded_peer_rejects_new_requests_and_completes_accepted_ones() {
     let mut cluster = Cluster::formed("busy", 3).await;
     let address = cluster.peers[0].address.clone();
-    // Two of three have to store a write: none is done while both stand still.
+    // With W=2, no write can complete while both are paused.
     cluster.peers[1..].iter_mut().for_each(|peer| peer.signal(Signal::STOP));
     let options = Options::default();
     let open = || Connection::open(&address, &options);

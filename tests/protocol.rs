@@ -1,4 +1,4 @@
-//! The protocol as docs/protocol.md tells it: a client in another language, written from that page alone.
+//! Checks docs/protocol.md with a Python client written from that page alone.
 
 use crate::harness;
 use crate::harness::Cluster;
@@ -12,7 +12,7 @@ fn python(arguments: &[&str]) -> Command {
 }
 
 #[tokio::test]
-async fn a_client_written_from_the_page_alone_agrees_with_real_peers() {
+async fn the_python_client_works_with_real_peers() {
     let cluster = Cluster::formed("protocol", 3).await;
     let addresses = cluster.addresses();
     let session = run(&mut python(&addresses.iter().map(String::as_str).collect::<Vec<_>>())).await;
@@ -21,13 +21,13 @@ async fn a_client_written_from_the_page_alone_agrees_with_real_peers() {
 }
 
 #[tokio::test]
-async fn the_client_written_from_the_page_alone_agrees_with_the_golden_files() {
+async fn the_python_client_matches_the_golden_files() {
     let selftest = run(&mut python(&["--selftest"])).await;
     assert_eq!((selftest.code, selftest.said.trim()), (Some(0), "ok"), "{selftest:?}");
 }
 
 #[tokio::test]
-async fn the_client_written_from_the_page_alone_fails_where_nobody_listens() {
+async fn the_python_client_fails_without_a_server() {
     let address = format!("127.0.0.1:{}", harness::free_ports(1));
     let session = run(&mut python(&[&address])).await;
     assert_eq!(session.code, Some(1), "{session:?}");

@@ -1,4 +1,4 @@
-//! What cannot be done is refused in words that say what happened, to what, and what to do next; nothing else is disturbed.
+//! Error handling: each message states what failed and what to do next, and a rejection has no side effects.
 
 use crate::harness;
 use crate::harness::values::{found, key, read_all, value, write};
@@ -25,7 +25,7 @@ use tokio::time::timeout;
 // ---- starting a peer ----
 
 #[tokio::test]
-async fn an_address_that_is_none_is_refused() {
+async fn an_invalid_listen_address_is_refused() {
     let folder = Folder::new("refused-address");
     for wrong in ["nonsense", "127.0.0.1", "127.0.0.1:99999", "127.0.0.1:"] {
         let mut peer = Peer::new(folder.path(), "peer");
@@ -43,7 +43,7 @@ async fn an_address_that_is_none_is_refused() {
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_refused_before_the_folder_is_touched() {
+async fn a_port_in_use_is_refused_before_the_data_directory_is_created() {
     let folder = Folder::new("refused-port");
     let mut peer = Peer::new(folder.path(), "peer");
     let _other = TcpListener::bind(&peer.address).expect("a free port");
@@ -63,9 +63,9 @@ async fn a_port_in_use_is_refused_before_the_folder_is_touched() {
 }
 
 #[tokio::test]
-async fn a_folder_that_is_no_folder_or_not_a_peers_is_refused_and_left_alone() {
+async fn an_invalid_data_directory_is_refused_and_left_unchanged() {
     let folder = Folder::new("refused-folder");
-    // A file: even an administrator, whom no permission stops, cannot write into that.
+    // Use a regular file as the directory, since permissions would not stop root.
     let file = folder.path().join("file");
     std::fs::write(&file, "a letter").expect("written");
     for dir in [file.clone(), file.join("below")] {
@@ -89,7 +89,7 @@ async fn a_folder_that_is_no_folder_or_not_a_peers_is_refused_and_left_alone() {
 }
 
 #[tokio::test]
-async fn a_folder_in_use_is_refused_to_a_second_peer_and_the_first_goes_on() {
+async fn a_locked_data_directory_is_refused_without_affecting_its_peer() {
     let folder = Folder::new("refused-twice");
     let mut first = Peer::new(folder.path(), "first");
     first.arguments = vec!["--found".into()];
@@ -107,7 +107,7 @@ async fn a_folder_in_use_is_refused_to_a_second_peer_and_the_first_goes_on() {
 // ---- forming ----
 
 #[tokio::test]
-async fn a_cluster_is_formed_of_peers_that_answer_and_belong_to_no_other() {
+async fn form_requires_reachable_peers_that_are_in_no_other_cluster() {
     let mut one = Cluster::formed("refused-form-one", 1).await;
     let other = Cluster::formed("refused-form-other", 1).await;
     let mut fresh = Peer::new(one.folder.path(), "fresh");
@@ -136,7 +136,7 @@ async fn a_cluster_is_formed_of_peers_that_answer_and_belong_to_no_other() {
     assert_eq!(nobody.code, Some(3), "{nobody:?}");
     says(&nobody.complained, &["no peer can be reached", &away, "check the address"]);
 
-    // After all that the fresh one still stands by, and says what it waits for.
+    // The fresh peer is still unformed, and its error points to `henge form`.
     let unformed = failed(connect(&[c]).await.put(put("key", bytes(b"value"))).await);
     assert_eq!(unformed.kind, FailureKind::NotFormed);
     says(&unformed.message, &["belongs to no cluster yet", "henge form"]);
@@ -144,7 +144,7 @@ async fn a_cluster_is_formed_of_peers_that_answer_and_belong_to_no_other() {
 }
 
 #[tokio::test]
-async fn a_cluster_is_started_again_only_as_it_was_formed_and_by_one_at_a_time() {
+async fn up_rejects_a_second_instance_and_a_changed_topology() {
     let folder = Folder::new("refused-up");
     let (base_port, other_port) = (free_base_port(3).to_string(), free_base_port(3).to_string());
     let dir = folder.path().join("data").display().to_string();
@@ -179,7 +179,7 @@ async fn a_cluster_is_started_again_only_as_it_was_formed_and_by_one_at_a_time()
     .await;
 }
 
-// ---- strangers on the socket ----
+// ---- invalid connections ----
 
 pub struct Raw {
     stream: TcpStream,
@@ -203,19 +203,19 @@ impl Raw {
         raw
     }
 
-    /// Sends these bytes, or as many as the peer takes: one that has heard enough may close while we speak.
+    /// Sends bytes, ignoring errors: the peer may reject them and close before the write finishes.
     pub async fn send(&mut self, bytes: &[u8]) {
         let _ = timeout(harness::PATIENCE, self.stream.write_all(bytes)).await.expect("the peer reads in time");
     }
 
-    /// The next frame; none at the end of the connection.
+    /// The next frame, or `None` at EOF.
     pub async fn frame(&mut self) -> Option<Frame> {
         let reading = async {
             loop {
                 if let Some(frame) = take_frame(&mut self.inbox, limits::FRAME_BYTES_MAX).expect("a frame") {
                     return Some(frame);
                 }
-                // A reset is an end, too.
+                // Treat a reset as EOF.
                 if self.stream.read_buf(&mut self.inbox).await.unwrap_or(0) == 0 {
                     return None;
                 }
@@ -244,7 +244,7 @@ fn status_request(id: u64) -> BytesMut {
     out
 }
 
-/// A client that has been there all the time, on the same peer, and must not notice anything.
+/// Asserts that an established client of the same peer is unaffected.
 async fn is_undisturbed(client: &Client, address: &str, round: usize) {
     let key = format!("undisturbed:{round}");
     let one = Put { w: Quorum::All, ..put(&key, bytes(b"value")) };
@@ -254,12 +254,12 @@ async fn is_undisturbed(client: &Client, address: &str, round: usize) {
 }
 
 #[tokio::test]
-async fn strangers_are_turned_away_with_a_word_and_disturb_nobody() {
+async fn invalid_connections_are_rejected_without_affecting_other_clients() {
     let cluster = Cluster::formed("refused-strangers", 3).await;
     let address = &cluster.peers[0].address;
     let client = cluster.client().await;
 
-    // Some that say nothing, or half of something, and stay.
+    // Connections that stay silent or send a partial frame.
     let mut silent = Raw::open(address).await;
     let mut loris = Raw::open(address).await;
     loris.send(&hello(Role::Client)[..7]).await;
@@ -271,7 +271,7 @@ async fn strangers_are_turned_away_with_a_word_and_disturb_nobody() {
     drop(half_then_gone);
     is_undisturbed(&client, address, 1).await;
 
-    // Some that say what is no hello.
+    // Connections that do not start with a hello.
     let oversized = [0x7f, 0xff, 0xff, 0xff, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
     let contradiction = [0, 0, 0, 13, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
     let endless = vec![0x7f; 1 << 20];
@@ -291,11 +291,11 @@ async fn strangers_are_turned_away_with_a_word_and_disturb_nobody() {
     }
     is_undisturbed(&client, address, 2).await;
 
-    // One that said hello, and an oversized frame then, all of it: it is told before it has come to an end.
+    // An oversized frame after a valid hello is rejected before it has fully arrived.
     let mut oversized_later = Raw::greeted(address).await;
     oversized_later.send(&[&oversized[..], &endless[..]].concat()).await;
     says(&oversized_later.refused().await.message, &["over the limit", "send less at once"]);
-    // One whose frames are whole and make no sense is told so, and may go on.
+    // A well-framed but invalid request gets an error, and the connection stays usable.
     let mut senseless = Raw::greeted(address).await;
     let mut frame = status_request(5);
     frame[4] = 99;
@@ -318,7 +318,7 @@ async fn strangers_are_turned_away_with_a_word_and_disturb_nobody() {
     }
     is_undisturbed(&client, address, 3).await;
 
-    // The one with half a frame is heard when the rest comes; those that never said hello are let go.
+    // The partial frame is served once it is complete. Connections without a hello time out.
     half.send(&request[11..]).await;
     assert_eq!(half.frame().await.expect("an answer").id(), 9);
     assert_eq!(silent.frame().await, None);
@@ -328,7 +328,7 @@ async fn strangers_are_turned_away_with_a_word_and_disturb_nobody() {
 }
 
 #[tokio::test]
-async fn a_peer_of_another_cluster_and_a_second_copy_of_a_member_are_turned_away() {
+async fn foreign_peers_and_duplicate_members_are_rejected() {
     let cluster = Cluster::formed("refused-dialling", 3).await;
     let peer = &cluster.peers[0];
     let member = peer.status().await.expect("it answers").member;
@@ -349,14 +349,14 @@ async fn a_peer_of_another_cluster_and_a_second_copy_of_a_member_are_turned_away
     assert_eq!(refused.code, RefusalCode::WrongCluster, "{refused:?}");
     says(&refused.message, &[&ours.to_string()[..8], "abcd0123", "check the addresses"]);
 
-    // Of this cluster, as it says, and no member.
+    // The right cluster ID, but not a member.
     let mut raw = Raw::open(&peer.address).await;
     raw.send(&hello(Role::Peer(Identity { cluster: Some(ours), ..stranger.clone() }))).await;
     let refused = raw.refused().await;
     assert_eq!(refused.code, RefusalCode::WrongMember, "{refused:?}");
     says(&refused.message, &["12345678", "is no member"]);
 
-    // An older start of a member that is there, and a second one of the same number.
+    // A duplicate of a running member's generation, then an older generation.
     let other = cluster.peers[1].status().await.expect("it answers").member;
     let mut raw = Raw::open(&cluster.peers[1].address).await;
     raw.send(&hello(Role::Client)).await;
@@ -382,7 +382,7 @@ async fn a_peer_of_another_cluster_and_a_second_copy_of_a_member_are_turned_away
 // ---- requests ----
 
 #[tokio::test]
-async fn what_is_over_a_limit_or_wrong_is_refused_and_nothing_of_it_is_done() {
+async fn oversized_and_invalid_requests_are_rejected_without_effect() {
     let cluster = Cluster::formed("refused-requests", 3).await;
     let client = cluster.client().await;
     let refused = async |put: Put| failed(client.put(put).await);
@@ -397,7 +397,7 @@ async fn what_is_over_a_limit_or_wrong_is_refused_and_nothing_of_it_is_done() {
     assert_eq!(longer.kind, FailureKind::TooLarge);
     says(&longer.message, &["a key has 1 to 4096 bytes, this one 4097"]);
 
-    // Values: the largest, one byte more, more than a frame of a request takes, more than any frame takes.
+    // Values: at the limit, one byte over, over the request frame limit, and over the limit for any frame.
     client.put(put("value", bytes(&vec![1; limits::VALUE_BYTES_MAX]))).await.expect("the largest value");
     for size in [limits::VALUE_BYTES_MAX + 1, 3 << 20, 20 << 20] {
         let larger = refused(put("value", bytes(&vec![2; size]))).await;
@@ -447,7 +447,7 @@ async fn what_is_over_a_limit_or_wrong_is_refused_and_nothing_of_it_is_done() {
 }
 
 #[tokio::test]
-async fn a_context_that_was_not_sealed_for_this_key_is_refused_and_never_taken_for_none() {
+async fn a_context_not_signed_for_the_key_is_rejected() {
     let cluster = Cluster::formed("refused-context", 3).await;
     let client = cluster.client().await;
     for name in ["one", "other"] {
@@ -475,7 +475,7 @@ async fn a_context_that_was_not_sealed_for_this_key_is_refused_and_never_taken_f
 }
 
 #[tokio::test]
-async fn with_too_few_owners_alive_it_is_said_who_is_down_and_never_that_nothing_is_there() {
+async fn quorum_loss_names_the_down_peers_and_never_reports_not_found() {
     let mut cluster = Cluster::formed("refused-unavailable", 3).await;
     write(&cluster.client().await, 0..20, |_| {}).await;
     cluster.peers[1].kill().await;
@@ -494,7 +494,7 @@ async fn with_too_few_owners_alive_it_is_said_who_is_down_and_never_that_nothing
         says(&failure.message, &["1 of", "peer-2", "peer-3", "try again later"]);
         assert!(!failure.message.contains("not found"), "{failure:?}");
     }
-    // Who asks for one answer gets it.
+    // R=1 and W=1 still work.
     for number in 0..20 {
         let one = found(client.get(Get { r: Quorum::Exactly(1), ..get(&key(number)) }).await);
         assert_eq!(value(&one), harness::values::document(number));

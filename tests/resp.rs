@@ -1,4 +1,4 @@
-//! The door for Redis clients: what works as in Redis, what is refused, and what holds while a peer is gone.
+//! Tests of the RESP frontend: Redis compatibility, unsupported commands and peer failures.
 
 mod connections;
 mod counters;
@@ -13,7 +13,7 @@ use henge::message::Body;
 use std::process::Command;
 use tokio::task::JoinSet;
 
-/// A cluster whose peers have a door for Redis clients each, and where these are.
+/// A cluster with RESP enabled on every peer, and the RESP addresses.
 async fn with_doors(name: &str, peers: usize, arguments: &[&str]) -> (Cluster, Vec<String>) {
     let folder = Folder::new(name);
     let doors: Vec<String> = (0..peers).map(|_| format!("127.0.0.1:{}", free_ports(1))).collect();
@@ -33,7 +33,7 @@ async fn info_number(redis: &mut Redis, field: &str) -> u64 {
     number.unwrap_or_else(|| panic!("no {field} in {info}"))
 }
 
-/// Asks one after the other, and holds the answers against what they should be.
+/// Sends the commands one by one and checks each response.
 async fn session(redis: &mut Redis, lines: &[(&str, &str)]) {
     for (command, expected) in lines {
         assert_eq!(redis.ask(command).await, *expected, "{command}");
@@ -78,13 +78,13 @@ async fn strings_keys_and_scans_work_as_in_redis() {
         ],
     )
     .await;
-    // Lines that are typed by hand, several in one packet.
+    // Several inline commands in one packet.
     redis.send(b"PING\r\n\r\nset typed \"by hand\"\r\nget typed\n").await;
     assert_eq!(
         [redis.next().await, redis.next().await, redis.next().await],
         ["+PONG", "+OK", "by hand"].map(|text| Some(text.to_string()))
     );
-    // Bytes of all kinds, through another peer.
+    // Binary keys and values, read through another peer.
     let all: Vec<u8> = (0..=255).collect();
     redis.send(&[&b"*3\r\n$3\r\nSET\r\n$5\r\nb\r\nin\r\n$256\r\n"[..], &all, b"\r\n"].concat()).await;
     assert_eq!(redis.next().await.as_deref(), Some("+OK"));
@@ -92,7 +92,7 @@ async fn strings_keys_and_scans_work_as_in_redis() {
     assert_eq!(other.ask_words(&["STRLEN", "b\r\nin"]).await, ":256");
     assert_eq!(other.ask("QUIT").await, "+OK");
     assert_eq!(other.next().await, None);
-    // Who says that he is done gets the answers that he still waits for.
+    // A half-closed connection still gets its pending responses.
     let mut done = Redis::connect(&doors[1]).await;
     done.send(b"SET last 1\r\nGET last\r\nGET la").await;
     done.finish().await;
@@ -102,7 +102,7 @@ async fn strings_keys_and_scans_work_as_in_redis() {
     cluster.check_events();
 }
 
-/// A scan by pages finds every key once; a cursor is of the peer that gave it.
+/// A paged scan returns every key once. A cursor is valid only on the peer that issued it.
 async fn scans(doors: &[String]) {
     let mut redis = Redis::connect(&doors[0]).await;
     let keys: Vec<String> = (0..250).map(|number| format!("scan:{number:03}")).collect();
@@ -126,7 +126,7 @@ async fn scans(doors: &[String]) {
     assert_eq!(redis.ask("SCAN x").await, "-ERR invalid cursor");
 }
 
-/// What nobody can promise is refused, with the reason and with a way out.
+/// Unsupported commands fail with a reason and an alternative.
 async fn refusals(door: &str) {
     let mut redis = Redis::connect(door).await;
     for (command, says) in [
@@ -156,7 +156,7 @@ async fn refusals(door: &str) {
         assert!(refused.starts_with("-ERR ") && refused.contains(says), "{command}: {refused}");
     }
     assert_eq!(redis.ask("GETEX a").await, "nil");
-    // Of a transaction that is sent all at once, nothing is done.
+    // No command in a pipelined transaction is executed.
     let transaction: Vec<String> = ["MULTI", "SET a 1", "INCR b", "EXEC", "GET a", "SET a 2"].map(str::to_string).into();
     let answers = redis.pipeline(&transaction).await;
     assert!(answers[0].contains("transactions are not supported") && answers[3] == answers[0], "{answers:?}");
@@ -165,12 +165,12 @@ async fn refusals(door: &str) {
 }
 
 #[tokio::test]
-async fn pipelined_commands_take_effect_key_by_key_in_their_order_and_are_answered_in_it() {
+async fn pipelines_preserve_per_key_order_and_response_order() {
     let (cluster, doors) = with_doors("resp-order", 3, &[]).await;
     let mut redis = Redis::connect(&doors[2]).await;
     let (mut commands, mut expected) = (Vec::new(), Vec::new());
     for number in 0..200 {
-        // One key over and over, others beside it, and some that look at all keys.
+        // Mix one hot key, distinct keys and whole-keyspace commands.
         for (command, answer) in [
             (format!("SET same {number}"), "+OK".to_string()),
             ("GET same".to_string(), number.to_string()),
@@ -187,7 +187,7 @@ async fn pipelined_commands_take_effect_key_by_key_in_their_order_and_are_answer
         }
     }
     assert_eq!(redis.pipeline(&commands).await, expected);
-    // What a command changes of the connection holds for those behind it, and not for those before it.
+    // A change of connection state affects only later commands in the pipeline.
     let answers: Vec<u8> = ["GET nothing", "HELLO 3", "GET nothing", "HELLO 2", "GET nothing"]
         .iter()
         .flat_map(|command| encoded(&command.split(' ').collect::<Vec<_>>()))
@@ -285,13 +285,13 @@ async fn expiry(redis: &mut Redis) {
     for key in ["soon", "over"] {
         until("the end of a value", async || (redis.ask(&format!("GET {key}")).await == "null").then_some(())).await;
     }
-    // A counter that expires goes on to do so.
+    // An increment preserves the counter's TTL.
     let ttl: i64 = redis.ask("TTL count").await.trim_start_matches(':').parse().expect("a number");
     assert!((900..=1_000).contains(&ttl), "{ttl}");
 }
 
 #[tokio::test]
-async fn nobody_does_anything_before_he_has_shown_the_token() {
+async fn commands_require_authentication() {
     let folder = Folder::new("resp-token");
     let token = folder.path().join("token");
     std::fs::write(&token, "correct-horse-battery\n").expect("a file");
@@ -323,7 +323,7 @@ async fn nobody_does_anything_before_he_has_shown_the_token() {
     assert!(other.next().await.is_some_and(|hello| hello.contains("proto=:3")));
     assert_eq!(other.ask("CLIENT GETNAME").await, "ada");
     assert_eq!(redis.ask("CLIENT LIST").await.matches(" addr=").count(), 2);
-    // A stranger gets no room for more than it takes to show a token.
+    // An unauthenticated client is limited to commands just large enough to authenticate.
     for (lie, says) in [("*11\r\n", "invalid multibulk length"), ("*2\r\n$20000\r\n", "invalid bulk length")] {
         let mut stranger = Redis::connect(&doors[0]).await;
         stranger.send(lie.as_bytes()).await;
@@ -338,11 +338,11 @@ const WRONG_PASSWORD: &str =
     "-WRONGPASS invalid username-password pair or user is disabled: the user is `default`, the password the token";
 
 #[tokio::test]
-async fn no_client_harms_the_others() {
+async fn misbehaving_clients_do_not_affect_others() {
     let (cluster, doors) = with_doors("resp-harm", 1, &[]).await;
     let door = &doors[0];
     let mut good = Redis::connect(door).await;
-    // Lies about lengths, arrays in arrays, noise.
+    // Invalid lengths, nested arrays and malformed commands.
     let deep = "*1\r\n".repeat(100_000);
     for (lie, says) in [
         ("*2147483647\r\n", "invalid multibulk length"),
@@ -357,12 +357,12 @@ async fn no_client_harms_the_others() {
         let refused = liar.next().await.expect("a reason");
         assert!(refused.contains(says), "{refused}");
     }
-    // One who asks for much and reads nothing is not read from any more, and holds no more than his share.
+    // A client that never reads its responses gets backpressure and a bounded buffer.
     let value = "x".repeat(1 << 20);
     assert_eq!(good.ask_words(&["SET", "large", &value]).await, "+OK");
     let mut deaf = Redis::connect(door).await;
     deaf.send(&encoded(&["GET", "large"]).repeat(300)).await;
-    // One who announces much and brings it slowly.
+    // A client that declares a large value and then stalls.
     let mut slow = Redis::connect(door).await;
     slow.send(b"*3\r\n$3\r\nSET\r\n$4\r\nslow\r\n$1048576\r\nx").await;
     let held = async |redis: &mut Redis| info_number(redis, "used_memory_buffers").await;
@@ -371,9 +371,9 @@ async fn no_client_harms_the_others() {
         assert_eq!(good.ask(&format!("SET fine {number}")).await, "+OK");
         assert!(held(&mut good).await < 160 << 20);
     }
-    // He is cut off in the end, and what was kept for him is given back.
+    // The non-reading client is eventually disconnected and its buffers are freed.
     until("the end of the one who does not read", async || (held(&mut good).await < 1 << 20).then_some(())).await;
-    // Who reads gets all of it, however much it is.
+    // A client that keeps reading gets every response, whatever the total size.
     let mut greedy = Redis::connect(door).await;
     greedy.send(&encoded(&["GET", "large"]).repeat(100)).await;
     for _ in 0..100 {
@@ -383,14 +383,14 @@ async fn no_client_harms_the_others() {
 }
 
 #[tokio::test]
-async fn writes_go_on_while_a_peer_is_gone_and_fail_with_a_reason_when_too_many_are() {
+async fn writes_continue_with_one_peer_down_and_fail_without_a_quorum() {
     let (mut cluster, doors) = with_doors("resp-gone", 3, &[]).await;
     let mut redis = Redis::connect(&doors[0]).await;
     assert_eq!(redis.ask("SET a before").await, "+OK");
     cluster.peers[2].kill().await;
     for number in 0..200 {
         let answers = redis.pipeline(&[format!("SET key{} {number}", number % 7), format!("GET key{}", number % 7)]).await;
-        // A write that was on its way to the one who died may be unknown; what was acknowledged is read.
+        // A write in flight to the killed peer may have an unknown outcome. Acknowledged writes must be visible.
         if answers[0] == "+OK" {
             assert_eq!(answers[1], number.to_string());
         } else {
@@ -404,7 +404,7 @@ async fn writes_go_on_while_a_peer_is_gone_and_fail_with_a_reason_when_too_many_
     let refused = until("a refusal", async || Some(redis.ask("SET a after").await).filter(|answer| answer.starts_with('-'))).await;
     assert!(refused.starts_with("-UNAVAILABLE ") || refused.starts_with("-UNKNOWN "), "{refused}");
     assert!(redis.ask("MGET a b").await.starts_with("-UNAVAILABLE "));
-    // One who stops is told, and what he has begun is answered.
+    // A clean shutdown closes client connections.
     let mut stopping = Redis::connect(&doors[0]).await;
     assert_eq!(stopping.ask("PING").await, "+PONG");
     assert_eq!(cluster.peers[0].stop().await.code(), Some(0));
@@ -413,7 +413,7 @@ async fn writes_go_on_while_a_peer_is_gone_and_fail_with_a_reason_when_too_many_
 }
 
 #[tokio::test]
-async fn conflicts_are_resolved_in_the_answer_and_counted_and_documents_are_read_as_json() {
+async fn reads_resolve_and_count_conflicts_and_return_documents_as_json() {
     let (cluster, doors) = with_doors("resp-conflicts", 3, &[]).await;
     let client = cluster.client().await;
     let first = client.put(put("both", Body::Bytes("first".into()))).await.expect("written");
@@ -447,14 +447,14 @@ async fn conflicts_are_resolved_in_the_answer_and_counted_and_documents_are_read
     assert_eq!(harness::read(&client, "typed").await.value, Some(henge::message::Value::Typed(kept)), "an expiry changes no type");
     let info = redis.ask("INFO stats").await;
     assert!(info.contains("conflicts_resolved:1\r\n") && info.contains("conflicts_hidden_siblings:1\r\n"), "{info}");
-    // A write at this door covers both.
+    // A RESP write supersedes both siblings.
     session(&mut redis, &[("SET both one", "+OK"), ("GET both", "one")]).await;
     assert!(redis.ask("INFO stats").await.contains("conflicts_resolved:1\r\n"));
     cluster.check_events();
 }
 
 #[tokio::test]
-async fn the_tools_of_redis_work_unchanged() {
+async fn redis_cli_and_redis_benchmark_work() {
     if !tools::available("redis-cli", &["--version"]) {
         return;
     }
@@ -479,7 +479,7 @@ async fn the_tools_of_redis_work_unchanged() {
 }
 
 #[tokio::test]
-async fn a_session_of_a_python_client_works() {
+async fn a_redis_py_session_works() {
     if !tools::available("python3", &["-c", "import redis"]) {
         return;
     }

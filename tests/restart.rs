@@ -1,4 +1,4 @@
-//! What was acknowledged is there again after a clean stop of all peers, and after all of them were killed at once.
+//! Acknowledged writes survive both a clean stop and a SIGKILL of all peers.
 
 use crate::harness;
 use crate::harness::values::{read_all, write};
@@ -9,7 +9,7 @@ use std::path::Path;
 const PEERS: u16 = 5;
 const DOCUMENTS: usize = 500;
 
-/// `henge up` in a folder, and what it starts.
+/// A cluster run by `henge up`.
 struct Up<'f> {
     folder: &'f Path,
     base_port: u16,
@@ -17,7 +17,7 @@ struct Up<'f> {
 }
 
 impl Up<'_> {
-    /// Starts it, and waits until it says that the cluster is there.
+    /// Starts `henge up` and waits until it prints `word`.
     async fn start(&self, word: &str) -> Process {
         let mut up = Process::start(self.folder, "up", &self.arguments);
         until(&format!("`up` saying {word:?}"), async || {
@@ -32,7 +32,7 @@ impl Up<'_> {
         (1..=PEERS).map(|number| format!("127.0.0.1:{}", self.base_port + number)).collect()
     }
 
-    /// The process that holds the folder of a peer.
+    /// The PID in a peer's lock file.
     fn process_of(&self, peer: u16) -> u32 {
         let lock = self.folder.join(format!("data/peer-{peer}/LOCK"));
         std::fs::read_to_string(lock).expect("a lock").trim().parse().expect("the number of a process")
@@ -40,7 +40,7 @@ impl Up<'_> {
 }
 
 #[tokio::test]
-async fn all_that_was_acknowledged_is_there_after_a_clean_stop_and_after_killing_every_peer() {
+async fn acknowledged_writes_survive_stopping_and_killing_all_peers() {
     let folder = Folder::new("restart");
     let base_port = free_base_port(PEERS);
     let data = folder.path().join("data").display().to_string();
@@ -57,7 +57,7 @@ async fn all_that_was_acknowledged_is_there_after_a_clean_stop_and_after_killing
 
     let mut up = cluster.start("The cluster is back").await;
     read_all(&connect(&cluster.addresses()).await, 0..DOCUMENTS).await;
-    // Some that nobody has stopped cleanly behind.
+    // These writes are followed by SIGKILL instead of a clean stop.
     let client = connect(&cluster.addresses()).await;
     let written = write(&client, DOCUMENTS..2 * DOCUMENTS, |_| {}).await;
     assert_eq!(written.acknowledged, DOCUMENTS);

@@ -1,4 +1,4 @@
-//! Writes that did not know of each other are kept side by side, path by path, until a write has seen them.
+//! Concurrent writes are kept as siblings, per path, until a later write supersedes them.
 
 use crate::harness;
 use crate::harness::values::{found, value};
@@ -8,7 +8,7 @@ use henge::client::Client;
 use henge::message::{Get, PatchBody, Put, Quorum, Receipt, Remove, Update};
 use serde_json::json;
 
-/// Two clients that know different peers first.
+/// Two clients with different seed peers.
 async fn two_clients(cluster: &Cluster) -> (Client, Client) {
     let addresses = cluster.addresses();
     (harness::connect(&addresses[..1]).await, harness::connect(&addresses[2..]).await)
@@ -44,14 +44,14 @@ async fn two_writes_of_one_path_with_one_context_are_siblings_of_that_path_alone
         assert_eq!(conflict(&both, "address.city"), [r#""Paris""#, r#""Rome""#]);
         assert_eq!(both.conflicts.len(), 1, "{both:?}");
         assert_eq!(value(&both), json!({ "name": "Ada", "address": { "street": "Square" } }));
-        // The same seen from the path.
+        // Reads of single paths agree.
         let at = found(client.get(Get { path: "address.city".into(), ..get("ada") }).await);
         assert_eq!(at.value, None);
         assert_eq!(at.conflicts.len(), 1, "{at:?}");
         let street = found(client.get(Get { path: "address.street".into(), ..get("ada") }).await);
         assert_eq!((value(&street), street.conflicts.len()), (json!("Square"), 0));
     }
-    // Whoever wants one gets the later one, and is told that there is another.
+    // Last-writer-wins returns the later value and counts the hidden sibling.
     let picked = found(one.get(Get { last_writer_wins: true, ..get("ada") }).await);
     assert_eq!(value(&picked), json!({ "name": "Ada", "address": { "street": "Square", "city": "Paris" } }));
     assert_eq!((picked.hidden, picked.conflicts.len()), (1, 0));
@@ -103,7 +103,7 @@ async fn two_plain_values_with_one_context_are_siblings_until_a_write_has_seen_b
     let both = read(&one, "plain").await;
     assert_eq!((both.value.as_ref(), conflict(&both, "")), (None, vec!["left".to_string(), "right".to_string()]));
 
-    // A third of the same context joins them, one that has seen them replaces all three.
+    // The stale context adds a third sibling. A context that includes all three replaces them.
     other.put(write(b"third", &context)).await.expect("written");
     let three = read(&other, "plain").await;
     assert_eq!(conflict(&three, ""), ["left", "right", "third"]);
@@ -112,7 +112,7 @@ async fn two_plain_values_with_one_context_are_siblings_until_a_write_has_seen_b
     assert_eq!(resolved.value, Some(henge::message::Value::Bytes("resolved".into())));
     assert_eq!(resolved.conflicts, []);
 
-    // A write without a context replaces what the replicas hold.
+    // A write without a context replaces all siblings on the replicas.
     one.put(write(b"x", &context)).await.expect("written");
     other.put(put("plain", bytes(b"blind"))).await.expect("written");
     let blind = read(&one, "plain").await;

@@ -1,4 +1,4 @@
-//! The tour of the README, typed as it is printed: every command, every answer.
+//! Runs the README's tour and checks the output of every command.
 
 use crate::harness::process::PROGRAM;
 use crate::harness::{Folder, Process, free_base_port, tools, until};
@@ -8,10 +8,10 @@ use std::process::Command;
 
 const README: &str = include_str!("../README.md");
 
-/// A command of the README, and what it says that is printed, standard error included.
+/// A README command and its output, including stderr.
 #[derive(PartialEq, Debug)]
 struct Step {
-    /// The block in which it stands.
+    /// Index of its `console` block.
     block: usize,
     command: String,
     printed: String,
@@ -36,7 +36,7 @@ fn steps() -> Vec<Step> {
     steps
 }
 
-/// Types the commands into one shell, and reads what each has printed.
+/// Runs the commands in one shell and captures the output of each.
 fn typed(steps: &[Step], folder: &Path, peer: &str) -> Vec<Step> {
     const MARK: &str = "=== said ===";
     let mut script = format!("henge() {{ '{PROGRAM}' \"$@\"; }}\n");
@@ -52,13 +52,13 @@ fn typed(steps: &[Step], folder: &Path, peer: &str) -> Vec<Step> {
     steps.iter().zip(answers).map(answer).collect()
 }
 
-/// False for a command of a program that is not on this machine, and that henge does not bring.
+/// False if the command needs an external tool that is not installed.
 fn is_possible(step: &Step) -> bool {
     let program = step.command.split(' ').next().unwrap_or_default();
     !["curl", "redis-cli"].contains(&program) || tools::available(program, &["--version"])
 }
 
-/// The doors of these peers, in place of those that stand in the README.
+/// Replaces the README's HTTP and RESP ports with the test cluster's.
 fn at_doors_of(command: &str, base_port: u16) -> String {
     let doors = (1..=5).flat_map(|peer| [("localhost:", 100 + peer), ("-p ", 200 + peer)]);
     doors.fold(command.to_string(), |command, (before, door)| {
@@ -66,7 +66,7 @@ fn at_doors_of(command: &str, base_port: u16) -> String {
     })
 }
 
-/// Times and rates are other ones each time, and how often the client has tried again; and which of several siblings comes first.
+/// Normalises nondeterministic output: times, rates, retry counts and sibling order.
 fn without_chance(text: &str) -> String {
     if text.contains(": sibling ") {
         let mut lines: Vec<&str> = text.lines().collect();
@@ -91,7 +91,7 @@ fn without_count_before(text: &str, of: &str) -> String {
 }
 
 #[tokio::test]
-async fn every_command_of_the_tour_says_what_the_readme_prints() {
+async fn readme_examples_print_the_documented_output() {
     let folder = Folder::new("tour");
     let base_port = free_base_port(5);
     let data = folder.path().join("henge-data").display().to_string();
@@ -101,14 +101,14 @@ async fn every_command_of_the_tour_says_what_the_readme_prints() {
 
     let mut steps = steps();
     assert!(steps.len() > 20, "the tour is longer than {} commands", steps.len());
-    // What a command reads another one of its block has written.
+    // Skip whole blocks, since commands within a block depend on each other.
     let lacking: BTreeSet<usize> = steps.iter().filter(|step| !is_possible(step)).map(|step| step.block).collect();
     steps.retain(|step| !lacking.contains(&step.block));
     steps.iter_mut().for_each(|step| step.command = at_doors_of(&step.command, base_port));
     let typed = typed(&steps, folder.path(), &format!("127.0.0.1:{}", base_port + 1));
     assert_eq!(typed.len(), steps.len(), "all of them were typed");
     for (printed, said) in steps.iter().zip(typed) {
-        // `why` says more than fits a tour.
+        // The output of `why` is too long to show in full.
         if !printed.command.starts_with("henge why") {
             assert_eq!(without_chance(&said.printed), without_chance(&printed.printed), "$ {}", printed.command);
         } else {
@@ -118,7 +118,7 @@ async fn every_command_of_the_tour_says_what_the_readme_prints() {
 }
 
 #[test]
-fn only_what_chance_decides_is_left_out_of_the_comparison() {
+fn only_nondeterministic_output_is_masked() {
     assert_eq!(without_chance("20 lines: 2 refused; 2.0 s, 9767/s\nnext"), "20 lines: 2 refused; # s, #\nnext");
     assert_eq!(without_chance("9 acknowledged, 12 issued again, 3 retried"), "9 acknowledged, # issued again, # retried");
     assert_eq!(without_chance("--- a: sibling 1 of 2\nx\ny\n"), without_chance("--- a: sibling 1 of 2\ny\nx\n"));

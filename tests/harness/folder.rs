@@ -1,19 +1,19 @@
-//! Folders and ports that nobody else uses.
+//! Per-test directories and ports.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-/// A folder of one test, removed with this value; it stays for a look if the test fails.
+/// A test's directory. Removed on drop unless the test fails.
 pub struct Folder {
     path: PathBuf,
 }
 
 impl Folder {
-    /// A new and empty one. Requires: no other test of the same process has this name.
+    /// Creates an empty directory. `name` must be unique within the process.
     pub fn new(name: &str) -> Folder {
         let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
-        // Left behind by an earlier process of the same number.
+        // Left by an earlier process with the same PID.
         let _ = std::fs::remove_dir_all(&path);
         std::fs::create_dir_all(&path).expect("a folder can be made under target/tmp");
         Folder { path }
@@ -34,16 +34,16 @@ impl Drop for Folder {
     }
 }
 
-/// Ports are taken from here up: below those that the operating system gives to outgoing connections. A port of theirs could be
-/// taken by somebody's connection while the peer that has it is away for a moment.
+/// First port for tests. The range is below the ephemeral ports, one of which an outgoing connection could take while a peer
+/// restarts.
 const PORTS_FROM: u16 = 10_000;
-/// Ports are taken up to here.
+/// Exclusive end of the port range.
 const PORTS_TO: u16 = 30_000;
 
-/// Where to go on looking. Begins at another place in each process.
+/// Search cursor. Starts at a different offset in each process.
 static NEXT: Mutex<Option<u16>> = Mutex::new(None);
 
-/// So many ports in a row on 127.0.0.1 that are free, and that no other test of this process gets: the first of them.
+/// Reserves `count` consecutive free ports on 127.0.0.1 within this process and returns the first.
 pub fn free_ports(count: u16) -> u16 {
     let mut next = NEXT.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
     let span = PORTS_TO - PORTS_FROM;
@@ -63,7 +63,7 @@ pub fn free_ports(count: u16) -> u16 {
     panic!("{count} free ports in a row between {PORTS_FROM} and {PORTS_TO}");
 }
 
-/// A base port for `henge up` with so many peers: those of all their doors are free.
+/// A base port for `henge up` at which every peer's native, HTTP and RESP ports are free.
 pub fn free_base_port(peers: u16) -> u16 {
     let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     loop {

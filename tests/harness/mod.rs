@@ -1,8 +1,7 @@
-//! Real peers for the tests of this folder: the program itself, on loopback ports, in folders under `target/tmp`.
+//! Runs real `henge` peers on loopback ports, with data directories under `target/tmp`.
 //!
-//! Nothing here hopes: whatever is waited for is looked at again and again until it is so, or until [`PATIENCE`] is over, which is
-//! far more than it takes on a loaded machine. Processes end with the value that stands for them, also when a test panics; and
-//! peers stop by themselves when the test's process is gone.
+//! Every wait polls a condition until [`PATIENCE`] expires. Processes are killed on drop, including during a panic, and peers exit
+//! on their own if the test process dies.
 #![allow(dead_code, unused_imports, reason = "each test uses a part of it")]
 
 pub mod folder;
@@ -21,15 +20,15 @@ use henge::message::Failure;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long anything may take. Nothing does; a loaded machine gets this much.
+/// Timeout for any wait; ample even on a loaded machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-/// How often a condition is looked at.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// Looks until there is something, and returns it.
+/// Polls `look` until it returns a value.
 ///
 /// # Panics
-/// If there is nothing when the time is over: `what` says what was missing.
+/// On timeout. `what` names the condition in the message.
 pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -41,18 +40,18 @@ pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T
     }
 }
 
-/// A client of these peers, which have to be there.
+/// Connects a client. Panics if no peer responds.
 pub async fn connect(addresses: &[String]) -> Client {
     Client::connect(addresses, henge::client::Options::default()).await.expect("a peer answers")
 }
 
-/// The failure that had to come.
+/// Unwraps an expected failure.
 #[track_caller]
 pub fn failed<T: std::fmt::Debug>(result: Result<T, Failure>) -> Failure {
     result.expect_err("this had to fail")
 }
 
-/// Asserts that a text for people says all of this.
+/// Asserts that `text` contains all of `parts`.
 #[track_caller]
 pub fn says(text: &str, parts: &[&str]) {
     for part in parts {

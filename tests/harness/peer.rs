@@ -1,4 +1,4 @@
-//! Peers, and clusters of them.
+//! Test peers and clusters.
 
 use super::process::Process;
 use super::{Folder, connect, free_ports, henge, until};
@@ -13,23 +13,23 @@ pub struct Peer {
     pub name: String,
     pub address: String,
     pub dir: PathBuf,
-    /// Further arguments of `serve`.
+    /// Extra arguments for `serve`.
     pub arguments: Vec<String>,
-    /// A program, with its arguments, that runs the peer instead of us; empty for none.
+    /// Wrapper command and its arguments; empty to run the peer directly.
     pub within: Vec<String>,
     folder: PathBuf,
     process: Option<Process>,
 }
 
 impl Peer {
-    /// One that has not been started yet, with its data below the folder, and a port of its own.
+    /// An unstarted peer with a free port and a data directory under `folder`.
     pub fn new(folder: &Path, name: &str) -> Peer {
         let address = format!("127.0.0.1:{}", free_ports(1));
         let (name, dir) = (name.to_string(), folder.join(name));
         Peer { name, address, dir, arguments: Vec::new(), within: Vec::new(), folder: folder.to_path_buf(), process: None }
     }
 
-    /// Starts it, and does not wait for anything.
+    /// Spawns the peer without waiting for it.
     pub fn launch(&mut self) -> &mut Process {
         let dir = self.dir.display().to_string();
         let mut arguments: Vec<String> =
@@ -38,7 +38,7 @@ impl Peer {
         self.process.insert(Process::start_within(&self.within, &self.folder, &self.name, &arguments))
     }
 
-    /// Starts it, and waits until it answers.
+    /// Starts the peer and waits until it responds.
     pub async fn start(&mut self) {
         let (name, address) = (self.name.clone(), self.address.clone());
         let process = self.launch();
@@ -49,7 +49,7 @@ impl Peer {
         .await;
     }
 
-    /// Starts it although it is going to refuse: waits for its end. The exit code, and what it said this time.
+    /// Starts a peer that is expected to exit. Returns the exit code and this run's stderr.
     pub async fn refuse(&mut self) -> (Option<i32>, String) {
         let before = self.complained().len();
         let status = self.launch().end().await;
@@ -57,26 +57,26 @@ impl Peer {
         (status.code(), self.complained().split_off(before))
     }
 
-    /// Sends it a signal.
+    /// Sends the peer a signal.
     pub fn signal(&mut self, signal: Signal) {
         self.process.as_mut().expect("it runs").signal(signal);
     }
 
-    /// Kills it, as a crash would.
+    /// Kills the peer with SIGKILL.
     pub async fn kill(&mut self) {
         let mut process = self.process.take().expect("it runs");
         process.signal(Signal::KILL);
         process.end().await;
     }
 
-    /// Stops it cleanly.
+    /// Stops the peer cleanly with SIGTERM.
     pub async fn stop(&mut self) -> ExitStatus {
         let mut process = self.process.take().expect("it runs");
         process.signal(Signal::TERM);
         process.end().await
     }
 
-    /// Waits for it to end by itself.
+    /// Waits for the peer to exit.
     pub async fn end(&mut self) -> ExitStatus {
         let status = self.process.as_mut().expect("it runs").end().await;
         self.process = None;
@@ -87,42 +87,41 @@ impl Peer {
         self.process.as_mut().is_some_and(|process| process.ended().is_none())
     }
 
-    /// All that it has written on standard error.
+    /// The peer's stderr from all runs.
     pub fn complained(&self) -> String {
         let path = self.folder.join(format!("{}.err", self.name));
         String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
     }
 
-    /// How it is, as it says itself.
+    /// The peer's status, or `None` if it does not respond.
     pub async fn status(&self) -> Option<Status> {
         let client = Client::connect(std::slice::from_ref(&self.address), Options::default()).await.ok()?;
         client.status_at(&self.address).await.ok()
     }
 }
 
-/// Peers that have been formed, and their folder.
+/// A bootstrapped cluster and its directory.
 pub struct Cluster {
-    // Before the folder: they end first.
+    // Declared first, so that the processes exit before their directory is removed.
     pub peers: Vec<Peer>,
     pub folder: Folder,
 }
 
 impl Cluster {
-    /// So many peers in a folder of this name, started, formed by `henge form`, and linked.
+    /// Starts `count` peers in a directory called `name`, runs `henge form`, and waits until they are linked.
     pub async fn formed(name: &str, count: usize) -> Cluster {
         let folder = Folder::new(name);
         let peers = (1..=count).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
         Cluster::of(peers, folder).await
     }
 
-    /// Starts these peers, forms them, and waits until they are linked.
+    /// Starts these peers, runs `henge form`, and waits until they are linked.
     pub async fn of(peers: Vec<Peer>, folder: Folder) -> Cluster {
         let mut cluster = Cluster { peers, folder };
         cluster.form().await;
         cluster
     }
 
-    /// Starts the peers, forms them, waits until they have found each other.
     async fn form(&mut self) {
         for peer in &mut self.peers {
             peer.start().await;
@@ -135,7 +134,7 @@ impl Cluster {
         self.linked().await;
     }
 
-    /// Waits until every running peer has links to all the others that run, and to none that does not.
+    /// Waits until every running peer is linked to exactly the other running peers.
     pub async fn linked(&mut self) {
         let mut running: Vec<String> =
             self.peers.iter_mut().filter_map(|peer| peer.is_running().then(|| peer.address.clone())).collect();
@@ -151,7 +150,7 @@ impl Cluster {
         connect(&self.addresses()).await
     }
 
-    /// Asserts that no peer has panicked: whoever did has said so.
+    /// Asserts that no peer has logged a panic.
     pub fn check_events(&self) {
         for peer in &self.peers {
             let said = peer.complained();
@@ -160,7 +159,7 @@ impl Cluster {
     }
 }
 
-/// Waits until each of these peers has links to just the others of them.
+/// Waits until each peer in `running` is linked to exactly the others.
 pub async fn linked(running: &[String]) {
     until("links between all running peers", async || {
         let client = Client::connect(running, Options::default()).await.ok()?;

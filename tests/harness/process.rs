@@ -1,4 +1,4 @@
-//! The program as a child process.
+//! Runs `henge` as a child process.
 
 use super::{PATIENCE, until};
 use rustix::process::{Pid, Signal, kill_process};
@@ -9,22 +9,22 @@ use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 /// The program under test.
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_henge");
 
-/// A running child process. It is killed when this value goes.
+/// A running child process, killed on drop.
 pub struct Process {
     child: Child,
-    /// Its standard input: what was started with `--stop-at-eof` stops when our process is gone.
+    /// Held open so that a child with `--stop-at-eof` exits when the test process dies.
     _stdin: Option<ChildStdin>,
     said: PathBuf,
     complained: PathBuf,
 }
 
 impl Process {
-    /// Starts the program. What it writes is appended to `NAME.out` and `NAME.err` in the folder.
+    /// Starts `henge`, appending its output to `NAME.out` and `NAME.err` in `folder`.
     pub fn start(folder: &Path, name: &str, arguments: &[String]) -> Process {
         Process::start_within(&[], folder, name, arguments)
     }
 
-    /// The same, as the last arguments of another program, if that is not empty.
+    /// Like `start`, under the wrapper command `within` unless that is empty.
     pub fn start_within(within: &[String], folder: &Path, name: &str, arguments: &[String]) -> Process {
         let mut command = match within {
             [] => command(PROGRAM),
@@ -49,29 +49,29 @@ impl Process {
         self.child.id()
     }
 
-    /// What it, and those of its name before it, have written on standard output.
+    /// Stdout, including earlier runs with the same name.
     pub fn said(&self) -> String {
         text(&self.said)
     }
 
-    /// The same of standard error.
+    /// Stderr, including earlier runs with the same name.
     pub fn complained(&self) -> String {
         text(&self.complained)
     }
 
-    /// How it has ended, if it has.
+    /// The exit status, if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be waited for")
     }
 
-    /// Sends it a signal.
+    /// Sends the process a signal.
     pub fn signal(&mut self, signal: Signal) {
-        // A child that has been waited for could have given its number to somebody else.
+        // The PID of a reaped child may have been reused.
         assert!(self.ended().is_none(), "it has ended already: {}", self.complained());
         kill_process(pid(self.id()), signal).expect("a child can be sent a signal");
     }
 
-    /// Waits until it has ended.
+    /// Waits for the process to exit.
     pub async fn end(&mut self) -> ExitStatus {
         until("the end of a process", async || self.ended()).await
     }
@@ -79,13 +79,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Neither fails in a way that matters: it has ended already, or it ends now.
+        // An error means that the child has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// How a command of the program went.
+/// Exit code, stdout (`said`) and stderr (`complained`) of a finished command.
 #[derive(Debug)]
 pub struct Ended {
     pub code: Option<i32>,
@@ -93,12 +93,12 @@ pub struct Ended {
     pub complained: String,
 }
 
-/// Runs the program to its end.
+/// Runs `henge` to completion.
 pub async fn henge(arguments: &[&str]) -> Ended {
     run(command(PROGRAM).args(arguments)).await
 }
 
-/// Runs a program to its end.
+/// Runs a command to completion.
 pub async fn run(command: &mut Command) -> Ended {
     let mut command = tokio::process::Command::from(std::mem::replace(command, Command::new("")));
     let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
@@ -110,7 +110,7 @@ pub async fn run(command: &mut Command) -> Ended {
     }
 }
 
-/// Kills a process whose parent is a process of ours.
+/// Kills process `id` after checking that it is a child of `parent`.
 pub fn kill_grandchild(id: u32, parent: u32) {
     let ps = Command::new("ps").args(["-o", "ppid=", "-p", &id.to_string()]).output().expect("ps runs");
     assert_eq!(String::from_utf8_lossy(&ps.stdout).trim(), parent.to_string(), "process {id} is no child of {parent}");
@@ -120,7 +120,7 @@ pub fn kill_grandchild(id: u32, parent: u32) {
 /// A command without the `HENGE_` variables of the caller.
 pub fn command(program: &str) -> Command {
     let mut command = Command::new(program);
-    // What a developer has set for the shell is none of the test's business.
+    // Tests must not inherit settings from the developer's shell.
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HENGE_")) {
         command.env_remove(name);
     }

@@ -1,4 +1,4 @@
-//! Two owners of one partition in one thread, every message through the codec, to count what comparing them costs in bytes.
+//! Two owners of one partition on one thread. Every message passes through the codec, to measure anti-entropy traffic.
 
 use bytes::{Bytes, BytesMut};
 use henge::message::{Apply, Comparing, Form, Message, Naming, OperationId, Request, SyncMode};
@@ -11,12 +11,12 @@ use henge::wire;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-/// What a pull has cost.
+/// Network cost of a pull.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cost {
-    /// Bytes of all frames of both directions, headers included.
+    /// Bytes in both directions, including headers.
     pub bytes: usize,
-    /// Frames.
+    /// Frames in both directions.
     pub frames: usize,
 }
 
@@ -26,7 +26,7 @@ struct Machine {
     files: OpenFiles<FileDisk>,
 }
 
-/// The two. Both write under the same foreign actor, so that they can be given the same.
+/// The two owners. All writes use one external actor, so that both can receive identical versions.
 pub struct TwoOwners {
     folder: PathBuf,
     machines: Vec<Machine>,
@@ -39,7 +39,7 @@ pub struct TwoOwners {
 const PARTITION: PartitionId = PartitionId(0);
 
 impl TwoOwners {
-    /// Two empty ones.
+    /// Creates two empty owners.
     pub fn new(name: &str) -> TwoOwners {
         let folder = std::env::temp_dir().join(format!("henge-{name}-{}", std::process::id()));
         let now = Now { monotonic_ms: 1, wall_ms: 1_700_000_000_000 };
@@ -121,7 +121,7 @@ impl TwoOwners {
         self.step(to, Input::Message { from: from.member, start: from.start, message });
     }
 
-    /// Gives some owners a version of a key, over whatever they hold of it.
+    /// Overwrites a key on the given owners.
     pub fn put(&mut self, owners: &[usize], key: &str, value: &str) {
         self.dots += 1;
         let dot = Dot { actor: Actor(0x1122_3344_5566_7788), counter: Start(1_700_000_000).base() + self.dots };
@@ -130,7 +130,7 @@ impl TwoOwners {
         self.write(owners, key, vec![version]);
     }
 
-    /// Removes a key at some owners.
+    /// Deletes a key on the given owners.
     pub fn remove(&mut self, owners: &[usize], key: &str) {
         self.write(owners, key, Vec::new());
     }
@@ -145,7 +145,7 @@ impl TwoOwners {
         }
     }
 
-    /// One pull: what it costs.
+    /// Has owner `at` pull from the other and returns the cost.
     pub fn pull(&mut self, at: usize) -> Cost {
         self.cost = Cost { bytes: 0, frames: 0 };
         let other = self.machines[1 - at].peer.introduction();
@@ -157,14 +157,14 @@ impl TwoOwners {
         self.cost
     }
 
-    /// Whether both hold and know the same.
+    /// Whether both have the same Merkle summary and partition clock.
     pub fn are_equal(&self) -> bool {
         let state =
             |at: usize| (self.machines[at].peer.store().summary(PARTITION), self.machines[at].peer.store().clock(PARTITION));
         state(0) == state(1)
     }
 
-    /// Gives both the same keys, and lets each learn the other's clock.
+    /// Writes the same keys to both and synchronises their clocks.
     pub fn fill(&mut self, keys: impl Iterator<Item = String>) {
         for key in keys {
             self.put(&[0, 1], &key, "a small value of some bytes");
@@ -174,7 +174,7 @@ impl TwoOwners {
         assert!(self.are_equal());
     }
 
-    /// Lets the second owner go on alone: of ten differences six are new versions, two new keys, two removed keys.
+    /// Makes `count` changes on the second owner only: 60% overwrites, 20% new keys and 20% deletes.
     pub fn differ(&mut self, count: u64, keys: u64, name: impl Fn(u64) -> String) {
         let step = keys / count;
         for n in 0..count {
@@ -194,12 +194,12 @@ impl Drop for TwoOwners {
     }
 }
 
-/// Keys as people make them.
+/// Sequential keys with a common prefix.
 pub fn counted(n: u64) -> String {
     format!("user:{n:08}")
 }
 
-/// Keys without any order: 16 letters and digits.
+/// Pseudorandom keys of 16 letters and digits.
 pub fn scattered(n: u64) -> String {
     let mixed = |salt: u64| {
         let x = (n ^ salt).wrapping_mul(0x9e37_79b9_7f4a_7c15);

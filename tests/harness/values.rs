@@ -1,4 +1,4 @@
-//! Writing and reading through the client library, in few words.
+//! Helpers for reading and writing through the client library.
 
 use henge::client::{Client, Read};
 use henge::message::{Body, Failure, FailureKind, Found, Get, Put, Quorum, Value};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// A write of a whole value, with the usual quorum and without a context.
+/// A whole-value put with the default quorum and no context.
 pub fn put(key: &str, body: Body) -> Put {
     Put {
         key: key.to_string().into(),
@@ -25,7 +25,7 @@ pub fn put(key: &str, body: Body) -> Put {
     }
 }
 
-/// A read of a whole value, with the usual quorum.
+/// A whole-value get with the default quorum.
 pub fn get(key: &str) -> Get {
     Get {
         key: key.to_string().into(),
@@ -46,7 +46,7 @@ pub fn bytes(value: &[u8]) -> Body {
     Body::Bytes(value.to_vec().into())
 }
 
-/// What lies there; there has to be something.
+/// Unwraps a read that must have found a value.
 #[track_caller]
 pub fn found(read: Result<Read, Failure>) -> Found {
     match read {
@@ -55,12 +55,12 @@ pub fn found(read: Result<Read, Failure>) -> Found {
     }
 }
 
-/// Reads a document that has to be there.
+/// Reads a key that must exist.
 pub async fn read(client: &Client, key: &str) -> Found {
     found(client.get(get(key)).await)
 }
 
-/// The JSON value that was found, without what is in conflict.
+/// The JSON value, excluding conflicting paths.
 #[track_caller]
 pub fn value(found: &Found) -> Json {
     match &found.value {
@@ -69,7 +69,7 @@ pub fn value(found: &Found) -> Json {
     }
 }
 
-/// The siblings at a path, as text, in the order of the alphabet; none if there is no conflict.
+/// The siblings at a path as sorted strings; empty if there is no conflict.
 pub fn conflict(found: &Found, path: &str) -> Vec<String> {
     let conflict = found.conflicts.iter().find(|conflict| conflict.path == path);
     let text = |value: &Value| match value {
@@ -82,7 +82,7 @@ pub fn conflict(found: &Found, path: &str) -> Vec<String> {
     values
 }
 
-/// The document with this number: some leaves, one below another.
+/// A small nested document derived from `number`.
 pub fn document(number: usize) -> Json {
     serde_json::json!({
         "number": number,
@@ -96,22 +96,22 @@ pub fn key(number: usize) -> String {
     format!("document:{number}")
 }
 
-/// How many writes and reads are under way at a time.
+/// Concurrent requests.
 const IN_FLIGHT: usize = 32;
 
-/// How the writes went.
+/// Write counts by outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Written {
-    /// How many were acknowledged.
+    /// Acknowledged writes.
     pub acknowledged: usize,
-    /// How often it was not known whether one was done, and it was issued again.
+    /// Retries after an unknown outcome.
     pub unknown: usize,
-    /// How often nothing was done, and it was tried again.
+    /// Retries after a rejection.
     pub refused: usize,
 }
 
-/// Writes the documents with these numbers, many at a time, until each of them is acknowledged. `acknowledged` is told the number of those
-/// that have been, after each of them.
+/// Writes these documents concurrently, retrying each until it is acknowledged. Calls `acknowledged` with the running total after
+/// each.
 pub async fn write(client: &Client, numbers: Range<usize>, acknowledged: impl Fn(usize) + Send + Sync + 'static) -> Written {
     let next = Arc::new(AtomicUsize::new(numbers.start));
     let done = Arc::new(AtomicUsize::new(0));
@@ -157,12 +157,12 @@ async fn write_one(client: &Client, number: usize, written: &mut Written) {
             FailureKind::Unavailable | FailureKind::Overloaded => written.refused += 1,
             _ => panic!("document {number}: {failure:?}"),
         }
-        // A peer that refuses does so at once: it is not to be asked without a breath.
+        // Rejections are immediate, so back off before retrying.
         sleep(Duration::from_millis(failure.retry_after_ms.clamp(10, 1_000).into())).await;
     }
 }
 
-/// Reads the documents with these numbers, and finds each as it was written, without siblings.
+/// Asserts that these documents read back as written, without siblings.
 pub async fn read_all(client: &Client, numbers: Range<usize>) {
     let mut reads = JoinSet::new();
     let next = Arc::new(AtomicUsize::new(numbers.start));

@@ -1,4 +1,4 @@
-//! A Redis client, as plain as can be: bytes over a socket. What comes back is read by a library that is not ours.
+//! A minimal Redis client over a raw socket. Responses are parsed by the independent `redis_protocol` crate.
 
 use redis_protocol::resp2::types::OwnedFrame as Two;
 use redis_protocol::resp3::types::OwnedFrame as Three;
@@ -7,14 +7,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long an answer may take.
+/// Response timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// One connection.
 pub struct Redis {
     stream: TcpStream,
     inbox: Vec<u8>,
-    /// True once it speaks RESP 3.
+    /// Whether responses are parsed as RESP3.
     pub three: bool,
 }
 
@@ -24,18 +24,18 @@ impl Redis {
         Redis { stream, inbox: Vec::new(), three: false }
     }
 
-    /// Sends these bytes, or as many as the door takes: one that has heard enough may close while we speak. What it has said before that is read
-    /// all the same.
+    /// Sends bytes, ignoring errors: the server may reject them and close before the write finishes. Its response can still be
+    /// read.
     pub async fn send(&mut self, bytes: &[u8]) {
         let _ = timeout(PATIENCE, self.stream.write_all(bytes)).await.expect("the door reads in time");
     }
 
-    /// Says that nothing more will be sent.
+    /// Half-closes the connection.
     pub async fn finish(&mut self) {
         self.stream.shutdown().await.expect("it is open");
     }
 
-    /// The next answer; none if the connection has been closed.
+    /// The next response, or `None` if the connection is closed.
     pub async fn next(&mut self) -> Option<String> {
         loop {
             let taken = match self.three {
@@ -58,18 +58,18 @@ impl Redis {
         }
     }
 
-    /// The answer to a command that has no spaces in its words.
+    /// Sends a space-separated command and returns the response.
     pub async fn ask(&mut self, command: &str) -> String {
         self.ask_words(&command.split(' ').collect::<Vec<_>>()).await
     }
 
-    /// The answer to a command.
+    /// Sends a command and returns the response.
     pub async fn ask_words(&mut self, words: &[&str]) -> String {
         self.send(&encoded(words)).await;
         self.next().await.expect("an answer")
     }
 
-    /// The answers to commands that are sent all at once.
+    /// Pipelines the commands and returns their responses.
     pub async fn pipeline(&mut self, commands: &[String]) -> Vec<String> {
         let bytes: Vec<u8> = commands.iter().flat_map(|command| encoded(&command.split(' ').collect::<Vec<_>>())).collect();
         self.send(&bytes).await;
@@ -82,7 +82,7 @@ impl Redis {
     }
 }
 
-/// A command as clients send it.
+/// Encodes a command as a multibulk array.
 pub fn encoded(words: &[&str]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     words.iter().for_each(|word| bytes.extend(format!("${}\r\n{word}\r\n", word.len()).into_bytes()));
