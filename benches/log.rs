@@ -4,7 +4,7 @@
 //! steady state. Each waiter appends one record and waits until it is durable before appending the next. The baseline runs in
 //! alternating rounds: one thread writes 256 bytes per waiter and syncs, cycling through one file.
 //!
-//! Run with `cargo bench --bench log`. `HENGE_BENCH_DIR` selects the scratch directory, which is deleted before and after the run.
+//! Run with `cargo bench --bench log`. `HENGE_BENCH_DIR` selects the directory in which a scratch directory is created.
 
 use henge::message::Position;
 use henge::server::file_disk::FileDisk;
@@ -21,7 +21,7 @@ const ROUND: Duration = Duration::from_millis(800);
 const RAW_FILE_BYTES: u64 = 128 << 20;
 
 fn main() {
-    let root = std::env::var_os("HENGE_BENCH_DIR").map_or_else(|| PathBuf::from("target/bench-log"), PathBuf::from);
+    let root = std::env::var_os("HENGE_BENCH_DIR").map_or_else(|| PathBuf::from("target"), PathBuf::from).join("bench-log");
     println!("waiters   log records/s   raw records/s   ratio   (median of {ROUNDS} rounds in turns, {RECORD_BYTES}-byte records)");
     for waiters in [1, 16, 64, 256] {
         let _ = std::fs::remove_dir_all(&root);

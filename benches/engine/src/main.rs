@@ -50,8 +50,8 @@ struct Args {
     /// `random`: 16 random bytes; `user`: `user:00000123:profile`
     #[arg(long, value_enum, default_value_t = Names::Random)]
     names: Names,
-    /// Scratch directory; deleted before and after the run
-    #[arg(long, default_value = "target/bench-engine")]
+    /// Directory in which a scratch directory is created
+    #[arg(long, default_value = "target")]
     dir: PathBuf,
 }
 
@@ -71,7 +71,8 @@ enum Names {
 }
 
 fn main() {
-    let args = Args::parse();
+    let mut args = Args::parse();
+    args.dir.push("bench-engine");
     let _ = std::fs::remove_dir_all(&args.dir);
     match args.what {
         What::Puts => puts(&args),
