@@ -16,7 +16,7 @@ fn break_what_is_named() {
     use henge::broken::{Rule, break_rule};
     if let Ok(named) = std::env::var("HENGE_BROKEN") {
         let found = Rule::ALL.iter().find(|(name, ..)| *name == named);
-        let (.., rule) = found.unwrap_or_else(|| panic!("HENGE_BROKEN names no bug that can be planted: {named}"));
+        let (.., rule) = found.unwrap_or_else(|| panic!("unknown mutant in HENGE_BROKEN: {named}"));
         break_rule(Some(*rule));
     }
 }

@@ -172,7 +172,7 @@ async fn an_old_copy_is_stopped_whichever_side_dials() {
         }
         let (code, log) = copy.refuse().await;
         assert_eq!(code, Some(1), "{log}");
-        says(&log, &["copy of this folder"]);
+        says(&log, &["copy of its data directory"]);
         assert!(copy.dir.join("REFUSED").exists() && other.is_running());
     }
 }

@@ -47,7 +47,7 @@ async fn a_torn_log_is_truncated_and_other_replicas_serve_the_rest() {
     std::fs::write(&path, &bytes).expect("written");
 
     cluster.peers[0].start().await;
-    says(&cluster.peers[0].complained(), &["the log has been read", "cut_bytes="]);
+    says(&cluster.peers[0].complained(), &["log replay complete", "cut_bytes="]);
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
     // Read repair has updated the first peer for the keys just read. New writes must work too.
@@ -69,7 +69,7 @@ async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
     let before = log_of(peer);
     let (code, said) = peer.refuse().await;
     assert_eq!(code, Some(4), "{said}");
-    says(&said, &[&name, "is damaged", &format!("it has {} bytes", end - 101), "its header says", "Nothing was changed"]);
+    says(&said, &[&name, "is damaged", &format!("it has {} bytes", end - 101), "its header specifies", "Nothing was changed"]);
     assert!(log_of(peer) == before, "the refusal has changed the log");
 
     // Flip one bit in data known to be durable.
@@ -80,8 +80,8 @@ async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
         let before = log_of(peer);
         let (code, said) = peer.refuse().await;
         assert_eq!(code, Some(4), "{said}");
-        let advice = ["Nothing was changed", "put a copy of the file back", "henge serve --quarantine"];
-        says(&said, &[&name, "is damaged at byte", "expected record", "found", "so this is no torn write"]);
+        let advice = ["Nothing was changed", "restore the file from a backup", "henge serve --quarantine"];
+        says(&said, &[&name, "is damaged at byte", "expected record", "found", "so this is not a torn write"]);
         says(&said, &advice);
         let offset: usize = said.split("at byte ").nth(1).and_then(|rest| rest.split(':').next()?.parse().ok()).expect("an offset");
         assert!(offset <= at && at - offset < 4_096, "the damage is at byte {at}, and the message says {offset}: {said}");
@@ -93,14 +93,14 @@ async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
     let dir = peer.dir.clone();
     let looked = check(dir.clone()).await;
     assert_eq!(looked.code, Some(6), "{}", looked.complained);
-    says(&looked.said, &[&format!("DAMAGED {name}: bytes "), "are damaged: a ", "DAMAGED log: a start is refused"]);
+    says(&looked.said, &[&format!("DAMAGED {name}: bytes "), "are damaged: a ", "DAMAGED log: startup would fail"]);
     std::fs::write(&path, &sound).expect("written");
     let looked = check(dir).await;
     assert_eq!(looked.code, Some(0), "{}", looked.said);
     says(&looked.said, &["holds ", " keys in ", "no corruption found", "last shutdown: clean"]);
     let looked = check(cluster.peers[1].dir.clone()).await;
     assert_eq!(looked.code, Some(3), "{}", looked.said);
-    says(&looked.complained, &["is using the folder"]);
+    says(&looked.complained, &["is using the data directory"]);
 
     // The other peers keep serving, and this one starts once the intact file is restored.
     let client = harness::connect(&cluster.addresses()[1..]).await;
@@ -221,18 +221,19 @@ async fn a_corrupt_record_is_repaired_online() {
     let one = henge::message::Get { r: henge::message::Quorum::Exactly(1), ..harness::get(&key(hit)) };
     let found = harness::values::found(client.get(one).await);
     assert_eq!(value(&found), document(hit));
-    until("the damage in the log of events", async || cluster.peers[0].complained().contains("written anew").then_some(())).await;
+    until("the damage in the log of events", async || cluster.peers[0].complained().contains("repaired a corrupt").then_some(()))
+        .await;
     assert_eq!(cluster.peers[0].status().await.expect("it answers").member.alarms, Vec::<String>::new());
 
     // All later startups skip the repaired range.
-    until("a note of it", async || cluster.peers[0].complained().contains("the next start passes over it").then_some(())).await;
+    until("a note of it", async || cluster.peers[0].complained().contains("the next startup will skip it").then_some(())).await;
     for is_clean in [true, false] {
         match is_clean {
             true => assert!(cluster.peers[0].stop().await.success()),
             false => cluster.peers[0].kill().await,
         }
         cluster.peers[0].start().await;
-        says(&cluster.peers[0].complained(), &["damaged places of the log were passed over"]);
+        says(&cluster.peers[0].complained(), &["skipped corrupt log regions"]);
         let status = cluster.peers[0].status().await.expect("it answers").member;
         assert_eq!((status.incomplete_partitions, status.alarms), (0, Vec::new()));
         cluster.linked().await;
@@ -381,7 +382,7 @@ async fn a_corrupt_unloaded_partition_triggers_a_restart_and_recovery() {
     until("another start", async || (peer.status().await?.member.start > start).then_some(())).await;
     assert!(peer.is_running(), "it is the same process");
     let name = largest.file_name().expect("a name").to_string_lossy().into_owned();
-    says(&peer.complained(), &["the keys of a partition could not be loaded", &name, "this peer starts anew"]);
+    says(&peer.complained(), &["the keys of a partition could not be loaded", &name, "restarting this peer"]);
     whole(peer).await;
     let kept = files_in(peer.dir.join("quarantine"));
     assert!(kept.len() == 1 && files_in(kept[0].clone()).len() == 1, "the bad image is kept for a look: {kept:?}");

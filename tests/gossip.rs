@@ -131,7 +131,7 @@ async fn a_paused_peer_is_declared_dead_and_declares_no_others_dead_on_resume() 
         Some(())
     })
     .await;
-    let took_for_dead = |peer: &Peer| peer.complained().contains("a member is taken for dead");
+    let took_for_dead = |peer: &Peer| peer.complained().contains("member marked dead");
     assert!(cluster.peers[..3].iter().any(took_for_dead), "a death is told");
     assert!(!took_for_dead(&cluster.peers[3]), "{}", cluster.peers[3].complained());
     let status = cluster.peers[3].status().await.expect("it answers");

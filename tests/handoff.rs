@@ -88,7 +88,7 @@ async fn strict_writes_and_deletes_without_a_context_require_owners() {
                 client.put(put(&key(number), json(&document(number)))).await.expect("a stand-in takes it");
                 let removed = henge(&["--peer", &cluster.addresses()[0], "del", &key(number)]).await;
                 assert_eq!(removed.code, Some(3), "{removed:?}");
-                says(&removed.complained, &["a removal without a context needs 2 owners"]);
+                says(&removed.complained, &["a delete without a context needs 2 owners"]);
             }
         }
     }

@@ -47,7 +47,12 @@ async fn a_stale_data_directory_is_rejected_after_a_full_restart_without_data_lo
     assert_eq!(code, Some(1), "{said}");
     says(
         &said,
-        &["old copy of this folder", "knows nothing of", "start the peer from its newest folder", "henge serve --quarantine"],
+        &[
+            "old copy of its data directory",
+            "has no record of",
+            "start the peer from its newest data directory",
+            "henge serve --quarantine",
+        ],
     );
 
     cluster.linked().await;

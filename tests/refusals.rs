@@ -39,7 +39,7 @@ async fn an_invalid_listen_address_is_refused() {
     open.address = format!("0.0.0.0:{}", free_ports(1));
     let (code, said) = open.refuse().await;
     assert_eq!(code, Some(2), "{said}");
-    says(&said, &["can be reached from other machines", "--secret-file"]);
+    says(&said, &["reachable from other machines", "--secret-file"]);
 }
 
 #[tokio::test]
@@ -73,7 +73,7 @@ async fn an_invalid_data_directory_is_refused_and_left_unchanged() {
         peer.dir = dir.clone();
         let (code, said) = peer.refuse().await;
         assert_eq!(code, Some(4), "{said}");
-        says(&said, &[&dir.display().to_string(), "cannot be used", "is a file", "give a folder"]);
+        says(&said, &[&dir.display().to_string(), "cannot be used", "is a file", "choose a directory"]);
     }
     assert_eq!(std::fs::read(&file).expect("it is there"), b"a letter");
 
@@ -82,7 +82,7 @@ async fn an_invalid_data_directory_is_refused_and_left_unchanged() {
     std::fs::write(peer.dir.join("letter.txt"), "a letter").expect("written");
     let (code, said) = peer.refuse().await;
     assert_eq!(code, Some(4), "{said}");
-    says(&said, &[&peer.dir.display().to_string(), "letter.txt", "give --dir an empty folder"]);
+    says(&said, &[&peer.dir.display().to_string(), "letter.txt", "give --dir an empty or new directory"]);
     let names: Vec<_> =
         std::fs::read_dir(&peer.dir).expect("it is there").map(|entry| entry.expect("listed").file_name()).collect();
     assert_eq!(names, ["letter.txt"]);
@@ -98,7 +98,7 @@ async fn a_locked_data_directory_is_refused_without_affecting_its_peer() {
     second.dir = first.dir.clone();
     let (code, said) = second.refuse().await;
     assert_eq!(code, Some(4), "{said}");
-    says(&said, &["another henge process (pid ", &first.dir.display().to_string(), "give this one a folder of its own"]);
+    says(&said, &["another henge process (pid ", &first.dir.display().to_string(), "use a different directory"]);
     let client = connect(std::slice::from_ref(&first.address)).await;
     let one = Put { w: Quorum::Exactly(1), ..put("key", bytes(b"value")) };
     client.put(one).await.expect("the first goes on");
@@ -157,7 +157,7 @@ async fn up_rejects_a_second_instance_and_a_changed_topology() {
     says(&again.complained, &["peer-1 cannot listen on", "another `henge up`?", "nothing was started"]);
     let beside = henge(&["up", "--peers", "3", "--base-port", &other_port, "--dir", &dir]).await;
     assert_eq!(beside.code, Some(3), "{beside:?}");
-    says(&beside.complained, &["did not start", "another henge process (pid ", "is using the folder"]);
+    says(&beside.complained, &["did not start", "another henge process (pid ", "is using the data directory"]);
     up.signal(Signal::TERM);
     assert_eq!(up.end().await.code(), Some(0), "{}", up.complained());
 
@@ -354,7 +354,7 @@ async fn foreign_peers_and_duplicate_members_are_rejected() {
     raw.send(&hello(Role::Peer(Identity { cluster: Some(ours), ..stranger.clone() }))).await;
     let refused = raw.refused().await;
     assert_eq!(refused.code, RefusalCode::WrongMember, "{refused:?}");
-    says(&refused.message, &["12345678", "is no member"]);
+    says(&refused.message, &["12345678", "is not a member"]);
 
     // A duplicate of a running member's generation, then an older generation.
     let other = cluster.peers[1].status().await.expect("it answers").member;
@@ -367,13 +367,13 @@ async fn foreign_peers_and_duplicate_members_are_rejected() {
     raw.send(&hello(Role::Peer(known.clone()))).await;
     let refused = raw.refused().await;
     assert_eq!(refused.code, RefusalCode::OldStart, "{refused:?}");
-    says(&refused.message, &[&known.name, &known.address, &peer.address, "with another nonce"]);
+    says(&refused.message, &[&known.name, &known.address, &peer.address, "with a different nonce"]);
     let old = Identity { start: Start(1), ..known };
     let mut raw = Raw::open(&peer.address).await;
     raw.send(&hello(Role::Peer(old))).await;
     let refused = raw.refused().await;
     assert_eq!(refused.code, RefusalCode::OldStart, "{refused:?}");
-    says(&refused.message, &[&other.member.to_string()[..8], "old or second copy of this folder"]);
+    says(&refused.message, &[&other.member.to_string()[..8], "old or second copy of its data directory"]);
     let mut cluster = cluster;
     cluster.linked().await;
     cluster.check_events();
@@ -390,12 +390,12 @@ async fn oversized_and_invalid_requests_are_rejected_without_effect() {
     // Keys.
     let empty = refused(put("", bytes(b"x"))).await;
     assert_eq!(empty.kind, FailureKind::BadRequest);
-    says(&empty.message, &["a key has 1 to 4096 bytes, this one 0"]);
+    says(&empty.message, &["a key must be 1 to 4096 bytes, got 0"]);
     let longest = "k".repeat(limits::KEY_BYTES_MAX);
     client.put(put(&longest, bytes(b"x"))).await.expect("the longest key");
     let longer = refused(put(&(longest + "k"), bytes(b"x"))).await;
     assert_eq!(longer.kind, FailureKind::TooLarge);
-    says(&longer.message, &["a key has 1 to 4096 bytes, this one 4097"]);
+    says(&longer.message, &["a key must be 1 to 4096 bytes, got 4097"]);
 
     // Values: at the limit, one byte over, over the request frame limit, and over the limit for any frame.
     client.put(put("value", bytes(&vec![1; limits::VALUE_BYTES_MAX]))).await.expect("the largest value");

@@ -50,7 +50,7 @@ async fn strings_keys_and_scans_work_as_in_redis() {
             ("PING", "+PONG"),
             ("ECHO hello", "hello"),
             ("SELECT 0", "+OK"),
-            ("SELECT 1", "-ERR DB index is out of range: there is one database, 0; put a prefix before your keys instead"),
+            ("SELECT 1", "-ERR DB index is out of range: there is one database, 0; prefix your keys instead"),
             ("GET nothing", "nil"),
             ("SET a 1", "+OK"),
             ("get a", "1"),
@@ -119,7 +119,10 @@ async fn scans(doors: &[String]) {
             break;
         }
         let foreign = Redis::connect(&doors[1]).await.ask(&format!("SCAN {cursor}")).await;
-        assert!(foreign.starts_with("-ERR invalid cursor: it is of another peer"), "{foreign}");
+        assert!(
+            foreign.starts_with("-ERR invalid cursor: it has expired, predates a restart or belongs to another peer"),
+            "{foreign}"
+        );
     }
     assert_eq!((found, pages), (keys, 7));
     assert_eq!(redis.ask("SCAN 0 MATCH scan:* TYPE set").await.matches("scan:").count(), 0);
@@ -130,14 +133,14 @@ async fn scans(doors: &[String]) {
 async fn refusals(door: &str) {
     let mut redis = Redis::connect(door).await;
     for (command, says) in [
-        ("SET a 1 NX", "two clients could both be the first"),
+        ("SET a 1 NX", "two clients could both succeed"),
         ("SET a 1 XX", "EXISTS"),
         ("SET a 1 GET", "Use GET, then SET"),
         ("SETNX a 1", "a service that elects a leader"),
         ("GETSET a 1", "Read with GET"),
         ("GETDEL a", "then write with SET or DEL"),
         ("GETEX a EX 10", "Use GET, then EXPIRE"),
-        ("APPEND a 1", "nobody decides who"),
+        ("APPEND a 1", "requires a leader"),
         ("INCRBYFLOAT a 1.5", "smallest unit"),
         ("EXEC", "transaction=False"),
         ("WATCH a", "transactions are not supported"),
@@ -150,7 +153,7 @@ async fn refusals(door: &str) {
         ("SUBSCRIBE a", "message broker"),
         ("FLUSHALL", "SCAN"),
         ("CLUSTER SLOTS", "cluster support disabled"),
-        ("CONFIG SET save x", "CONFIG GET alone"),
+        ("CONFIG SET save x", "only CONFIG GET"),
     ] {
         let refused = redis.ask(command).await;
         assert!(refused.starts_with("-ERR ") && refused.contains(says), "{command}: {refused}");
@@ -160,7 +163,7 @@ async fn refusals(door: &str) {
     let transaction: Vec<String> = ["MULTI", "SET a 1", "INCR b", "EXEC", "GET a", "SET a 2"].map(str::to_string).into();
     let answers = redis.pipeline(&transaction).await;
     assert!(answers[0].contains("transactions are not supported") && answers[3] == answers[0], "{answers:?}");
-    assert!(answers[1].starts_with("-ERR not done") && answers[2] == answers[1], "{answers:?}");
+    assert!(answers[1].starts_with("-ERR not executed: the preceding MULTI") && answers[2] == answers[1], "{answers:?}");
     assert_eq!(answers[4..], ["nil", "+OK"]);
 }
 
@@ -251,7 +254,7 @@ async fn counters_and_sets_lose_nothing_and_keys_expire() {
     )
     .await;
     let refused = redis.ask("INCR plain").await;
-    assert!(refused.starts_with("-WRONGTYPE the key holds a string, and not a counter"), "{refused}");
+    assert!(refused.starts_with("-WRONGTYPE the key holds a string, not a counter"), "{refused}");
     expiry(&mut redis).await;
     cluster.check_events();
 }
@@ -312,7 +315,7 @@ async fn commands_require_authentication() {
             ("GET a", "-NOAUTH Authentication required."),
             ("AUTH correct-horse-battery", "+OK"),
             ("GET a", "1"),
-            ("HELLO 4", "-NOPROTO unsupported protocol version: 2 and 3 are spoken here"),
+            ("HELLO 4", "-NOPROTO unsupported protocol version: use 2 or 3"),
         ],
     )
     .await;

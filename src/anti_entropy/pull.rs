@@ -203,7 +203,7 @@ impl Pull {
             return self.ask(now_ms, Comparing::Compare(compare), Vec::new(), 1);
         }
         if self.open.len() > WALK_PREFIXES_OPEN_MAX {
-            return Next::Fail("the other side tells of more differences than there can be".into());
+            return Next::Fail("the remote peer reported an impossible number of differences".into());
         }
         // Skip the tracked keys after a failure: a key that cannot be read or applied would be refetched forever.
         if self.fetch.is_empty() && self.open.is_empty() && self.failed.is_none() {
@@ -256,7 +256,7 @@ impl Pull {
         match (self.due_ms(), &mut self.question) {
             (Some(due_ms), Some(question)) if now_ms >= due_ms => {
                 if question.tries >= PULL_TRIES_MAX {
-                    return Next::Fail("no answer came".into());
+                    return Next::Fail("the request timed out".into());
                 }
                 question.tries += 1;
                 question.sent_ms = now_ms;
@@ -330,7 +330,7 @@ impl Pull {
     fn on_walked(&mut self, walked: Walked, prefixes: Vec<Nibbles>, store: &Store) -> Result<(), String> {
         let answered = walked.steps.len();
         if answered == 0 || answered > prefixes.len() {
-            return Err(format!("{} prefixes were asked for, and {answered} answered", prefixes.len()));
+            return Err(format!("requested {} prefixes, received {answered}", prefixes.len()));
         }
         let mut found = Found::default();
         for (prefix, step) in prefixes.iter().zip(&walked.steps) {
@@ -346,21 +346,21 @@ impl Pull {
         let Entries { digest, clock, entries, unreadable, .. } = entries;
         if let Some(clock) = clock {
             if clock_digest(&clock) != digest {
-                return Err("a clock came that is not the one of its digest".into());
+                return Err("the received clock does not match its digest".into());
             }
             self.base = Some((digest, clock));
         }
         let Some((_, clock)) = self.base.as_ref().filter(|base| base.0 == digest) else {
-            return Err("entries came without the clock that completes them".into());
+            return Err("received entries without their partition clock".into());
         };
         if entries.is_empty() && unreadable.is_empty() {
-            return Err("none of the keys asked for was answered".into());
+            return Err("the response contains none of the requested keys".into());
         }
         let mut missing: BTreeSet<&Bytes> = keys.iter().collect();
         let mut takings = Vec::with_capacity(entries.len());
         for (place, packed) in entries {
-            let Some(key) = keys.get(usize::from(place)) else { return Err("an entry came that nobody asked for".into()) };
-            let mut entry = unpack(&packed).map_err(|error| format!("an entry came that makes no sense: {error}"))?;
+            let Some(key) = keys.get(usize::from(place)) else { return Err("received an unrequested entry".into()) };
+            let mut entry = unpack(&packed).map_err(|error| format!("cannot decode a received entry: {error}"))?;
             if !is_broken(Rule::EntriesUnfilled) {
                 entry.fill(clock);
             }
@@ -371,7 +371,7 @@ impl Pull {
         for place in unreadable {
             if let Some(key) = keys.get(usize::from(place)) {
                 missing.remove(key);
-                self.failed = Some("the other side cannot read what it holds of some keys".into());
+                self.failed = Some("the remote peer cannot read some of its keys".into());
             }
         }
         self.fetch.extend(missing.into_iter().cloned());

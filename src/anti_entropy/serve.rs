@@ -51,7 +51,7 @@ impl Serving {
         let declined = |reason: &str| Comparing::Declined(Declined { pull: ask.pull, reason: reason.into() });
         if ask.snapshot != 0 {
             let Some(snapshot) = self.snapshots.get_mut(&ask.snapshot).filter(|snapshot| snapshot.owner == from) else {
-                return declined("the contexts of this comparison are not kept any more");
+                return declined("the contexts of this exchange are no longer available");
             };
             let page = ask.page as usize;
             let Some(contexts) = page.checked_sub(1).and_then(|at| snapshot.pages.get(at)).cloned() else {
@@ -84,7 +84,7 @@ impl Serving {
         let mut rest = pages.split_off(pages.len().min(1));
         if !rest.is_empty() {
             if self.snapshots.len() >= SNAPSHOTS_MAX {
-                return declined("too many comparisons with many contexts are under way");
+                return declined("too many exchanges with large context lists are in progress");
             }
             self.snapshots_made += 1;
             rest.iter_mut().for_each(Vec::shrink_to_fit);
@@ -101,14 +101,14 @@ impl Serving {
     pub fn walk(ask: &Walk, store: &Store) -> Comparing {
         match walk::answer(store, PartitionId(ask.partition), &ask.prefixes) {
             Some(steps) => Comparing::Walked(Walked { pull: ask.pull, ask: ask.ask, steps }),
-            None => Comparing::Declined(Declined { pull: ask.pull, reason: "a prefix is none".into() }),
+            None => Comparing::Declined(Declined { pull: ask.pull, reason: "invalid prefix".into() }),
         }
     }
 
     /// Starts assembling an `Entries` response. Returns its id and the keys to read, or an error message if too many are pending.
     pub fn begin_entries(&mut self, from: MemberId, ask: FetchEntries, store: &Store) -> Result<(u64, Vec<Bytes>), String> {
         if self.answers.len() >= ANSWERS_MAX {
-            return Err("too many comparisons wait for the disk".into());
+            return Err("too many exchanges are waiting for disk I/O".into());
         }
         let clock = store.clock(PartitionId(ask.partition)).clone();
         let digest = clock_digest(&clock);

@@ -23,7 +23,7 @@ pub(super) struct Found {
 
 /// A response that no valid trie could produce.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the other side told of keys that do not lie where it was asked, or are too long")]
+#[error("the remote peer reported keys that are outside the requested prefix or too long")]
 pub(super) struct Senseless;
 
 /// Approximate cost of the further walk step that listing the keys avoids (bytes).

@@ -403,7 +403,7 @@ async fn connecting_to_a_silent_peer_times_out() {
     let address = listener.local_addr().unwrap().to_string();
     let options = Options { connect_timeout: Duration::from_millis(20), ..Options::default() };
     let silent = Client::connect(&[address], options).await.err().unwrap();
-    assert!(matches!(&silent, ClientError::Unreachable { tried } if tried.contains("no answer within 20 ms")), "{silent}");
+    assert!(matches!(&silent, ClientError::Unreachable { tried } if tried.contains("no response within 20 ms")), "{silent}");
 }
 
 #[tokio::test]

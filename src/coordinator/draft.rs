@@ -63,12 +63,12 @@ pub enum DraftError {
     #[error(transparent)]
     Path(#[from] PathError),
     /// The value is too large.
-    #[error("the value has {0} bytes and may have {VALUE_BYTES_MAX}: store it in pieces under several keys")]
+    #[error("the value is {0} bytes, over the limit of {VALUE_BYTES_MAX}: split it across several keys")]
     ValueTooLarge(usize),
     /// The document would get too large.
     #[error(
-        "the document would have {leaves} leaves and {bytes} bytes and may have {DOCUMENT_LEAVES_MAX} and {DOCUMENT_BYTES_MAX}: \
-         spread it over several keys"
+        "the document would have {leaves} leaves and {bytes} bytes; the limits are {DOCUMENT_LEAVES_MAX} and \
+         {DOCUMENT_BYTES_MAX}: split it across several keys"
     )]
     DocumentTooLarge {
         /// Leaves after the write.
@@ -78,22 +78,24 @@ pub enum DraftError {
     },
     /// A leaf has too many siblings.
     #[error(
-        "the path `{0}` has {SIBLINGS_MAX} siblings that nobody has reconciled: read the key, and write with the context of that answer"
+        "the path `{0}` has {SIBLINGS_MAX} siblings, which is the limit: read the key, and write with the returned context to \
+         resolve them"
     )]
     TooManySiblings(String),
     /// The total size of the key's siblings would exceed the limit.
     #[error(
-        "the key would hold {0} bytes of siblings and may hold {KEY_STATE_BYTES_MAX}: read the key, and write with the context of that answer"
+        "the key would hold {0} bytes of siblings, over the limit of {KEY_STATE_BYTES_MAX}: read the key, and write with the \
+         returned context to resolve them"
     )]
     SiblingsTooLarge(usize),
     /// This replica has not seen all live dots of the client's context, so it cannot map them to leaves.
-    #[error("this replica is behind what the context has seen")]
+    #[error("this replica is behind the causal context")]
     Behind,
     /// A set update lists no members.
-    #[error("no member is named: name at least one to put in or to take out")]
+    #[error("no set members given: specify at least one to add or remove")]
     NoMember,
     /// A set update lists more members than the document leaf limit.
-    #[error("{0} members are named, and at most {DOCUMENT_LEAVES_MAX} can be changed at once: name fewer")]
+    #[error("{0} set members given, but at most {DOCUMENT_LEAVES_MAX} can be changed at once: split the request")]
     TooManyMembers(usize),
 }
 

@@ -470,7 +470,7 @@ impl Read {
     /// The entry of a response; for a digest match, the local entry.
     fn entry_of<'a>(&'a self, answer: &'a Answer) -> &'a Entry {
         let own = || self.replicas.first().and_then(|own| own.answer.as_ref()?.entry.as_deref());
-        answer.entry.as_deref().or_else(own).expect("only who holds what the coordinator does has not told it")
+        answer.entry.as_deref().or_else(own).expect("only a replica that matches the coordinator omits its entry")
     }
 
     fn merge(&self) -> Entry {

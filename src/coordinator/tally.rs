@@ -30,7 +30,7 @@ pub struct Tally {
 impl Tally {
     /// Waits for `needed` members of `group`. Panics if the group has more than 64 members or fewer than `needed`.
     pub fn new(group: &[MemberId], needed: usize) -> Tally {
-        assert!(group.len() <= 64 && needed <= group.len(), "a quorum is a part of its group");
+        assert!(group.len() <= 64 && needed <= group.len(), "a quorum is no larger than its group");
         Tally { group: SmallVec::from_slice(group), answered: 0, needed }
     }
 

@@ -289,7 +289,7 @@ fn fates(versions: &[&Weighed<'_>], state: &Entry, wall_ms: u64) -> Vec<(Fate, V
         if others.is_empty() {
             return (Fate::Shown, others);
         }
-        let newest = beside.iter().max_by_key(|version| (version.time, version.dot)).expect("it is one of them");
+        let newest = beside.iter().max_by_key(|version| (version.time, version.dot)).expect("the item is in the list");
         // An object wins as a whole if it contains the newest leaf.
         let wins = newest.dot == version.dot || (newest.path != at && version.path != at);
         (if wins { Fate::SiblingNewest } else { Fate::SiblingOlder }, others)

@@ -247,7 +247,7 @@ impl Write {
         let named: Seen = self.named().iter().copied().collect();
         // Include the write's versions. Otherwise a replica that missed the first round would lose the old value without getting
         // the new one.
-        let (mut versions, mut context) = unpack(&self.plan.entry).expect("what was packed here").into_parts();
+        let (mut versions, mut context) = unpack(&self.plan.entry).expect("a locally packed entry is valid").into_parts();
         // A retry replicates the key's whole current state, which may include versions that are now superseded.
         versions.retain(|version| !named.contains(version.dot) && !is_broken(Rule::CoverAlone));
         context.union_with(&named);

@@ -35,7 +35,7 @@ pub(super) async fn accept_all<F>(
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, address)) if served.len() >= connections_max => {
-                    tracing::debug!(%address, connections_max, "turned a connection away: too many are open");
+                    tracing::debug!(%address, connections_max, "rejected a connection: connection limit reached");
                     let _ = stream.try_write(busy);
                 }
                 Ok((stream, address)) => {

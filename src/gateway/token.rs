@@ -18,8 +18,8 @@ pub struct Token {
 /// A token file has invalid contents.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "a token is {BYTES_MIN} to {BYTES_MAX} printable characters without spaces, and this one {what}; \
-     make one with: head -c 32 /dev/urandom | base64 > FILE"
+    "a token must be {BYTES_MIN} to {BYTES_MAX} printable characters without spaces, and this one {what}; make one with: head -c \
+     32 /dev/urandom | base64 > FILE"
 )]
 pub struct TokenError {
     what: &'static str,
@@ -33,11 +33,11 @@ impl Token {
     pub fn new(contents: &[u8]) -> Result<Token, TokenError> {
         let token = contents.trim_ascii();
         let wrong = match token.len() {
-            ..BYTES_MIN => Some("is shorter"),
+            ..BYTES_MIN => Some("is too short"),
             BYTES_MIN..=BYTES_MAX => None,
-            _ => Some("is longer"),
+            _ => Some("is too long"),
         };
-        let wrong = wrong.or((!token.iter().all(u8::is_ascii_graphic)).then_some("has others"));
+        let wrong = wrong.or((!token.iter().all(u8::is_ascii_graphic)).then_some("contains other characters"));
         if let Some(what) = wrong {
             return Err(TokenError { what });
         }

@@ -43,7 +43,7 @@ impl Offsets {
         let median = self.median(now, counts)?;
         (median.unsigned_abs() > CLOCK_AHEAD_MS_MAX).then(|| {
             let (seconds, way) = (median.unsigned_abs() / 1_000, if median > 0 { "behind" } else { "ahead of" });
-            format!("the clock of this machine is {seconds} s {way} those of the other peers; set it right, best by a time service")
+            format!("the clock of this machine is {seconds} s {way} those of the other peers; correct it, preferably with NTP")
         })
     }
 }

@@ -105,7 +105,7 @@ impl Swim {
     pub(super) fn fire_probes(&mut self, now: Moment, out: &mut Outcome) {
         let now_ms = now.monotonic_ms;
         while let Some((number, _)) = self.probing.relays.iter().find(|(_, relay)| relay.missed_ms <= now_ms) {
-            let relay = self.probing.relays.remove(&{ *number }).expect("it was found");
+            let relay = self.probing.relays.remove(&{ *number }).expect("the preceding lookup succeeded");
             self.send(relay.asker, Gossip::ProbeMissed { number: relay.number }, out);
         }
         let is_over = |until_ms: Option<u64>| until_ms.is_some_and(|until_ms| until_ms <= now_ms);

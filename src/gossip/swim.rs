@@ -302,8 +302,8 @@ impl Swim {
         let other = format!("{} at {} (start {})", record.name, record.address, record.start.0);
         if record.ended_at(self.me.actor).is_some() {
             out.events.push(Event::Copy(format!(
-                "{me} writes as actor {}, which has ended: {other} has taken its place. This is an old copy of the folder; start the peer from its \
-                 newest folder",
+                "{me} writes as actor {}, which is retired: {other} has replaced it. This is an old copy of its data directory; \
+                 start the peer from its newest data directory",
                 self.me.actor
             )));
             return;
@@ -313,7 +313,8 @@ impl Swim {
             let is_twin = record.start == self.me.start && record.nonce != self.me.nonce && record.supersedes(&self.me);
             if is_newer || is_twin {
                 out.events.push(Event::Copy(format!(
-                    "{me} is an old or second copy of its folder: the other peers know {other}. Start the peer from its newest folder, and only once"
+                    "{me} is an old or second copy of its data directory: the other peers have seen {other}. Run one process \
+                     only, from the newest data directory"
                 )));
                 return;
             }
@@ -469,7 +470,7 @@ impl Swim {
         if late_ms <= self.pace.pause_ms() {
             self.probing.delay(late_ms);
             for member in suspected {
-                self.view.suspicion_mut(member).and_then(Option::as_mut).expect("it is suspected").delay(late_ms);
+                self.view.suspicion_mut(member).and_then(Option::as_mut).expect("the member is a suspect").delay(late_ms);
             }
             return;
         }

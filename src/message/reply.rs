@@ -225,7 +225,7 @@ impl TryFrom<u8> for ViewState {
     fn try_from(wire: u8) -> Result<ViewState, String> {
         use ViewState::*;
         let known = [Alive, Suspect, Dead].into_iter().find(|state| *state as u8 == wire);
-        known.ok_or_else(|| format!("no state of a member has the number {wire}"))
+        known.ok_or_else(|| format!("unknown member state {wire}"))
     }
 }
 
@@ -429,6 +429,6 @@ impl TryFrom<u8> for FailureKind {
         [BadRequest, TooLarge, BadContext, TooManySiblings, Unavailable, Unknown, Overloaded, NotFormed, Storage, OutOfMemory]
             .into_iter()
             .find(|kind| *kind as u8 == wire)
-            .ok_or_else(|| format!("no failure kind has the number {wire}"))
+            .ok_or_else(|| format!("unknown failure kind {wire}"))
     }
 }

@@ -174,7 +174,7 @@ impl TryFrom<u8> for Fate {
     fn try_from(number: u8) -> Result<Fate, String> {
         use Fate::*;
         let fates = [Shown, SiblingNewest, SiblingOlder, Expired, Replaced];
-        fates.get(usize::from(number)).copied().ok_or_else(|| format!("no fate of a version has the number {number}"))
+        fates.get(usize::from(number)).copied().ok_or_else(|| format!("unknown version fate {number}"))
     }
 }
 
@@ -189,6 +189,6 @@ impl TryFrom<u8> for Says {
 
     fn try_from(number: u8) -> Result<Says, String> {
         let says = [Says::Unreachable, Says::Missing, Says::Found];
-        says.get(usize::from(number)).copied().ok_or_else(|| format!("no answer to a read has the number {number}"))
+        says.get(usize::from(number)).copied().ok_or_else(|| format!("unknown read response kind {number}"))
     }
 }

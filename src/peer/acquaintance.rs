@@ -40,20 +40,20 @@ impl KnownStart {
         let newest = self.start;
         if start < newest {
             Some(format!(
-                "member {member} has start {}, but start {} of it has been met already: this is an old or second copy of this folder; \
-                 stop it, and start the peer from its newest folder; {QUARANTINE}",
+                "member {member} has generation {}, but generation {} has already been seen: this is an old or second copy of \
+                 its data directory; stop it and start the peer from its newest data directory; {QUARANTINE}",
                 start.0, newest.0
             ))
         } else if start == newest && self.nonce.is_some_and(|known| known != nonce) {
             Some(format!(
-                "start {} of member {member} has been met already with another nonce: this is an old or second copy of this folder; \
-                 only one copy may run, and only the newest",
+                "generation {} of member {member} has already been seen with a different nonce: this is an old or second copy of \
+                 its data directory; run only the newest copy",
                 start.0
             ))
         } else if other.lacks(newest) {
             Some(format!(
-                "member {member} comes from a folder that knows nothing of its start {}, which has been met (its last one was {}): this is an old \
-                 copy of this folder; stop it, and start the peer from its newest folder; {QUARANTINE}",
+                "member {member} has no record of its generation {}, which has been seen (its previous generation was {}): this \
+                 is an old copy of its data directory; stop it and start the peer from its newest data directory; {QUARANTINE}",
                 newest.0, previous.0
             ))
         } else {
@@ -78,8 +78,8 @@ impl Peer {
         let known = [self.met.get(&other.member).copied(), recorded].into_iter().flatten();
         let ended = record.and_then(|record| record.ended_at(other.actor)).map(|last| {
             format!(
-                "member {} comes as actor {}, which has ended with start {}: this is an old copy of this folder; stop it, and start the peer \
-                 from its newest folder",
+                "member {} uses actor {}, which was retired at generation {}: this is an old copy of its data directory; stop it \
+                 and start the peer from its newest data directory",
                 other.member, other.actor, last.0
             )
         });
@@ -88,7 +88,7 @@ impl Peer {
             None => Verdict::Welcome,
             Some(reason) => {
                 let (them, me) = (format!("{} at {}", other.name, other.address), self.introduction());
-                Verdict::Copy(format!("{them} is not taken in by {} at {}: {reason}", me.name, me.address))
+                Verdict::Copy(format!("{them} was rejected by {} at {}: {reason}", me.name, me.address))
             }
         }
     }

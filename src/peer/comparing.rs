@@ -106,7 +106,7 @@ impl Peer {
         });
         let owners = self.owners_of(partition);
         if !owners.contains(&self.me) || !owners.contains(&from) {
-            let reason = format!("{} and the asker do not own partition {} together", self.config.name, partition.0);
+            let reason = format!("{} and the requesting peer do not both own partition {}", self.config.name, partition.0);
             return self.respond_comparing(from, Comparing::Declined(Declined { pull, reason }), outbox);
         }
         let complete = self.replica.store().is_complete(partition);
@@ -196,7 +196,9 @@ impl Peer {
         let key = taking.key();
         if let Err(reason) = self.serves(key).and_then(|own| match own == partition {
             true => Ok(()),
-            false => Err(format!("a key of partition {} came in a comparison of partition {}", own.0, partition.0)),
+            false => {
+                Err(format!("received a key of partition {} in an anti-entropy exchange for partition {}", own.0, partition.0))
+            }
         }) {
             self.refuse_take(pull, reason);
             return Ok(());
@@ -288,7 +290,7 @@ impl Peer {
         let Some(pull) = self.pulls.under_way.remove(&id) else { return };
         let (partition, partner) = (pull.partition(), pull.partner());
         self.replica.store_mut().unwatch(id.0);
-        tracing::debug!(partition = partition.0, from = ?partner, reason, "a comparison stays unfinished");
+        tracing::debug!(partition = partition.0, from = ?partner, reason, "anti-entropy exchange did not complete");
         self.rounds.end(now.monotonic_ms, partition, partner, Ended::Unfinished, pull.figures());
     }
 
@@ -337,20 +339,20 @@ impl Peer {
     pub(super) fn compare_with_returned(&mut self, now: Now, member: MemberId) {
         let start = self.links.get(&member).map(|link| link.start);
         let stale = |pull: &&Pull| pull.partner() == member && Some(pull.start()) != start;
-        self.abandon_all(now, stale, "the other side has begun another start");
+        self.abandon_all(now, stale, "the remote peer restarted");
         self.rounds.want_all_with(member);
         self.begin_pulls(now);
     }
 
     /// Abandons the exchanges with a member that has become unreachable.
     pub(super) fn stop_comparing_with(&mut self, now: Now, member: MemberId) {
-        self.abandon_all(now, |pull| pull.partner() == member, "the other side cannot be reached any more");
+        self.abandon_all(now, |pull| pull.partner() == member, "the remote peer is no longer reachable");
         self.pulls.serving.forget(member);
     }
 
     /// Discards the anti-entropy progress of a partition whose local copy is dropped: data that matched earlier is now missing.
     pub(super) fn stop_comparing(&mut self, partition: PartitionId) {
-        self.abandon_all(self.now, |pull| pull.partition() == partition, "the copy has been dropped");
+        self.abandon_all(self.now, |pull| pull.partition() == partition, "the local replica was dropped");
         self.pulls.taken_over.retain(|pull| pull.partition != partition);
         self.rounds.forget(partition);
     }

@@ -85,14 +85,17 @@ impl Peer {
         {
             if matches!(to, ReplyTo::Peer(from, _) if from == first.member) {
                 // The original coordinator would not have forwarded the retry if it still had the dedup entry.
-                let message = format!("{} does not know the first try any more: read the key to see", self.name_of(first.member));
+                let message = format!(
+                    "{} no longer has a record of the first attempt: read the key to see whether it took effect",
+                    self.name_of(first.member)
+                );
                 return Err(Refusal(FailureKind::Unknown, message, 0));
             }
             if self.is_live(first.member) {
                 return Ok(Some(first.member));
             }
             let message = format!(
-                "{}, which took the first try, cannot be reached, so it is not known whether the write took effect: read the key to see",
+                "{}, which received the first attempt, is unreachable: read the key to see whether the write took effect",
                 self.name_of(first.member)
             );
             return Err(Refusal(FailureKind::Unknown, message, 0));
@@ -114,8 +117,10 @@ impl Peer {
             return self.stand_in_coordinator(partition, retry, was_forwarded);
         }
         if was_forwarded && (is_write || live.is_some()) {
-            let message =
-                format!("{} does not own partition {}: the peers differ about the ring; try again", self.config.name, partition.0);
+            let message = format!(
+                "{} does not own partition {}: the peers disagree about the ring; try again",
+                self.config.name, partition.0
+            );
             return Err(Refusal(FailureKind::Unavailable, message, RETRY_HINT_MS));
         }
         match live {
@@ -177,8 +182,10 @@ impl Peer {
     ) -> Result<Option<MemberId>, Refusal> {
         let name = &self.config.name;
         if retry.is_some_and(|retry| retry.first.is_some()) {
-            let message =
-                format!("{name} does not know the first try, and no owner of the key can be asked: read the key later to see");
+            let message = format!(
+                "{name} has no record of the first attempt, and no owner of the key is reachable: read the key later to \
+                     see whether it took effect"
+            );
             return Err(Refusal(FailureKind::Unknown, message, 0));
         }
         match self.live_stand_ins(partition).next() {
@@ -204,7 +211,7 @@ impl Peer {
 
     fn disk_is_full(&self) -> Refusal {
         let message = format!(
-            "the disk of {} is full: it takes no writes until there is room; reads go on, removals while they fit",
+            "the disk of {} is full: writes are rejected until space is freed; reads still work, and so do deletes while they fit",
             self.config.name
         );
         Refusal(FailureKind::Storage, message, RETRY_HINT_MS)

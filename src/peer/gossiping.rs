@@ -186,11 +186,11 @@ impl Peer {
         for event in out.events {
             match event {
                 Event::Died(member) => {
-                    tracing::warn!(%member, "a member is taken for dead");
+                    tracing::warn!(%member, "member marked dead");
                     self.tell_reach(now, member, outbox);
                 }
                 Event::Returned(member) => {
-                    tracing::info!(%member, "a member that was taken for dead is alive");
+                    tracing::info!(%member, "member previously marked dead is alive");
                     self.tell_reach(now, member, outbox);
                 }
                 Event::Copy(reason) => outbox.push(Output::Refused { reason }),

@@ -50,7 +50,7 @@ impl Peer {
             return Err(format!("{} belongs to no cluster yet", self.config.name));
         };
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            return Err(format!("a key has 1 to {KEY_BYTES_MAX} bytes, this one {}", key.len()));
+            return Err(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len()));
         }
         let partition = placement.partition(key);
         if self.is_owner(partition) {
@@ -138,7 +138,7 @@ impl Peer {
             None => self.on_hint_paid(from, id),
             Some(reason) => {
                 if self.handoff.on_refused(now.monotonic_ms, id, from) {
-                    tracing::debug!(from = ?from, reason, "what is owed to a peer was refused by it");
+                    tracing::debug!(from = ?from, reason, "the hint target rejected a hint");
                 }
             }
         }
@@ -148,7 +148,7 @@ impl Peer {
     /// Backs off after a hint's record could not be read. The hint is retried later.
     pub(super) fn on_hint_unreadable(&mut self, now: Now, id: OperationId, reason: &str) {
         if let Some(member) = self.handoff.payment(id).map(|payment| payment.member) {
-            tracing::warn!(owed_to = ?member, reason, "what is owed to a peer cannot be read");
+            tracing::warn!(owed_to = ?member, reason, "cannot read a hint");
             self.handoff.on_refused(now.monotonic_ms, id, member);
         }
     }

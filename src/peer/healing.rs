@@ -98,7 +98,7 @@ impl Peer {
         if known.is_some_and(|healing| healing.lost.location() == lost.location()) {
             return;
         }
-        tracing::warn!(%reason, "a record is damaged: it is fetched from the other owners");
+        tracing::warn!(%reason, "corrupt record; repairing it from the other owners");
         self.forget_healing(&place);
         let operation = self.next_operation_id();
         let healing = Healing { operation, lost, answers: BTreeMap::new(), begun_ms: now.monotonic_ms, ask_ms: now.monotonic_ms };
@@ -128,7 +128,7 @@ impl Peer {
         {
             // A task already waiting for the record will detect the corruption itself.
             if self.replica.store().is_in_gap(&place) && !self.replica.is_held(&place) {
-                self.heal(now, place, VecDeque::new(), "nobody has asked for it, but it lies beside one that is damaged", outbox);
+                self.heal(now, place, VecDeque::new(), "found next to another corrupt record", outbox);
             }
         }
         self.replica.store_mut().close_gaps();
@@ -164,7 +164,7 @@ impl Peer {
         self.flush_effects(outbox);
         for place in late {
             for task in self.replica.release(&place, NO_TICKET) {
-                self.refuse(now, task, "its record is damaged, and the other owners have not brought it back yet", outbox);
+                self.refuse(now, task, "the key's record is corrupt and has not been repaired from the other owners yet", outbox);
             }
             self.settle_healing(now, &place, outbox);
         }
@@ -196,21 +196,18 @@ impl Peer {
         self.forget_healing(place);
         let store = self.replica.store_mut();
         if store.mend(place.0, &place.1, &lost, versions).is_some() {
-            tracing::info!(partition = place.0.0, given_up, "a damaged record has been written anew");
+            tracing::info!(partition = place.0.0, given_up, "repaired a corrupt record");
             // Any additional versions from the other replicas go through the normal merge.
             if let Err(error) = self.replica.store_mut().take(place.0, &place.1, &pack(&merged), None) {
-                tracing::warn!(
-                    ?error,
-                    "what others hold of a key whose record was damaged could not be taken in; comparison brings it"
-                );
+                tracing::warn!(?error, "cannot apply repair data for a corrupt record; anti-entropy will repair the key");
             }
             if given_up {
                 self.replica.store_mut().give_up(lost.location);
                 self.losses.note_record(place, &unaccounted, self.replica.store().actor());
                 let key = String::from_utf8_lossy(&place.1).into_owned();
                 self.alarm(format!(
-                    "the record of the key {key:?} in partition {} was damaged, and no other peer has all that this one had seen: acknowledged \
-                     writes of that key may be missing",
+                    "the record of the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
+                     acknowledged writes of that key may be missing",
                     place.0.0
                 ));
             }
@@ -227,17 +224,13 @@ impl Peer {
             let Some((entry, given_up)) = self.verdict_of_hint(now, place.0, healing, lost) else { return };
             let store = self.replica.store_mut();
             if store.mend_hint(place.0, &place.1, lost, &entry).is_some() {
-                tracing::info!(
-                    partition = place.0.0,
-                    given_up,
-                    "a damaged record of what is owed to another peer has been written anew"
-                );
+                tracing::info!(partition = place.0.0, given_up, "repaired a corrupt hint");
                 if given_up {
                     store.give_up(lost.location);
                     let key = String::from_utf8_lossy(&place.1).into_owned();
                     self.alarm(format!(
-                        "what this peer kept of the key {key:?} in partition {} for owners that were down was damaged, and no other peer has all \
-                         of it: acknowledged writes of that key may be missing",
+                        "the hint for the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
+                         acknowledged writes of that key may be missing",
                         place.0.0
                     ));
                 }

@@ -65,13 +65,14 @@ impl Peer {
         let who = |peer: &Introduction| format!("{} at {} (member {:?})", peer.name, peer.address, peer.member);
         match (me.cluster, other.cluster) {
             (Some(mine), Some(theirs)) if mine != theirs => {
-                let message = "check the addresses, or start one of them with another folder";
+                let message = "check the addresses, or start one of them with a different data directory";
                 return Err(format!("{} belongs to cluster {theirs:?}, {} to cluster {mine:?}: {message}", who(other), who(&me)));
             }
             (None, Some(theirs)) => {
                 return Err(format!(
-                    "{} belongs to no cluster yet, and {}, of cluster {theirs:?}, looks there for one of its members: start that member from its own \
-                     folder, or with `henge serve --replace MEMBER --from ADDR` if that is lost; or start this peer at another address",
+                    "{} belongs to no cluster yet, and {}, of cluster {theirs:?}, expects one of its members at that address: \
+                     start that member from its own data directory, or with `henge serve --replace MEMBER --from ADDR` if that \
+                     is lost; or start this peer at another address",
                     who(&me),
                     who(other)
                 ));
@@ -80,13 +81,13 @@ impl Peer {
             _ => {}
         }
         if other.member == me.member {
-            let message = "is an old or second copy of this folder: a member runs once";
+            let message = "is an old or second copy of its data directory; run only one process per member";
             return Err(format!("{} has the member id of {}: one of them {message}", who(other), who(&me)));
         }
         if !self.founders().iter().any(|founder| founder.member == other.member) {
             let holder = self.founders().iter().find(|founder| self.address_of(founder.member) == Some(&other.address));
             let holder = holder.map(|held| format!("; its address belongs to {} (member {:?})", held.name, held.member));
-            return Err(format!("{} is no member of the cluster of {}{}", who(other), who(&me), holder.unwrap_or_default()));
+            return Err(format!("{} is not a member of the cluster of {}{}", who(other), who(&me), holder.unwrap_or_default()));
         }
         Ok(())
     }
@@ -100,18 +101,19 @@ impl Peer {
         // A fence's bound is either a real generation of the actor or the marker for an ended actor.
         let fenced = store.fence(other.actor).filter(|below| *below > other.start || other.lacks(*below));
         if let Some(below) = fenced {
-            let has_ended = if below == Start(u32::MAX) { "its actor has ended" } else { "newer starts of it have been met" };
+            let has_ended =
+                if below == Start(u32::MAX) { "its actor has been retired" } else { "newer generations have been seen" };
             return Some(format!(
-                "{} at {} comes from a folder that was last started as {}, and {has_ended}: this is an old copy of this folder; stop it, and \
-                 start the peer from its newest folder; {QUARANTINE}",
+                "{} at {} was last started as generation {}, and {has_ended}: this is an old copy of its data directory; stop it \
+                 and start the peer from its newest data directory; {QUARANTINE}",
                 other.name, other.address, other.previous.0
             ));
         }
         let seen = store.newest_start_of(other.actor)?;
         (seen > other.start || other.lacks(seen)).then(|| {
             format!(
-                "{} at {} comes from a folder that knows nothing of its start {}, of which writes have been seen (its last one was {}): this is an \
-                 old copy of this folder; stop it, and start the peer from its newest folder; {QUARANTINE}",
+                "{} at {} has no record of its generation {}, whose writes have been seen (its previous generation was {}): this \
+                 is an old copy of its data directory; stop it and start the peer from its newest data directory; {QUARANTINE}",
                 other.name, other.address, seen.0, other.previous.0
             )
         })
@@ -180,7 +182,7 @@ impl Peer {
         }
         if !placement.members().iter().any(|founder| founder.member == self.me) {
             return Err(format!(
-                "{} (member {:?}) is none of the founders of cluster {:?}",
+                "{} (member {:?}) is not a founding member of cluster {:?}",
                 self.config.name,
                 self.me,
                 placement.cluster()

@@ -183,7 +183,7 @@ impl Peer {
     pub fn new(mut store: Store, config: PeerConfig, seed: u64, now: Now) -> Peer {
         let placement = match store.membership() {
             [] => None,
-            changes => Some(Placement::from_changes(changes).expect("what was checked before it was written down is right")),
+            changes => Some(Placement::from_changes(changes).expect("the membership was validated before it was stored")),
         };
         let mut retries = RetryMemory::default();
         for note in store.take_retries() {

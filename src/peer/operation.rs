@@ -198,20 +198,20 @@ impl Peer {
             return self.finish_why(id, outbox);
         }
         let (kind, message) = match &operation.machine {
-            Machine::Why { .. } => unreachable!("it has been answered with what is known"),
+            Machine::Why { .. } => unreachable!("the operation was already answered with a partial result"),
             Machine::Drafting(drafting) if drafting.again.is_some() => (
                 FailureKind::Unknown,
-                "the first try has not ended in time. It may or may not take effect: read the key to see".to_string(),
+                "the first attempt timed out. It may or may not take effect: read the key to check".to_string(),
             ),
             Machine::Drafting(_) => {
-                (FailureKind::Unavailable, "the key could not be read in time, and nothing was written: try again".to_string())
+                (FailureKind::Unavailable, "timed out reading the key; nothing was written, try again".to_string())
             }
             Machine::Write { write, .. } => {
                 let (acks, needed, refusals) = write.progress();
                 let why = if refusals.is_empty() { String::new() } else { format!("; refused by others: {}", refusals.join("; ")) };
                 let message = format!(
-                    "{acks} of the {needed} acknowledgements that the write needs came in time{why}. It may or may not take effect: \
-                     read the key to see"
+                    "the write timed out with {acks} of the {needed} acknowledgements required{why}. It may or may not take \
+                     effect: read the key to check"
                 );
                 (FailureKind::Unknown, message)
             }
@@ -222,7 +222,7 @@ impl Peer {
             }
             Machine::Forward(forwarding) if forwarding.is_write() => {
                 let name = self.name_of(forwarding.target());
-                (FailureKind::Unknown, format!("{name}, which took the write, did not answer. It may or may not take effect"))
+                (FailureKind::Unknown, format!("{name}, which received the write, did not respond. It may or may not take effect"))
             }
             Machine::Forward(forwarding) => {
                 let name = self.name_of(forwarding.target());
@@ -248,7 +248,7 @@ impl Peer {
             ReplyTo::Scan(parent) => self.end_late(parent, outbox),
             ReplyTo::Write(parent) => {
                 let message =
-                    "too few owners of the key answered the read that this write needs first: try again later".to_string();
+                    "too few owners of the key responded to the read that precedes this write: try again later".to_string();
                 self.fail(parent, FailureKind::Unavailable, message, RETRY_HINT_MS, outbox);
             }
             to => self.reply(to, failure, Position(0), outbox),
@@ -272,7 +272,7 @@ impl Peer {
                 let message = Message::Forwarded(Box::new(Forwarded { operation, reply }));
                 self.respond(member, message, after, outbox);
             }
-            ReplyTo::Scan(_) | ReplyTo::Write(_) => unreachable!("operations of this peer end by their own functions"),
+            ReplyTo::Scan(_) | ReplyTo::Write(_) => unreachable!("local operations are completed by their own handlers"),
         }
     }
 }

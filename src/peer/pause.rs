@@ -24,7 +24,7 @@ impl Peer {
         }
         let is_stale = late_ms > STALE_MS;
         if is_stale {
-            tracing::warn!(ms = late_ms, "this process stood still for very long; all connections are made anew");
+            tracing::warn!(ms = late_ms, "long process pause detected; reopening all connections");
             outbox.push(Output::HangUp);
         }
         is_stale
@@ -34,7 +34,7 @@ impl Peer {
         let is_over = |operation: &super::operation::Operation| operation.deadline_ms <= self.now.monotonic_ms;
         let over: Vec<OperationId> = self.operations.iter().filter(|(_, operation)| is_over(operation)).map(|(id, _)| id).collect();
         if !over.is_empty() {
-            tracing::warn!(operations = over.len(), "this process stood still; what was under way has taken too long and ends");
+            tracing::warn!(operations = over.len(), "process pause detected; timing out in-flight operations");
         }
         over.into_iter().for_each(|id| self.end_late(id, outbox));
     }

@@ -209,18 +209,16 @@ impl Peer {
 pub(super) fn read_failure(failure: &ReadFailure) -> String {
     match failure {
         ReadFailure::TooFew { answered, needed } => {
-            format!(
-                "{answered} of the {needed} owners that the read needs answered: nothing is known of the key; try again, or ask for a smaller R"
-            )
+            format!("the read failed: {answered} of the {needed} owners required responded; try again, or use a smaller R")
         }
         ReadFailure::Unsure { complete, needed } => {
             format!(
-                "{complete} of the {needed} owners answered that it takes to say that nothing is there; others stood in, and what they have \
-                 is no whole value: nothing is known of the key; try again when more owners are back"
+                "the read failed: {complete} of the {needed} owners required to confirm that the key is absent responded, and \
+                 the fallback nodes have no complete value; try again when more owners are up"
             )
         }
         ReadFailure::SessionAhead => {
-            "the owners that can be reached, and those who stood in for them, have not seen what this session has: try again, or read without it".to_string()
+            "the reachable owners and fallback nodes are behind this session: try again, or read without the session".to_string()
         }
     }
 }

@@ -294,7 +294,7 @@ impl Peer {
             Err(StoreError::Unreadable(reason)) => self.refuse(now, task, &reason, outbox),
             Err(StoreError::HintsFull) => {
                 let name = &self.config.name;
-                let reason = format!("{name} keeps as much as it may for owners that are down, and stands in for nothing new");
+                let reason = format!("hint storage on {name} is full; rejecting new hints");
                 self.refuse(now, task, &reason, outbox);
             }
         }
@@ -327,7 +327,7 @@ impl Peer {
     fn tell_taken(&mut self, now: Now, from: MemberId, (apply, taken): (&Apply, &Taken), complete: bool) {
         if !self.clock.follow(taken.newest, now.wall_ms, CLOCK_AHEAD_MS_MAX) && now.monotonic_ms >= self.replica.next_warning_ms {
             self.replica.next_warning_ms = now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
-            tracing::warn!(from = ?from, ahead_ms = taken.newest.wall_ms() - now.wall_ms, "a write is dated in our future; check the clocks");
+            tracing::warn!(from = ?from, ahead_ms = taken.newest.wall_ms() - now.wall_ms, "a write has a timestamp in the future; check the clocks");
         }
         if apply.operation != OperationId(0) {
             let after = self.promise_of(apply, taken);
@@ -442,7 +442,7 @@ impl Peer {
             return Err(format!("{} belongs to no cluster yet", self.config.name));
         };
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            return Err(format!("a key has 1 to {KEY_BYTES_MAX} bytes, this one {}", key.len()));
+            return Err(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len()));
         }
         Ok(placement.partition(key))
     }

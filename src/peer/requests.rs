@@ -166,7 +166,8 @@ impl Peer {
         }
         if self.is_overloaded() {
             let message = format!(
-                "{} has {} requests under way (at most {REQUESTS_IN_FLIGHT_MAX}) and much to write: try again in a moment",
+                "{} is overloaded, with {} requests in flight (limit {REQUESTS_IN_FLIGHT_MAX}) or a write backlog: try again \
+                 shortly",
                 self.config.name,
                 self.under_way()
             );
@@ -181,7 +182,7 @@ impl Peer {
             _ => return Ok(()),
         };
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            let message = format!("a key has 1 to {KEY_BYTES_MAX} bytes, this one {}", key.len());
+            let message = format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len());
             return Err(Refusal(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message, 0));
         }
         let partition = self.partition_of(key);
@@ -227,8 +228,8 @@ impl Peer {
         self.check_takers(partition, demand)?;
         let is_expiry = matches!(intent, Intent::Expire { .. });
         if !self.is_owner(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
-            let message = "no owner of the key can be reached, and a change of a path without a context, or of an expiry, needs to see what \
-                           is there: bring one back or try again later, or write the whole key";
+            let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
+                 current value: try again when an owner is up, or write the whole key";
             return Err(Refusal(FailureKind::Unavailable, message.to_string(), RETRY_HINT_MS));
         }
         let sealed = self.open_context(write.key, write.context)?.map(Box::new);
@@ -271,7 +272,7 @@ impl Peer {
         let message = format!(
             "{} has no memory left for {}: {advice}. Reads, deletes and updates of existing keys still work",
             self.config.name,
-            if is_new_key { "new keys" } else { "expiries of further keys" }
+            if is_new_key { "new keys" } else { "new expiries" }
         );
         Err(Refusal(FailureKind::OutOfMemory, message, 0))
     }
@@ -297,7 +298,8 @@ impl Peer {
         }
         match self.clock_trouble() {
             Some(trouble) => {
-                let message = format!("{} sets no expiry: {trouble}. Set its clock right, or ask another peer", self.config.name);
+                let message =
+                    format!("{} cannot set an expiry: {trouble}. Correct its clock, or use another peer", self.config.name);
                 Err(Refusal(FailureKind::Unavailable, message, RETRY_HINT_MS))
             }
             None => Ok(()),
@@ -310,7 +312,7 @@ impl Peer {
         match self.retries.get(retry.session, retry.number) {
             Some(first) if first.digest != digest => {
                 let message = format!(
-                    "write {} of this session was another request: give each write of a session a number of its own",
+                    "write number {} of this session was already used for a different request: give each write a unique number",
                     retry.number
                 );
                 return Err(Refusal(FailureKind::BadRequest, message, 0));
@@ -321,7 +323,7 @@ impl Peer {
         let start = self.replica.store().start();
         if again.is_none() && retry.first.is_some_and(|first| first.member == self.me && first.start != start) {
             let message = format!(
-                "{} has started anew since the first try and does not remember it: read the key to see whether it took effect",
+                "{} has restarted since the first attempt and has no record of it: read the key to see whether it took effect",
                 self.config.name
             );
             return Err(Refusal(FailureKind::Unknown, message, 0));
@@ -375,11 +377,11 @@ impl Peer {
         self.counts.lists += 1;
         let Some(placement) = &self.placement else { return Err(self.not_formed()) };
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
-            let message = format!("a page has 1 to {SCAN_PAGE_KEYS_MAX} keys, {} were asked for", list.limit);
+            let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
             return Err(Refusal(FailureKind::BadRequest, message, 0));
         }
         if list.prefix.len() > KEY_BYTES_MAX || list.after.len() > KEY_BYTES_MAX {
-            let message = format!("a prefix and a key to go on from have at most {KEY_BYTES_MAX} bytes");
+            let message = format!("a scan's prefix and start key must each be at most {KEY_BYTES_MAX} bytes");
             return Err(Refusal(FailureKind::TooLarge, message, 0));
         }
         // Keys with the same `{group}` hash tag share a partition, so a prefix with a complete tag scans only that partition.
@@ -445,8 +447,8 @@ impl Peer {
         if needs_owners && takers >= w && !strict {
             let down = walk.down.iter().map(|owner| self.name_of(*owner)).collect::<Vec<_>>().join(", ");
             let message = format!(
-                "a removal without a context needs {w} owners of the key, and {live} can be reached (down: {down}): nothing was done; read \
-                 the key first and remove with the context of that answer, or wait until they are back"
+                "a delete without a context needs {w} owners of the key, and {live} can be reached (down: {down}): nothing was \
+                 done; read the key first and delete with the returned context, or wait until they are back"
             );
             return Err(Refusal(FailureKind::Unavailable, message, RETRY_HINT_MS));
         }
@@ -470,7 +472,7 @@ impl Peer {
             return Ok(None);
         }
         if context.len() > CONTEXT_BYTES_MAX {
-            let message = format!("a context has at most {CONTEXT_BYTES_MAX} bytes, this one {}", context.len());
+            let message = format!("a context must be at most {CONTEXT_BYTES_MAX} bytes, got {}", context.len());
             return Err(Refusal(FailureKind::TooLarge, message, 0));
         }
         match Sealed::open(context, &self.seal_keys(), key) {
@@ -508,7 +510,8 @@ impl Peer {
 }
 
 fn lives_too_long() -> Refusal {
-    let message = format!("a value lives for at most {} days, or for ever", TTL_MS_MAX / (24 * 3_600 * 1_000));
+    let message =
+        format!("a TTL must be at most {} days; omit it for a value that never expires", TTL_MS_MAX / (24 * 3_600 * 1_000));
     Refusal(FailureKind::BadRequest, message, 0)
 }
 

@@ -43,7 +43,7 @@ impl Peer {
         let threshold = if self.are_all_live() { self.sequences.restart_below } else { DOTS_LEFT_FORCED_RESTART };
         if self.replica.store().dots_left() < threshold && !self.sequences.restart_requested {
             self.sequences.restart_requested = true;
-            let reason = "a partition has used more than half of the 2^32 version ids of this start".to_string();
+            let reason = "a partition has used more than half of the 2^32 version ids of this generation".to_string();
             outbox.push(Output::StartAnew { reason });
         }
     }

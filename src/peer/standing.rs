@@ -50,8 +50,8 @@ impl Peer {
                 self.alarm_in_place(
                     "acknowledged writes may be missing",
                     format!(
-                        "acknowledged writes may be missing in {count} of this peer's partitions: it lost data, and too few owners that had \
-                         lost none were left to bring it back; see docs/operations.md"
+                        "acknowledged writes may be missing in {count} of this peer's partitions: it lost data, and too few \
+                         intact replicas remained to restore it; see docs/operations.md"
                     ),
                 );
             }

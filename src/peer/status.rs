@@ -93,7 +93,7 @@ impl Peer {
     /// Alarms for current disk and memory shortages.
     fn shortages(&self) -> impl Iterator<Item = String> {
         let store = self.replica.store();
-        let disk = store.is_full().then_some("its disk is full: it takes no writes until there is room. Make room, or remove keys");
+        let disk = store.is_full().then_some("its disk is full: writes are rejected. Free disk space, or remove keys");
         let memory = "it has no memory left for new keys. Start it with a larger --memory, or remove keys";
         disk.into_iter().chain(store.is_short_of_memory().then_some(memory)).map(str::to_string)
     }

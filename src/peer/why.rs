@@ -15,7 +15,7 @@ impl Peer {
         let Some(placement) = &self.placement else { return Err(self.not_formed()) };
         let bad = |message: String| Refusal(FailureKind::BadRequest, message, 0);
         if why.key.is_empty() || why.key.len() > KEY_BYTES_MAX {
-            return Err(bad(format!("a key has 1 to {KEY_BYTES_MAX} bytes, this one {}", why.key.len())));
+            return Err(bad(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", why.key.len())));
         }
         let path = Path::parse(&why.path).map_err(|error| bad(error.to_string()))?;
         let partition = placement.partition(&why.key);

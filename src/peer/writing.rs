@@ -75,8 +75,8 @@ impl Peer {
             }
             Err(PrepareError::Draft(DraftError::Behind)) if may_read => self.catch_up(now, id, outbox),
             Err(PrepareError::Draft(DraftError::Behind)) => {
-                let message = "too few owners of the key can be reached to see what the context has seen: try again later, or \
-                               write without a context"
+                let message = "too few owners of the key are reachable to fetch the versions in the context: try again later, or \
+                     write without a context"
                     .to_string();
                 self.fail(id, FailureKind::Unavailable, message, RETRY_HINT_MS, outbox);
             }
@@ -224,8 +224,8 @@ impl Peer {
             }
             FirstTry::Unknown => {
                 let message = format!(
-                    "{} has begun this removal before and does not know that it was acknowledged. It may or may not have taken effect: read \
-                     the key to see, or remove it anew, under a number of its own",
+                    "{} started this delete earlier and has no record of its acknowledgement. It may or may not have taken \
+                     effect: read the key to check, or delete it again with a new write number",
                     self.config.name
                 );
                 self.fail(id, FailureKind::Unknown, message, 0, outbox);
@@ -240,7 +240,8 @@ impl Peer {
         let (partition, key, demand) = (drafting.partition, drafting.key.clone(), drafting.demand);
         if !self.is_owner(partition) && !still_holds(entry, again, drafting.sealed.as_deref()) {
             let message =
-                "this peer stood in for the key's owners and has handed the write over since: read the key to see".to_string();
+                "this peer accepted the write as a fallback node and has since delivered it to the owners: read the key to check"
+                    .to_string();
             return self.fail(id, FailureKind::Unknown, message, 0, outbox);
         }
         let place = (partition, key);
@@ -248,8 +249,8 @@ impl Peer {
         if again.dots().into_iter().any(is_lost) && !is_broken(Rule::LossesForgotten) {
             // The version is missing without having been superseded.
             let message = format!(
-                "{} has begun this write before and has lost what it held of the key since. It may or may not have taken effect: read the key \
-                 to see, or write anew, under a number of its own",
+                "{} started this write earlier and has since lost its copy of the key. It may or may not have taken effect: read \
+                 the key to check, or write again with a new write number",
                 self.config.name
             );
             return self.fail(id, FailureKind::Unknown, message, 0, outbox);
@@ -260,7 +261,8 @@ impl Peer {
         if again.dots().into_iter().any(is_unseen) || entry.dots().any(|dot| again.covered.contains(dot)) {
             // The local state predates the write, so replicating it would not include the write.
             let message = format!(
-                "{} has not taken in the first try yet, which waits for its disk: read the key to see whether it took effect",
+                "{} has not applied the first attempt yet, which is waiting for disk I/O: read the key to see whether it took \
+                 effect",
                 self.config.name
             );
             return self.fail(id, FailureKind::Unknown, message, 0, outbox);

@@ -118,7 +118,7 @@ impl Assignment<'_> {
                     }
                 }
             }
-            assert_eq!(wanted, 0, "zones that may give at most one owner more than they surely do give enough owners");
+            assert_eq!(wanted, 0, "the relaxed zone quotas must yield enough owners");
         }
     }
 

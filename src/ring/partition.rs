@@ -40,7 +40,7 @@ pub fn group_hash(key: &[u8]) -> u64 {
 ///
 /// Requires: `partitions` is a power of two.
 pub fn partition_of(key: &[u8], partitions: u16) -> PartitionId {
-    assert!(partitions.is_power_of_two(), "a cluster has a power of two of partitions, not {partitions}");
+    assert!(partitions.is_power_of_two(), "the partition count must be a power of two, got {partitions}");
     let below = u64::BITS - partitions.trailing_zeros();
     // With one partition the shift is by 64 bits, which would overflow.
     PartitionId(group_hash(key).checked_shr(below).unwrap_or(0) as u16)

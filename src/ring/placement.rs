@@ -32,7 +32,7 @@ pub struct Placement {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum PlacementError {
     /// The list is empty or does not begin with `Change::Formed`.
-    #[error("the list of membership changes does not begin with the forming of a cluster: fetch the whole list from a member")]
+    #[error("the list of membership changes does not begin with cluster formation: fetch the whole list from a member")]
     NotFormed,
     /// A later entry forms a cluster again.
     #[error("membership change {at} forms a cluster again: a cluster is formed once, by change 0")]
@@ -41,10 +41,10 @@ pub enum PlacementError {
         at: usize,
     },
     /// A newer version of henge formed this cluster.
-    #[error("this cluster places its data by rule {0}, and this version knows rule 1 only: use a newer version")]
+    #[error("this cluster places its data by rule {0}, and this version supports rule 1 only: use a newer version")]
     UnknownRule(u16),
     /// The partition count is out of range or not a power of two.
-    #[error("{0} partitions: there must be a power of two of them, 1 to {max}", max = limits::PARTITIONS_MAX)]
+    #[error("{0} partitions: the count must be a power of two from 1 to {max}", max = limits::PARTITIONS_MAX)]
     Partitions(u16),
     /// The replication factor is out of range.
     #[error("{0} replicas: there must be 1 to {max}", max = limits::REPLICAS_MAX)]
@@ -53,10 +53,10 @@ pub enum PlacementError {
     #[error("{0} members: a cluster has 1 to {max}", max = limits::MEMBERS_MAX)]
     Members(usize),
     /// Duplicate member id.
-    #[error("two members have the id {0}: was a data folder copied? Give one of them a fresh one")]
+    #[error("two members have the id {0}: was a data directory copied? Give one of them a fresh one")]
     MemberTwice(MemberId),
     /// Duplicate member address.
-    #[error("two members have the address {0}: each must be reached by its own")]
+    #[error("two members have the address {0}: each needs a unique address")]
     AddressTwice(String),
     /// A member's weight is out of range.
     #[error("member {member} has weight {weight}: it must be 1 to {max}", max = limits::WEIGHT_MAX)]
@@ -67,7 +67,7 @@ pub enum PlacementError {
         weight: u16,
     },
     /// The total weight exceeds the limit.
-    #[error("the weights of all members add up to {0}, at most {max}: only their ratios count, so divide them all", max = limits::WEIGHTS_TOGETHER_MAX)]
+    #[error("the weights of all members add up to {0}, over the limit of {max}: only their ratios matter, so scale them down", max = limits::WEIGHTS_TOGETHER_MAX)]
     Weights(u32),
     /// A name, address or zone is too long, is empty where it must not be, or holds control characters.
     #[error("the {what} of member {member} must be {min} to {max} bytes without control characters")]

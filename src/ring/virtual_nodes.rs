@@ -107,7 +107,7 @@ pub(super) fn walks(members: &[(MemberId, u16)], partitions: u16) -> Vec<MemberI
 fn ring(members: &[(MemberId, u16)]) -> Ring<VirtualNode, Xxh3> {
     let mut nodes: Vec<(u64, VirtualNode)> = Vec::new();
     for (member, &(id, weight)) in members.iter().enumerate() {
-        assert!(weight > 0, "a member of weight 0 is on no ring");
+        assert!(weight > 0, "a ring member must have a positive weight");
         let count = usize::from(weight) * limits::VIRTUAL_NODES_PER_WEIGHT;
         nodes.extend((0..count as u32).map(|index| {
             let node = VirtualNode { id, index, member: MemberIndex(member as u16) };

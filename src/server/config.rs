@@ -76,7 +76,7 @@ pub enum ServeError {
         reason: String,
     },
     /// The port is already in use.
-    #[error("the port of {listen} is in use: another peer or program listens there; stop that one, or choose another --listen")]
+    #[error("the port of {listen} is in use by another process; stop that process, or choose another --listen")]
     PortInUse {
         /// The listen address.
         listen: SocketAddr,
@@ -91,7 +91,7 @@ pub enum ServeError {
     },
     /// The listen address is not loopback and no secret is configured.
     #[error(
-        "{listen} can be reached from other machines, and then --secret-file is needed: a file with the same secret for every peer and \
+        "{listen} is reachable from other machines, so --secret-file is needed: a file with the same secret for every peer and \
          client (make one with: head -c 32 /dev/urandom | base64 > henge.secret); or listen on 127.0.0.1"
     )]
     NoSecret {
@@ -100,8 +100,8 @@ pub enum ServeError {
     },
     /// An unencrypted frontend would listen on a non-loopback address without `--insecure`.
     #[error(
-        "the door --{door} at {listen} could be reached from other machines, and whatever passes it can be read on the way; \
-         listen on 127.0.0.1, behind something that seals it, or say --insecure"
+        "the --{door} listener at {listen} would be reachable from other machines without encryption; listen on 127.0.0.1 behind \
+         a TLS proxy, or pass --insecure"
     )]
     PlainDoor {
         /// The frontend's name.
@@ -110,7 +110,7 @@ pub enum ServeError {
         listen: SocketAddr,
     },
     /// The listen address is a wildcard, so an advertised address is required.
-    #[error("{listen} is no address that others can dial; say with --advertise HOST:PORT where this peer is reached")]
+    #[error("other peers cannot connect to {listen}; set this peer's address with --advertise HOST:PORT")]
     NoAdvertise {
         /// The listen address.
         listen: SocketAddr,
@@ -122,7 +122,7 @@ pub enum ServeError {
         reason: String,
     },
     /// A disk thread could not be spawned.
-    #[error("the operating system gives no thread for the disk: {reason}")]
+    #[error("cannot spawn a disk thread: {reason}")]
     Threads {
         /// The operating system error.
         reason: String,

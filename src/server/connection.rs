@@ -126,7 +126,7 @@ impl Connection {
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
                 Err(error) => {
-                    tracing::debug!(address = %self.address, %error, "a connection broke while it was written to");
+                    tracing::debug!(address = %self.address, %error, "write to a connection failed");
                     drop(queue);
                     self.close();
                     return true;
@@ -217,7 +217,7 @@ async fn drain(connection: Rc<Connection>) {
                 break;
             }
             Err(_) => {
-                tracing::warn!(address = %connection.address, "closed a connection: the other side does not read");
+                tracing::warn!(address = %connection.address, "closed a connection: the remote side is not reading");
                 connection.close();
                 break;
             }

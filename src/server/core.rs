@@ -126,7 +126,7 @@ impl Signals {
     /// Requests a graceful restart.
     pub(super) fn start_anew(&self, reason: String) {
         if self.again.borrow().is_none() {
-            tracing::warn!("{reason}: this peer starts anew");
+            tracing::warn!("{reason}: restarting this peer");
             *self.again.borrow_mut() = Some(reason);
             self.stop.notify_one();
         }
@@ -297,7 +297,7 @@ impl Core {
             }
             Output::Disk(job) => {
                 if !self.disk.as_mut().is_some_and(|disk| disk.run(job)) {
-                    self.signals.halt("a disk thread has ended; start the peer again".to_string());
+                    self.signals.halt("a disk thread exited; restart the peer".to_string());
                 }
             }
             Output::HangUp => self.hang_up(),
@@ -318,7 +318,7 @@ impl Core {
             if let Some(job) = self.peer.take_log_write(now)
                 && !self.disk.as_ref().is_some_and(|disk| disk.write_log(job))
             {
-                self.signals.halt("the log's thread has ended; start the peer again".to_string());
+                self.signals.halt("the WAL thread exited; restart the peer".to_string());
             }
         }
         for connection in self.unflushed.drain(..) {
@@ -519,13 +519,13 @@ impl Core {
             links.clone().map(|(_, connection)| connection),
             |out| {
                 if let Err(error) = wire::encode_message(message, out) {
-                    tracing::error!(%error, ?to, "a message does not fit a frame and is dropped");
+                    tracing::error!(%error, ?to, "dropped a message that exceeds the frame size limit");
                 }
             },
             |connection| self.unflushed.push(connection.clone()),
         );
         for (member, connection) in links.filter(|(_, connection)| connection.queued_bytes() > self.link_queue_bytes_max) {
-            tracing::warn!(%member, "closed a link: the peer does not take its messages");
+            tracing::warn!(%member, "closed a link: the peer is not reading its messages");
             connection.close();
         }
     }
@@ -572,7 +572,7 @@ const NATIVE: &str = "native";
 const AT_DOORS: u64 = u64::MAX - 1;
 
 fn stopping() -> Failure {
-    let message = "this peer is stopping; nothing was done; ask another".to_string();
+    let message = "this peer is stopping; nothing was done; try another peer".to_string();
     Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0 }
 }
 
@@ -582,7 +582,7 @@ const TOLD_MAX: usize = 256;
 /// Replaces a response that exceeds the frame limit with a `TooLarge` failure.
 fn encode_reply(id: u64, reply: &Reply, out: &mut bytes::BytesMut) {
     if let Err(error) = wire::encode_reply(id, reply, out) {
-        let message = format!("the answer cannot be sent: {error}; read a path of the document, or a shorter page");
+        let message = format!("cannot send the response: {error}; read a path of the document, or a smaller page");
         let failed = Reply::Failed(Failure { kind: FailureKind::TooLarge, message, retry_after_ms: 0 });
         wire::encode_reply(id, &failed, out).expect("a short failure fits a frame");
     }

@@ -22,7 +22,7 @@ pub(super) fn check(dir: &Path) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the folder {} holds files, and none of them is a peer's ({}); give --dir an empty folder, or one that does not exist yet",
+        "the directory {} is not empty and is not a henge data directory ({}); give --dir an empty or new directory",
         dir.display(),
         names[..names.len().min(3)].join(", ")
     ))

@@ -94,7 +94,7 @@ impl Door {
         }
         reply.await.unwrap_or_else(|_| match is_write {
             true => stopping(FailureKind::Unknown, "it is not known whether the write took effect"),
-            false => stopping(FailureKind::Unavailable, "nothing is known"),
+            false => stopping(FailureKind::Unavailable, "no result is available"),
         })
     }
 
@@ -140,7 +140,7 @@ impl Door {
 }
 
 fn stopping(kind: FailureKind, outcome: &str) -> Reply {
-    Reply::Failed(Failure { kind, message: format!("this peer is stopping; {outcome}; ask another"), retry_after_ms: 0 })
+    Reply::Failed(Failure { kind, message: format!("this peer is stopping; {outcome}; try another peer"), retry_after_ms: 0 })
 }
 
 /// Receives the calls of all frontends.

@@ -105,12 +105,12 @@ pub(super) fn text(peer: &Peer, now: Now, timing: &Timing, queues: &Queues, disk
     repair(&mut page, &status);
     others(&mut page, &status, queues);
     if let Some(disk) = disk {
-        page.registry.register_with_unit("log_write", "Time to write and sync a batch of the log", Unit::Seconds, disk.log.clone());
-        let help = "Time of the disk's other jobs: cold reads, preparing segments";
+        page.registry.register_with_unit("log_write", "Time to write and sync a WAL batch", Unit::Seconds, disk.log.clone());
+        let help = "Duration of other disk jobs, such as cold reads and segment preparation";
         page.registry.register_with_unit("disk_job", help, Unit::Seconds, disk.other.clone());
     }
     let mut text = String::new();
-    encode(&mut text, &page.registry).expect("a string takes everything");
+    encode(&mut text, &page.registry).expect("writing to a String cannot fail");
     let process = process();
     // Process metrics use their standard, unprefixed names, and must precede the EOF marker.
     let end = text.rfind("# EOF").unwrap_or(text.len());
@@ -141,29 +141,30 @@ fn requests(page: &mut Page, timing: &Timing) {
     for (ended, count) in timing.series.iter().flat_map(Series::ended) {
         requests.get_or_create(&ended).inc_by(count);
     }
-    page.registry.register("requests", "Requests answered, by kind, door and outcome", requests);
+    page.registry.register("requests", "Completed requests, by kind, frontend (door) and outcome", requests);
     let latencies =
         |of: fn(&Series) -> &Durations| Latencies(timing.series.iter().map(|series| (series.labels, of(series).clone())).collect());
-    let help = "Time from the arrival of a request until its answer goes out";
+    let help = "Time from receiving a request to sending its response";
     page.registry.register_with_unit("request", help, Unit::Seconds, latencies(|series| &series.latency));
-    let help = "Time from the arrival of a request until its quorum is complete; the rest of the request's time is the wait for this peer's own disk";
+    let help =
+        "Time from receiving a request to reaching its quorum; the remaining request time is spent waiting for the local disk";
     page.registry.register_with_unit("quorum_wait", help, Unit::Seconds, latencies(|series| &series.quorum));
     page.counter("slow_requests", "Requests that took longer than --slow-ms", timing.slow);
-    page.counter("siblings_shown", "Reads that found concurrent versions and showed them", timing.siblings);
-    page.counter("siblings_hidden", "Concurrent versions that last-writer-wins has hidden from answers", timing.hidden);
+    page.counter("siblings_shown", "Reads that returned siblings", timing.siblings);
+    page.counter("siblings_hidden", "Siblings hidden from responses by last-writer-wins", timing.hidden);
 }
 
 fn waiting(page: &mut Page, queues: &Queues, status: &Status, load: Load, pending_bytes: usize) {
     let connections = queues.connections.iter().map(|(door, open)| (door.to_string(), *open as i64));
-    page.gauges("connections", "Open connections of clients, by door", "door", connections);
-    page.gauge("requests_in_flight", "Requests under way at this coordinator", status.member.in_flight);
-    page.gauge("held_replies", "Answers that wait for this peer's disk", queues.held_replies as u64);
-    page.gauge("held_messages", "Messages to peers that wait for this peer's disk", queues.held_messages as u64);
-    page.bytes("unsent", "Answers that clients have not taken yet", queues.unsent_bytes as u64);
-    page.bytes("log_pending", "Records that wait to be written to the log", pending_bytes as u64);
-    page.gauge("retries_remembered", "Writes remembered so that a retry is recognised", load.retries as u64);
-    page.gauge("healings", "Damaged records that are being fetched from other owners", load.healings as u64);
-    page.gauge("pulls", "Comparisons with other owners under way", load.pulls as u64);
+    page.gauges("connections", "Open client connections, by frontend (door)", "door", connections);
+    page.gauge("requests_in_flight", "Requests in flight at this coordinator", status.member.in_flight);
+    page.gauge("held_replies", "Responses waiting for the local disk", queues.held_replies as u64);
+    page.gauge("held_messages", "Peer messages waiting for the local disk", queues.held_messages as u64);
+    page.bytes("unsent", "Responses buffered for clients", queues.unsent_bytes as u64);
+    page.bytes("log_pending", "Records waiting to be written to the WAL", pending_bytes as u64);
+    page.gauge("retries_remembered", "Writes in the dedup table", load.retries as u64);
+    page.gauge("healings", "Corrupt records being repaired from other owners", load.healings as u64);
+    page.gauge("pulls", "Anti-entropy exchanges in progress", load.pulls as u64);
 }
 
 fn contents(page: &mut Page, status: &Status) {
@@ -171,26 +172,18 @@ fn contents(page: &mut Page, status: &Status) {
     page.gauge("keys", "Keys that this peer holds", member.keys);
     page.gauge(
         "contexts",
-        "Keys for which explicit history is kept: what is left of deletes, and writes that have not met yet",
+        "Keys with an explicit causal context, left by deletes or by writes that have not converged",
         member.contexts,
     );
     page.gauge("partitions_owned", "Partitions that this peer owns", member.partitions);
-    page.gauge(
-        "partitions_incomplete",
-        "Partitions in which this peer has lost something that it has not got back yet",
-        member.incomplete_partitions,
-    );
-    page.gauge("open_gaps", "Gaps of ended starts in the clocks of the partitions", member.open_gaps);
+    page.gauge("partitions_incomplete", "Partitions with lost data that has not been restored yet", member.incomplete_partitions);
+    page.gauge("open_gaps", "Gaps from past generations in the partition clocks", member.open_gaps);
     page.bytes("log", "Size of the log", member.log_bytes);
-    page.bytes("trie", "Memory taken by keys and their versions, without values", member.trie_bytes);
-    page.bytes("memory_max", "Memory that the process may take (--memory)", member.memory_bytes_max);
-    page.bytes("memory_held", "Memory that it cannot let go: mostly keys and their versions", member.memory_held_bytes);
-    page.bytes(
-        "memory_cache",
-        "Memory taken by records that are kept for reads, as long as there is room",
-        member.memory_cache_bytes,
-    );
-    page.gauge("alarms", "Alarms that stand in `henge status`: somebody has to look", member.alarms.len() as u64);
+    page.bytes("trie", "Memory used by keys and their versions, without values", member.trie_bytes);
+    page.bytes("memory_max", "Memory limit of the process (--memory)", member.memory_bytes_max);
+    page.bytes("memory_held", "Memory that cannot be evicted, mostly keys and their versions", member.memory_held_bytes);
+    page.bytes("memory_cache", "Memory used by the record cache", member.memory_cache_bytes);
+    page.gauge("alarms", "Active alarms; see `henge status`", member.alarms.len() as u64);
     page.seconds("uptime", "Time since this peer started", member.uptime_ms);
     let labels = vec![
         ("version", member.version.clone()),
@@ -198,53 +191,53 @@ fn contents(page: &mut Page, status: &Status) {
         ("member", member.member.to_string()),
         ("cluster", member.cluster.map_or_else(String::new, |cluster| cluster.to_string())),
     ];
-    page.registry.register("build", "What runs here", prometheus_client::metrics::info::Info::new(labels));
+    page.registry.register("build", "Build information", prometheus_client::metrics::info::Info::new(labels));
 }
 
 fn on_disk(page: &mut Page, store: &Store) {
-    page.bytes("checkpoint", "Size of the images with which a start would begin", store.checkpoint_bytes());
+    page.bytes("checkpoint", "Size of the checkpoint files loaded at startup", store.checkpoint_bytes());
     page.gauge(
         "checkpoint_lag",
-        "Records of the log that a start would have to read behind the oldest image",
+        "WAL records after the oldest checkpoint file, which a restart would replay",
         store.checkpoint_lag(),
     );
-    let help = "Partitions whose keys are in their image alone, since nobody has asked for any for long";
+    let help = "Idle partitions whose index is unloaded to its checkpoint file";
     page.gauge("partitions_unloaded", help, store.unloaded() as u64);
-    page.gauge("disk_full", "1 while the disk has no room for the log to go on", u64::from(store.is_full()));
-    page.bytes("garbage", "What lies on the disk and nobody needs any more", store.garbage());
-    page.counter("compacted_bytes", "Bytes that were copied so that garbage around them could go", store.compacted_bytes());
+    page.gauge("disk_full", "1 while the disk has no space for the WAL", u64::from(store.is_full()));
+    page.bytes("garbage", "Disk space used by obsolete records", store.garbage());
+    page.counter("compacted_bytes", "Bytes copied by compaction", store.compacted_bytes());
     let scrubbed = store.scrubbed();
-    page.counter("scrub_rounds", "Times that all that lies on the disk has been looked through for damage", scrubbed.rounds);
-    page.counter("scrubbed_bytes", "Bytes that have been looked through for damage", scrubbed.bytes);
-    page.counter("scrub_damage", "Damaged places that were found by that", scrubbed.damaged);
+    page.counter("scrub_rounds", "Completed scrub passes", scrubbed.rounds);
+    page.counter("scrubbed_bytes", "Bytes scrubbed", scrubbed.bytes);
+    page.counter("scrub_damage", "Corrupt regions found by scrubbing", scrubbed.damaged);
 }
 
 fn repair(page: &mut Page, status: &Status) {
     let member = &status.member;
-    page.counter("read_repairs", "Replicas that a read has brought up to date", member.repairs);
-    page.counter("hedges", "Reads that waited longer than usual and asked one replica more", member.hedges);
-    page.counter("stood_in_reads", "Reads that were answered with the help of stand-ins", member.stood_in);
-    page.gauge("hints_full", "1 while so much is kept for others that nothing new is taken for them", u64::from(member.hints_full));
+    page.counter("read_repairs", "Replicas updated by read repair", member.repairs);
+    page.counter("hedges", "Slow reads hedged to one more replica", member.hedges);
+    page.counter("stood_in_reads", "Reads served with fallback nodes", member.stood_in);
+    page.gauge("hints_full", "1 while hint storage is full and new hints are rejected", u64::from(member.hints_full));
     let debts = || member.debts.iter();
-    page.gauges(
-        "hints",
-        "Keys kept for an owner that was down",
-        "owner",
-        debts().map(|debt| (debt.name.clone(), debt.hints as i64)),
-    );
+    page.gauges("hints", "Hinted keys, by target", "owner", debts().map(|debt| (debt.name.clone(), debt.hints as i64)));
     page.gauges(
         "hint_bytes",
-        "Bytes kept for an owner that was down, about",
+        "Approximate size of hints, by target",
         "owner",
         debts().map(|debt| (debt.name.clone(), debt.bytes as i64)),
     );
     let oldest = debts().map(|debt| (debt.name.clone(), debt.oldest_ms as f64 / 1e3));
-    page.seconds_of("hint_oldest", "How long the oldest key has been kept for an owner that was down", "owner", oldest);
-    page.counters("hints_paid", "Keys handed to owners that are back", "owner", debts().map(|debt| (debt.name.clone(), debt.paid)));
-    page.gauge("partitions_shared", "Partitions that this peer owns together with others", member.shared);
+    page.seconds_of("hint_oldest", "Age of the oldest hint, by target", "owner", oldest);
+    page.counters(
+        "hints_paid",
+        "Hinted keys delivered to their targets",
+        "owner",
+        debts().map(|debt| (debt.name.clone(), debt.paid)),
+    );
+    page.gauge("partitions_shared", "Partitions shared with other owners", member.shared);
     page.gauge(
         "partitions_in_step",
-        "Those of them that were equal to every other owner's when they were last compared",
+        "Shared partitions that matched every other owner at the last anti-entropy exchange",
         member.in_step,
     );
     let name = |member: MemberId| {
@@ -253,25 +246,30 @@ fn repair(page: &mut Page, status: &Status) {
     let pairs = || status.comparisons.iter().map(|pair| (name(pair.member), pair));
     page.counters(
         "comparisons",
-        "Comparisons that were finished, by the other owner",
+        "Completed anti-entropy exchanges, by remote owner",
         "owner",
         pairs().map(|(who, pair)| (who, pair.pulls)),
     );
-    page.counters("comparison_keys", "Keys that comparisons have fetched", "owner", pairs().map(|(who, pair)| (who, pair.keys)));
+    page.counters("comparison_keys", "Keys fetched by anti-entropy", "owner", pairs().map(|(who, pair)| (who, pair.keys)));
     page.counters(
         "comparison_sent_bytes",
-        "Bytes of questions of comparisons",
+        "Bytes of anti-entropy requests",
         "owner",
         pairs().map(|(who, pair)| (who, pair.sent_bytes)),
     );
     page.counters(
         "comparison_received_bytes",
-        "Bytes of their answers",
+        "Bytes of anti-entropy responses",
         "owner",
         pairs().map(|(who, pair)| (who, pair.received_bytes)),
     );
     let all = pairs().filter_map(|(who, pair)| Some((who, pair.all_within_ms? as f64 / 1e3)));
-    page.seconds_of("comparison_round", "All partitions shared with an owner have been compared within this time", "owner", all);
+    page.seconds_of(
+        "comparison_round",
+        "Time within which anti-entropy last covered all partitions shared with an owner",
+        "owner",
+        all,
+    );
 }
 
 fn others(page: &mut Page, status: &Status, queues: &Queues) {
@@ -286,17 +284,13 @@ fn others(page: &mut Page, status: &Status, queues: &Queues) {
         "state",
         states.map(|(name, state)| (name.to_string(), count(state))),
     );
-    page.gauge(
-        "gossip_local_health",
-        "0: this peer is answered in time; up to 7: it doubts itself before others",
-        gossip.local_health,
-    );
-    page.gauge("gossip_incarnation", "How often it had to say in this start how it is", gossip.incarnation);
+    page.gauge("gossip_local_health", "Local health score of the failure detector, from 0 (healthy) to 7", gossip.local_health);
+    page.gauge("gossip_incarnation", "Gossip incarnation number in this generation", gossip.incarnation);
     let name = |member: MemberId| {
         status.links.iter().find(|link| link.member == member).map_or_else(|| member.to_string(), |link| link.name.clone())
     };
     let queued = queues.links.iter().map(|(member, bytes)| (name(*member), *bytes as i64));
-    page.gauges("link_queue_bytes", "Messages that a member has not taken yet", "member", queued);
+    page.gauges("link_queue_bytes", "Messages queued for a member", "member", queued);
     let offsets = gossip.others.iter().filter_map(|view| Some((name(view.member), view.wall_offset_ms? as f64 / 1e3)));
     page.seconds_of("clock_offset", "How far a member's clock is ahead of this one's", "member", offsets);
     page.gauge("clock_trouble", "1 while this peer does not trust its own clock", u64::from(gossip.clock_trouble.is_some()));
@@ -315,7 +309,7 @@ fn process() -> String {
         tell("process_open_fds", "gauge", "Open file handles", "", handles.count() as f64);
     }
     if let Some(seconds) = cpu_seconds() {
-        tell("process_cpu_seconds", "counter", "Time that the processors have spent on this process", "_total", seconds);
+        tell("process_cpu_seconds", "counter", "CPU time used by this process", "_total", seconds);
     }
     text
 }

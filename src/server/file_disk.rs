@@ -40,7 +40,7 @@ pub struct OpenFile {
 #[derive(Debug, thiserror::Error)]
 pub enum FileDiskError {
     /// Another process holds its lock.
-    #[error("another henge process ({holder}) is using the folder {root:?}; stop it, or give this one a folder of its own")]
+    #[error("another henge process ({holder}) is using the data directory {root:?}; stop it, or use a different directory")]
     InUse {
         /// The data directory.
         root: PathBuf,
@@ -48,7 +48,7 @@ pub enum FileDiskError {
         holder: String,
     },
     /// It cannot be created, read or written.
-    #[error("the folder {root:?} cannot be used: {}; give a folder that this user may write to", why(error))]
+    #[error("the data directory {root:?} cannot be used: {}; choose a directory that this user can write to", why(error))]
     Io {
         /// The data directory.
         root: PathBuf,
@@ -60,7 +60,7 @@ pub enum FileDiskError {
 /// Rewords the misleading system error (`File exists`) for a file in place of a directory.
 fn why(error: &io::Error) -> String {
     match error.kind() {
-        ErrorKind::AlreadyExists | ErrorKind::NotADirectory => "it, or what should be a folder above it, is a file".to_string(),
+        ErrorKind::AlreadyExists | ErrorKind::NotADirectory => "the path or one of its parents is a file".to_string(),
         _ => error.to_string(),
     }
 }
@@ -79,7 +79,7 @@ impl FileDisk {
             Err(TryLockError::WouldBlock) => {
                 let mut pid = String::new();
                 let known = lock.read_to_string(&mut pid).is_ok() && !pid.trim().is_empty();
-                let holder = if known { format!("pid {}", pid.trim()) } else { "pid not known".into() };
+                let holder = if known { format!("pid {}", pid.trim()) } else { "pid unknown".into() };
                 return Err(FileDiskError::InUse { root: root.into(), holder });
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),

@@ -32,7 +32,7 @@ pub(super) fn connections(gateways: usize) -> Connections {
     let shared = share(handles, gateways as u64);
     if handles < wanted {
         let (own, each_gateway) = (shared.own, shared.each_gateway);
-        tracing::warn!(handles, wanted, own, each_gateway, "few file handles are allowed (ulimit -n); fewer connections are taken");
+        tracing::warn!(handles, wanted, own, each_gateway, "the open file limit is low (ulimit -n); reducing the connection limit");
     }
     shared
 }

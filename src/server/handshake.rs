@@ -73,11 +73,13 @@ pub(super) async fn accept(core: &SharedCore, stream: TcpStream, address: String
             log_refusal(core, &address, &refused);
             greeting.refuse(&refused).await;
         }
-        Ok(Err(End::Refused(refused))) => tracing::warn!(%address, reason = %refused.message, "a caller has turned away"),
-        Ok(Err(End::Broken(reason) | End::UnprovenRefusal(reason))) => {
-            tracing::debug!(%address, reason = %printable(&reason), "a connection ended before its hello")
+        Ok(Err(End::Refused(refused))) => {
+            tracing::warn!(%address, reason = %refused.message, "the remote side rejected the handshake")
         }
-        Err(_) => tracing::debug!(%address, "closed a connection that did not say hello in time"),
+        Ok(Err(End::Broken(reason) | End::UnprovenRefusal(reason))) => {
+            tracing::debug!(%address, reason = %printable(&reason), "a connection closed before the handshake")
+        }
+        Err(_) => tracing::debug!(%address, "closed a connection: handshake timed out"),
     }
     None
 }
@@ -92,8 +94,8 @@ fn log_refusal(core: &SharedCore, address: &str, refused: &Refused) {
         _ => core.borrow_mut().is_news(&reason),
     };
     match is_new {
-        true => tracing::warn!(%address, %reason, "turned a connection away"),
-        false => tracing::debug!(%address, %reason, "turned a connection away"),
+        true => tracing::warn!(%address, %reason, "rejected a connection"),
+        false => tracing::debug!(%address, %reason, "rejected a connection"),
     }
 }
 
@@ -126,12 +128,12 @@ async fn connect(address: &str, ours: &Hello, own: &Credentials) -> Result<(Gree
         let other = greeting.dial(ours, own).await;
         Ok((greeting, other))
     };
-    tokio::time::timeout(Duration::from_millis(limits::CONNECT_TIMEOUT_MS), dialling).await.map_err(|_| "no answer in time")?
+    tokio::time::timeout(Duration::from_millis(limits::CONNECT_TIMEOUT_MS), dialling).await.map_err(|_| "handshake timed out")?
 }
 
 /// Formats a fatal refusal with its sender's address.
 pub(super) fn said_by(address: &str, refused: &Refused) -> String {
-    format!("the peer at {address} says: {}", refused.message)
+    format!("the peer at {address} reports: {}", refused.message)
 }
 
 /// Sends a refusal without blocking (best effort) and closes the connection.
@@ -210,7 +212,7 @@ impl Greeting {
         }
         match caller(&theirs) {
             Caller::Peer(other) => Ok(other),
-            Caller::Client => Err(End::Broken("it says that it is a client".to_string())),
+            Caller::Client => Err(End::Broken("it identifies itself as a client".to_string())),
         }
     }
 
@@ -232,7 +234,7 @@ impl Greeting {
                 };
             }
             match self.stream.read_buf(&mut self.inbox).await {
-                Ok(0) => return Err(End::Broken("it closed the connection without a word".to_string())),
+                Ok(0) => return Err(End::Broken("it closed the connection during the handshake".to_string())),
                 Ok(_) => {}
                 Err(error) => return Err(End::Broken(error.to_string())),
             }

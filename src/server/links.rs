@@ -48,7 +48,7 @@ fn take_turn(
     let mut core = core.borrow_mut();
     for _ in 0..limits::FRAMES_PER_TURN_MAX {
         if !core.is_link(member, number) {
-            return Err("another link of that member has taken its place".to_string());
+            return Err("replaced by another link to the same member".to_string());
         }
         let Some(frame) = reader.take().map_err(|error| error.to_string())? else { return Ok(false) };
         if let Some(refused) = handshake::refusal(&frame) {
@@ -122,7 +122,7 @@ impl Search {
                 return;
             }
             if let Some(holder) = self.holder_of(&core.borrow(), &place) {
-                self.say_once(at, &place, format!("{holder} is there now; start the peer, at whatever address"));
+                self.say_once(at, &place, format!("{holder} now has this address; start the missing peer at any address"));
                 continue;
             }
             let address = with_default_port(&place, &core.borrow().peer.introduction().address);
@@ -147,7 +147,11 @@ impl Search {
                 }
                 // A different member answered. Keep the link: its gossip may have the target's address.
                 Ok((other, greeted)) => {
-                    self.say_once(at, &place, format!("{} is there now; start the peer, at whatever address", other.name));
+                    self.say_once(
+                        at,
+                        &place,
+                        format!("{} now has this address; start the missing peer at any address", other.name),
+                    );
                     self.met.insert(place, (other.member, other.start));
                     tokio::task::spawn_local(serve_link(core.clone(), other, greeted));
                 }
@@ -188,7 +192,7 @@ impl Search {
         }
         match at {
             0 => tracing::warn!(member = %self.member, address = %place, %reason, "no link"),
-            _ => tracing::debug!(member = %self.member, address = %place, %reason, "it is not here, either"),
+            _ => tracing::debug!(member = %self.member, address = %place, %reason, "member not found at this address either"),
         }
         self.said.insert(place.to_string(), reason);
     }

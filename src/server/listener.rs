@@ -91,7 +91,7 @@ fn refused(listen: SocketAddr, error: &std::io::Error) -> ServeError {
 async fn resolve(listen: &str) -> Result<SocketAddr, ServeError> {
     let wrong = |reason: String| ServeError::Address { listen: listen.to_string(), reason };
     let mut found = lookup_host(listen).await.map_err(|error| wrong(error.to_string()))?;
-    found.next().ok_or_else(|| wrong("the name has no address".to_string()))
+    found.next().ok_or_else(|| wrong("the host name does not resolve".to_string()))
 }
 
 /// Delay after a failed accept, usually caused by running out of file descriptors.

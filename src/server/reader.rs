@@ -83,7 +83,7 @@ impl FrameReader {
             match timeout_at(deadline, self.read_some(connection)).await {
                 Ok(read) => read,
                 Err(_) => {
-                    tracing::warn!(address = %connection.address, "closed a connection: a frame was not finished in time");
+                    tracing::warn!(address = %connection.address, "closed a connection: timed out reading a frame");
                     false
                 }
             }

@@ -92,7 +92,7 @@ async fn serve_here(config: Config, options: ServeOptions, gateways: Vec<Gateway
         && let Some(reason) = signals.halted()
         && let Err(error) = refusal::record(&kept, &reason)
     {
-        tracing::error!(%error, "it could not be noted that the others have refused this folder");
+        tracing::error!(%error, "cannot record that the other peers refused this data directory");
     }
     drop(kept);
     accepting.abort();
@@ -104,7 +104,7 @@ async fn serve_here(config: Config, options: ServeOptions, gateways: Vec<Gateway
         }
     };
     if timeout(FINISH_DEADLINE, last_answers).await.is_err() {
-        tracing::warn!("some clients have not taken their last answers");
+        tracing::warn!("some clients have not read their final responses");
     }
     core.borrow_mut().let_go();
     if let (Ok(()), Some(reason)) = (&stopped, signals.again())
@@ -157,7 +157,7 @@ fn open_peer(config: &Config, address: String) -> Result<(Peer, Arc<FileDisk>, C
             cut_bytes = found.cut_bytes,
             clean = found.was_clean,
             images = found.has_images,
-            "the log has been read"
+            "log replay complete"
         );
     }
     let (name, zone, weight) = (config.name.clone(), config.zone.clone(), config.weight);
@@ -278,7 +278,7 @@ impl CallsToStop {
         tokio::select! {
             () = received(self.terminate.as_mut()) => tracing::info!("SIGTERM: stopping"),
             () = received(self.interrupt.as_mut()) => tracing::info!("SIGINT: stopping"),
-            () = ended_input(self.end.as_mut()) => tracing::info!("standard input has ended: stopping"),
+            () = ended_input(self.end.as_mut()) => tracing::info!("standard input closed: stopping"),
         }
     }
 
@@ -337,12 +337,12 @@ async fn stop(core: &SharedCore) -> Result<(), ServeError> {
     core.borrow_mut().finish();
     let quiet = wait_until(|| core.borrow().is_quiet() || signals.halted().is_some());
     if timeout(FINISH_DEADLINE, quiet).await.is_err() {
-        tracing::warn!("some requests were still under way; their clients will ask again");
+        tracing::warn!("stopping with requests in flight; their clients will retry");
     }
     core.borrow_mut().stop();
     let drained = timeout(STOP_DEADLINE, wait_until(|| core.borrow().peer.is_drained() || signals.halted().is_some()));
     if drained.await.is_err() {
-        tracing::warn!("not all could be written in time; the next start will look through the log");
+        tracing::warn!("timed out flushing at shutdown; the next startup will recover from the log");
     }
     if let Some(reason) = signals.halted() {
         return Err(ServeError::Halted { reason });

@@ -186,7 +186,7 @@ impl Timing {
     /// Starts tracking a request. Returns a unique origin to which the peer addresses its response.
     pub(super) fn begin(&mut self, from: Origin, door: &'static str, request: &Request, id: RequestId) -> Origin {
         let (kind, key) = kind_and_key(request);
-        tracing::debug!(request = %id, door, kind, key = %shown(&key), "a request begins");
+        tracing::debug!(request = %id, door, kind, key = %shown(&key), "request started");
         let series = self.series_of(Labels { kind, door });
         let begun = Begun { from, series, key, id, at: self.now, answered: None };
         Origin { request: self.under_way.insert(begun).data().as_ffi(), ..from }
@@ -219,7 +219,7 @@ impl Timing {
             let (Labels { kind, door }, outcome) = (series.labels, OUTCOMES[outcome]);
             if self.told.may_tell() {
                 let (took_ms, quorum_ms) = (took / 1_000_000, quorum / 1_000_000);
-                tracing::warn!(request = %id, door, kind, key = %shown(&key), outcome, took_ms, quorum_ms, "a slow request");
+                tracing::warn!(request = %id, door, kind, key = %shown(&key), outcome, took_ms, quorum_ms, "slow request");
             }
         }
         Some(from)

@@ -79,7 +79,7 @@ impl Buckets {
 
     /// Inserts an entry with its reference bit clear. `place` must not be present.
     pub fn insert(&mut self, place: u64, entry: Bytes) {
-        assert!(place != 0 && place & MARK == 0, "the place {place:#x} is none of a record");
+        assert!(place != 0 && place & MARK == 0, "invalid record location {place:#x}");
         if 4 * (self.count + 1) > 3 * self.buckets() {
             self.resize((2 * self.buckets()).max(BUCKETS_MIN));
         }

@@ -116,16 +116,16 @@ pub enum Call {
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Call::MakeDir => "make the folder",
+            Call::MakeDir => "create the directory",
             Call::Open => "open",
             Call::Read => "read",
             Call::Write => "write",
             Call::Sync => "sync",
-            Call::SyncDir => "sync the folder",
+            Call::SyncDir => "sync the directory",
             Call::Rename => "rename",
             Call::Remove => "remove",
             Call::List => "list",
-            Call::Size => "tell the size of",
+            Call::Size => "get the size of",
         })
     }
 }

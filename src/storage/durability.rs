@@ -159,9 +159,7 @@ impl Store {
     pub fn on_disk(&mut self, done: DiskDone) -> DiskEvent {
         self.is_at_rest = false;
         let failed = |what: &str, error: &dyn std::fmt::Display| DiskEvent::Failed {
-            reason: format!(
-                "{what}: {error}. The peer stops, since it cannot know what the disk holds; start it again, and it recovers"
-            ),
+            reason: format!("{what}: {error}. The peer is stopping because the on-disk state is unknown; restart it to recover"),
         };
         match done {
             DiskDone::Written(done) => match self.log.on_write_done(done) {
@@ -173,7 +171,7 @@ impl Store {
             },
             DiskDone::Prepared(done) => match self.on_prepared(done) {
                 Ok(()) => DiskEvent::Progress,
-                Err(error) => failed("a segment of the log could not be made", &error),
+                Err(error) => failed("a log segment could not be created", &error),
             },
             DiskDone::IdentityStored(Ok(identity)) => {
                 self.identity = identity;
@@ -182,7 +180,7 @@ impl Store {
             DiskDone::IdentityStored(Err(error)) => failed("the identity could not be written", &error),
             DiskDone::ImageStored(result) => match self.on_image_stored(result) {
                 Ok(()) => DiskEvent::Progress,
-                Err(error) => failed("an image of a checkpoint could not be written", &error),
+                Err(error) => failed("a checkpoint file could not be written", &error),
             },
             DiskDone::ManifestStored(result) => match self.on_manifest_stored(result) {
                 Ok(()) => DiskEvent::Progress,
@@ -208,7 +206,7 @@ impl Store {
             },
             DiskDone::Dropped(result) => match self.on_dropped(result) {
                 Ok(()) => DiskEvent::Progress,
-                Err(error) => failed("a segment that is not needed any more could not be dropped", &error),
+                Err(error) => failed("an obsolete segment could not be deleted", &error),
             },
             DiskDone::RoomMeasured(free) => {
                 self.on_room_measured(free);

@@ -81,7 +81,7 @@ pub(super) fn place_last(bytes: &mut [u8], begin: usize, salt: u64, offset: u64,
     // Temporarily overwrite the preceding bytes with the seed so that one CRC call suffices; two cost a third more.
     let Some(from) = (begin + CRC_BYTES).checked_sub(SEED_BYTES) else { return place(&mut bytes[begin..], salt, offset, position) };
     bytes[begin + 8..begin + 16].copy_from_slice(&position.0.to_le_bytes());
-    let before: [u8; SEED_BYTES - CRC_BYTES] = bytes[from..begin].try_into().expect("just so many bytes");
+    let before: [u8; SEED_BYTES - CRC_BYTES] = bytes[from..begin].try_into().expect("the slice has the exact length");
     bytes[from..begin + CRC_BYTES].copy_from_slice(&seed(salt, offset));
     let crc = crc32c::crc32c(&bytes[from..]);
     bytes[from..begin].copy_from_slice(&before);
@@ -111,7 +111,7 @@ pub(super) enum Bad {
     #[error("a record length of {0}")]
     Length(u32),
     /// The CRC does not match.
-    #[error("a checksum of {found:08x} where the bytes have {computed:08x}")]
+    #[error("a checksum of {found:08x} (computed {computed:08x})")]
     Checksum {
         /// The stored CRC.
         found: u32,

@@ -64,7 +64,7 @@ impl Store {
         owed: &[MemberId],
         wall_ms: u64,
     ) -> Result<Taken, StoreError> {
-        let malformed = |error: PackError| StoreError::Unreadable(format!("the entry that arrived makes no sense: {error}"));
+        let malformed = |error: PackError| StoreError::Unreadable(format!("cannot decode the incoming entry: {error}"));
         let arrived = unpack(incoming).map_err(malformed)?;
         let newest = arrived.versions().iter().map(|version| version.time).max().unwrap_or_default();
         // Copy the key to avoid pinning a large buffer.
@@ -89,7 +89,7 @@ impl Store {
         members.sort_unstable();
         members.dedup();
         if packed.len() > RECORD_BYTES_MAX / 2 {
-            let message = "the hint and what arrives are too large together for a record of the log: reconcile the key's siblings";
+            let message = "the merged hint exceeds the log record size limit: resolve the key's siblings";
             return Err(StoreError::Unreadable(message.to_string()));
         }
         let bytes = bytes_of(key, &packed, members.len());
@@ -242,7 +242,7 @@ impl Store {
     fn entry_at(&mut self, location: Location) -> Result<Entry, StoreError> {
         let packed = self.packed_at(location)?;
         unpack(&packed).map_err(|error| {
-            StoreError::Unreadable(format!("the hint at {location:?} has a right checksum and makes no sense: {error}"))
+            StoreError::Unreadable(format!("the hint at {location:?} has a valid checksum but cannot be decoded: {error}"))
         })
     }
 }

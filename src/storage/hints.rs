@@ -89,7 +89,7 @@ impl Hint {
     /// Its live dots, and its context.
     pub fn dots(&self) -> (Seen, Seen) {
         let mut coded = &*self.dots;
-        let mut next = || decode_seen(&mut coded).expect("what was encoded here");
+        let mut next = || decode_seen(&mut coded).expect("a locally encoded hint is valid");
         (next(), next())
     }
 }

@@ -80,14 +80,12 @@ pub enum IdentityError {
     Disk(#[from] DiskError),
     /// Both slots exist and both are corrupt.
     #[error(
-        "NODE.0 and NODE.1 are both damaged, so it is not known which member this folder belongs to; \
-         put a copy of one of them back, or move the folder aside and take its place with an empty one: `henge serve --replace MEMBER --from ADDR`"
+        "NODE.0 and NODE.1 are both damaged, so the member id is unknown; restore one of them from a backup, or move the data \
+         directory aside and replace the member: `henge serve --replace MEMBER --from ADDR`"
     )]
     Damaged,
     /// Written by a newer version of henge.
-    #[error(
-        "{file} has format version {version}, but this program knows only version {VERSION}; start the folder with a newer henge"
-    )]
+    #[error("{file} has format version {version}, but this program supports only version {VERSION}; use a newer henge")]
     Version {
         /// The slot's file name.
         file: String,

@@ -193,7 +193,7 @@ impl<D: Disk> OpenFiles<D> {
             }
             self.files.insert(segment, (self.uses, file));
         }
-        let (used, file) = self.files.get_mut(&segment).expect("it was just put there");
+        let (used, file) = self.files.get_mut(&segment).expect("the file was just inserted");
         *used = self.uses;
         Ok(file)
     }
@@ -270,7 +270,7 @@ fn reuse<D: Disk>(disk: &D, old: &str, path: &str, prepare: &PrepareSegment) -> 
 fn make_new<D: Disk>(disk: &D, path: &str, prepare: &PrepareSegment) -> Result<(), DiskError> {
     let size = prepare.segment.size;
     if prepare.leaves > 0 && disk.free() < size.saturating_add(prepare.leaves) {
-        let message = "the room that is left is kept for removals and compaction".to_string();
+        let message = "the remaining space is reserved for deletes and compaction".to_string();
         return Err(DiskError { call: Call::Write, path: path.to_string(), reason: Reason::Full, message });
     }
     let file = disk.open(path, Mode::Create)?;
@@ -332,7 +332,7 @@ fn read_record<D: Disk>(
     let found = read_at(disk, file, offset, &mut bytes)?;
     bytes.truncate(found);
     if bytes.len() < FRAME_BYTES {
-        return Err(damaged("the file ends there".into()));
+        return Err(damaged("unexpected end of file".into()));
     }
     let size = frame::size(&bytes, bytes.len() as u64).map_err(|bad| damaged(bad.to_string()))?;
     bytes.truncate(size);

@@ -106,7 +106,7 @@ pub struct Progress {
 
 /// A record above `limits::RECORD_BYTES_MAX`; nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a record of {bytes} bytes is larger than the log takes ({RECORD_BYTES_MAX} bytes); split the value into several keys")]
+#[error("a record of {bytes} bytes exceeds the log's limit ({RECORD_BYTES_MAX} bytes); split the value into several keys")]
 pub struct TooLarge {
     /// The record's encoded size.
     pub bytes: usize,
@@ -239,8 +239,8 @@ impl Log {
     /// Handles the completion of the in-flight batch, which `done` must match. After an error the log issues no more jobs and the
     /// peer must stop, since the state of the disk is unknown.
     pub fn on_write_done(&mut self, done: LogDone) -> Result<Progress, DiskError> {
-        let flight = self.in_flight.take().expect("a batch is under way");
-        assert!(flight.last == done.last && flight.sync == done.sync, "the batch under way is the one that is done");
+        let flight = self.in_flight.take().expect("a batch is in flight");
+        assert!(flight.last == done.last && flight.sync == done.sync, "the completed batch must be the one in flight");
         if let Err(error) = done.result
             && !is_broken(Rule::FailureIgnored)
         {
@@ -412,7 +412,7 @@ impl Log {
         if self.pending.back().is_none_or(|chunk| chunk.sealed.is_some()) {
             self.open_next_chunk();
         }
-        self.pending.back_mut().expect("there is one now")
+        self.pending.back_mut().expect("a current segment exists")
     }
 
     #[cold]
@@ -442,7 +442,7 @@ impl Log {
     /// Assigns an LSN, location and checksum to the last record of the last chunk.
     #[inline(always)]
     fn place(&mut self, begin: usize, bytes: usize) -> Appended {
-        let chunk = self.pending.back_mut().expect("the record is in it");
+        let chunk = self.pending.back_mut().expect("the chunk contains the record");
         let position = Position(self.last.0 + 1);
         frame::place_last(&mut chunk.bytes, begin, chunk.segment.salt, self.offset, position);
         chunk.last = position;
@@ -467,7 +467,7 @@ impl Log {
         // The seal consumes an LSN too.
         let next = self.supply.go_on(Position(self.last.0 + 2), bytes);
         self.append_own(&Record::Seal { durable: self.durable, next: next.id });
-        self.pending.back_mut().expect("the seal is in it").sealed = Some(next.id);
+        self.pending.back_mut().expect("the chunk contains the seal").sealed = Some(next.id);
         self.current = next;
         self.offset = HEADER_BYTES;
     }

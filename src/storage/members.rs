@@ -32,8 +32,7 @@ impl Members {
         if let Err(reason) = self.replay(note) {
             tracing::warn!(
                 member = %note.member,
-                "what the log says of a member makes no sense and is passed over ({reason}): it is looked for where it was when the cluster was \
-                 formed"
+                "ignoring an invalid member record in the log ({reason}); using the member's address from cluster formation"
             );
         }
     }
@@ -82,8 +81,8 @@ pub(super) fn with_note(record: &MemberRecord, take: impl FnOnce(MemberNote<'_>)
 pub(super) fn decoded(note: &MemberNote<'_>) -> Result<MemberRecord, String> {
     let text = |what: &str, bytes: &[u8], max: usize| match std::str::from_utf8(bytes) {
         Ok(text) if text.len() <= max => Ok(text.to_string()),
-        Ok(text) => Err(format!("its {what} has {} bytes, and at most {max} are possible", text.len())),
-        Err(_) => Err(format!("its {what} is no text")),
+        Ok(text) => Err(format!("its {what} has {} bytes, and at most {max} are allowed", text.len())),
+        Err(_) => Err(format!("its {what} is not UTF-8")),
     };
     let one = |bytes: &[u8]| {
         let (actor, last) = bytes.split_at(size_of::<u64>());
@@ -92,7 +91,7 @@ pub(super) fn decoded(note: &MemberNote<'_>) -> Result<MemberRecord, String> {
     };
     let ended: Vec<EndedActor> = note.ended.chunks_exact(ENDED_BYTES).map(one).collect();
     if ended.len() > ENDED_ACTORS_MAX {
-        return Err(format!("it has {} ended actors, and at most {ENDED_ACTORS_MAX} are possible", ended.len()));
+        return Err(format!("it has {} retired actors, and at most {ENDED_ACTORS_MAX} are allowed", ended.len()));
     }
     let MemberNote { member, actor, start, nonce, incarnation, .. } = *note;
     let name = text("name", note.name, MEMBER_NAME_BYTES_MAX)?;
@@ -145,9 +144,9 @@ mod tests {
             let long = [b'a'; MEMBER_ADDRESS_BYTES_MAX + 1];
             let many = vec![0; ENDED_BYTES * (ENDED_ACTORS_MAX + 1)];
             let wrong = [
-                (MemberNote { name: b"\xff\xfe", ..note }, "its name is no text"),
+                (MemberNote { name: b"\xff\xfe", ..note }, "its name is not UTF-8"),
                 (MemberNote { address: &long, ..note }, "its address has 262 bytes"),
-                (MemberNote { ended: &many, ..note }, "it has 65 ended actors"),
+                (MemberNote { ended: &many, ..note }, "it has 65 retired actors"),
             ];
             for (note, said) in wrong {
                 let reason = members.replay(&note).expect_err("it makes no sense");

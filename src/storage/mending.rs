@@ -176,7 +176,7 @@ impl Store {
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, "a damaged file of the log could not be looked through: the next start may refuse it");
+                tracing::warn!(%error, "cannot scan a corrupt log file; the next startup may reject it");
                 return Vec::new();
             }
         };
@@ -244,7 +244,7 @@ impl Store {
                 segment = gap.segment,
                 from = gap.from,
                 to = gap.to,
-                "all that counted in a damaged place of the log has been written anew: the next start passes over it"
+                "all live records in a corrupt log region were rewritten; the next startup will skip it"
             );
         }
         true

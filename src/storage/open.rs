@@ -69,26 +69,27 @@ pub enum OpenError {
     Identity(#[from] IdentityError),
     /// A log exists without an identity.
     #[error(
-        "NODE.0 and NODE.1 are missing or damaged, but there is a log ({0}); put a copy of NODE.0 or NODE.1 back, or move the folder aside and take its place with an empty one: `henge serve --replace MEMBER --from ADDR`"
+        "NODE.0 and NODE.1 are missing or damaged, but there is a log ({0}); restore NODE.0 or NODE.1 from a backup, or move the \
+         data directory aside and replace the member: `henge serve --replace MEMBER --from ADDR`"
     )]
     Nameless(String),
     /// Generation numbers are exhausted.
-    #[error("the start number of this store cannot grow any more; move the folder aside and start the peer empty")]
+    #[error("the generation number of this store has reached its maximum; move the data directory aside and start the peer empty")]
     Starts,
     /// A corrupt log has no readable membership record.
     #[error(
-        "what can be read of the log does not say who the members of the cluster are; move the folder aside and take its place with an \
-         empty one: `henge serve --replace {0} --from ADDR`, with the address of a running peer"
+        "the readable part of the log has no cluster membership; move the data directory aside and replace the member: `henge \
+         serve --replace {0} --from ADDR`, with the address of a running peer"
     )]
     MembersLost(MemberId),
     /// The membership list is invalid.
-    #[error("the list of members makes no sense: {0}")]
+    #[error("invalid member list: {0}")]
     Members(String),
     /// The member to replace is not in the cluster.
     #[error("member {0} cannot be replaced: {1}")]
     NoMember(MemberId, String),
     /// The replacement's data directory already belongs to another member.
-    #[error("the folder is that of member {0}, so it cannot take the place of member {1}: give an empty one with --dir")]
+    #[error("the data directory belongs to member {0}, so it cannot replace member {1}: give --dir an empty directory")]
     Occupied(MemberId, MemberId),
     /// The log cannot be recovered.
     #[error(transparent)]

@@ -99,13 +99,15 @@ pub enum StoreOpenError {
     Log(#[from] super::OpenError),
     /// A record has a valid checksum but invalid contents.
     #[error(
-        "{0}; it may have been written by a newer version of henge: start that one, or move the folder aside and start the peer empty"
+        "{0}; it may have been written by a newer version of henge: use that version, or move the data directory aside and start \
+         the peer empty"
     )]
     Senseless(String),
     /// The identity has a cluster ID, but the log has no membership record.
     #[error(
-        "NODE.0 and NODE.1 name a cluster of which the log knows nothing: the log is not this peer's, or has lost its beginning. Put the right \
-         log/ back, or move the folder aside and take its place with an empty one: `henge serve --replace {0} --from ADDR`"
+        "NODE.0 and NODE.1 name a cluster that is not recorded in the log: the log is not this peer's, or has lost its \
+         beginning. Restore the correct log/, or move the data directory aside and replace the member: `henge serve --replace \
+         {0} --from ADDR`"
     )]
     ForeignLog(MemberId),
 }
@@ -142,10 +144,7 @@ impl Store {
         store.mending = Mending::new(replay.healed, noted);
         if !opened.recovered.gaps.is_empty() {
             let gaps = opened.recovered.gaps.len();
-            tracing::warn!(
-                gaps,
-                "damaged places of the log were passed over: all that counted in them has been written anew since"
-            );
+            tracing::warn!(gaps, "skipped corrupt log regions whose live records were already rewritten");
         }
         if is_broken(Rule::SkipSeen) && !opened.stopped_cleanly {
             store.skip_seen();

@@ -178,7 +178,7 @@ impl Partition {
 /// One below the maximum, so that the first dot of an empty run still belongs to this generation.
 const ISSUED_MAX: u32 = u32::MAX - 1;
 
-const LOADED: &str = "the keys of a partition are loaded before anybody looks for one";
+const LOADED: &str = "a partition's index must be loaded before a lookup";
 
 /// Memory of one explicit context, including map and allocation overhead.
 fn context_bytes(key: &[u8], context: &Seen) -> usize {

@@ -111,7 +111,7 @@ impl Store {
         let location = location_of(slot);
         let packed = self.packed_at(location)?;
         let undecodable = |error: PackError| {
-            StoreError::Unreadable(format!("the record at {location:?} has a right checksum and makes no sense: {error}"))
+            StoreError::Unreadable(format!("the record at {location:?} has a valid checksum but cannot be decoded: {error}"))
         };
         let (versions, _) = unpack(&packed).map_err(undecodable)?.into_parts();
         Ok((Entry::new(versions, self.tables.context(partition, key)), self.relied_on(partition, location), slot.hash))

@@ -211,7 +211,7 @@ pub struct Batch<'a> {
 impl<'a> Batch<'a> {
     /// Appends a record to an encoded batch, which starts as an empty buffer. Panics for a batch, mark, seal or repair record.
     pub fn push(bytes: &mut BytesMut, record: &Record<'_>) {
-        assert!(record.may_stand_in_a_batch(), "a batch holds neither batches nor marks, seals or notes of healed places");
+        assert!(record.may_stand_in_a_batch(), "a batch must not contain batches, marks, seals or repair records");
         let mut one = BytesMut::new();
         record.put(&mut one, 0);
         put_slice(bytes, &one);
@@ -252,7 +252,7 @@ pub enum Malformed {
         flags: u8,
     },
     /// The body ends early, or a number in it is out of range.
-    #[error("the body of a record of kind {kind} makes no sense")]
+    #[error("the body of a record of kind {kind} is invalid")]
     Body {
         /// The kind.
         kind: u8,

@@ -80,7 +80,7 @@ pub enum RecoveryError {
         named_by: String,
     },
     /// Written by a newer version of henge.
-    #[error("{file} at byte {offset}: {found}; start this folder with a newer henge")]
+    #[error("{file} at byte {offset}: {found}; use a newer henge")]
     Newer {
         /// The file.
         file: String,
@@ -90,7 +90,7 @@ pub enum RecoveryError {
         found: String,
     },
     /// A record has a valid checksum but cannot be decoded, so it was written incorrectly.
-    #[error("{file} at byte {offset}: {found}, though its checksum is right: this is a bug in henge. {ADVICE}")]
+    #[error("{file} at byte {offset}: {found}, though its checksum is valid: this is a bug in henge. {ADVICE}")]
     Malformed {
         /// The file.
         file: String,
@@ -103,7 +103,7 @@ pub enum RecoveryError {
 
 /// Corruption of a previously durable log record.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{file} is damaged at byte {offset}: expected record {}, found {found}; {proof}, so this is no torn write. {ADVICE}", .position.0)]
+#[error("{file} is damaged at byte {offset}: expected record {}, found {found}; {proof}, so this is not a torn write. {ADVICE}", .position.0)]
 pub struct Rot {
     /// The file.
     pub file: String,
@@ -117,8 +117,9 @@ pub struct Rot {
     pub proof: String,
 }
 
-const ADVICE: &str = "Nothing was changed. Check the disk; then put a copy of the file back, or run `henge serve --quarantine` once, \
-    with the peer's usual flags: what can be read is kept, the damaged log is moved to quarantine/, and the other owners make the peer whole again";
+const ADVICE: &str = "Nothing was changed. Check the disk; then restore the file from a backup, or run `henge serve \
+     --quarantine` once, with the peer's usual flags: readable data is kept, the damaged log is moved to quarantine/, and the \
+     other owners restore the rest";
 
 /// Facts about the log from the identity and the checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -139,7 +140,7 @@ pub(super) fn read_log<D: Disk>(disk: &D, known: Known, show: &mut dyn FnMut(Sho
     let mut replay = Replay { disk, show, found, tail: None, notes: None, passed: Vec::new(), healed: BTreeSet::new() };
     replay.found.segments = segments.iter().map(|found| found.info).collect();
     if newest_known > 0 && replay.is_missing(newest_known) {
-        let named_by = "the log had it when this peer was started the last time".into();
+        let named_by = "it was part of the log at the previous startup".into();
         return Err(RecoveryError::Missing { file: segment_path(newest_known), named_by });
     }
     replay.found.firsts = segments.iter().filter_map(|found| Some((found.info.id, found.first?))).collect();
@@ -149,7 +150,7 @@ pub(super) fn read_log<D: Disk>(disk: &D, known: Known, show: &mut dyn FnMut(Sho
     {
         if first.0 > known.reflected.0 + 1 {
             let named_by =
-                format!("the log is needed from record {} on, and begins with record {}", known.reflected.0 + 1, first.0);
+                format!("replay must start at record {}, but the log begins with record {}", known.reflected.0 + 1, first.0);
             return Err(RecoveryError::Missing { file: LOG_DIR.into(), named_by });
         }
         replay.found.last = Position(first.0.saturating_sub(1));
@@ -162,7 +163,7 @@ pub(super) fn read_log<D: Disk>(disk: &D, known: Known, show: &mut dyn FnMut(Sho
         let Some(first) = segment.first else { continue };
         let later = &segments[index + 1..];
         let silent = later.iter().take_while(|later| later.first.is_none()).count();
-        let next = later.get(silent).map(|next| (next.info.id, next.first.expect("it is not silent")));
+        let next = later.get(silent).map(|next| (next.info.id, next.first.expect("the segment is not empty")));
         replay.segment(segment.info, first, next, &later[..silent])?;
     }
     replay.found.cut_bytes = replay.settle(segments)?;
@@ -251,7 +252,7 @@ fn find_segment<D: Disk>(disk: &D, id: u32) -> Result<Found, RecoveryError> {
         BadHeader::Damaged | BadHeader::Misplaced(_) => RecoveryError::Header { file: path.clone(), found: bad.to_string() },
     })?;
     if size != info.size {
-        let found = format!("it has {size} bytes, but its header says {}", info.size);
+        let found = format!("it has {size} bytes, but its header specifies {}", info.size);
         return Err(RecoveryError::Header { file: path, found });
     }
     let first = head.get(HEADER_BYTES as usize..).and_then(|bytes| frame::read_proof(bytes, info.salt, HEADER_BYTES));
@@ -318,7 +319,7 @@ impl<D: Disk> Replay<'_, D> {
     ) -> Result<(), RecoveryError> {
         if first != self.expected() {
             let found = format!("record {}", first.0);
-            let proof = "a segment is begun only when all before it is durable".into();
+            let proof = "a segment is started only after all earlier records are durable".into();
             return Err(self.rot(info.id, HEADER_BYTES, found, proof));
         }
         // First LSNs strictly increase, except after an interrupted log rebuild; see `renewal`.
@@ -381,7 +382,7 @@ impl<D: Disk> Replay<'_, D> {
             Record::Seal { durable, next } => {
                 marks.add(position, at, durable);
                 if self.is_missing(next) {
-                    let named_by = format!("{} goes on in it", file());
+                    let named_by = format!("{} continues in it", file());
                     return Err(RecoveryError::Missing { file: segment_path(next), named_by });
                 }
             }
@@ -409,7 +410,7 @@ impl<D: Disk> Replay<'_, D> {
         let position = self.expected();
         let proof = match (next, self.search(info, at, position)?.proof) {
             (Some((id, first)), _) => format!("{} begins with record {}", segment_path(id), first.0),
-            (None, Some(mark)) => format!("the mark at byte {mark} says that it was durable"),
+            (None, Some(mark)) => format!("the mark at byte {mark} shows that it was durable"),
             (None, None) => return Ok(None),
         };
         if self.notes.is_none() {
@@ -432,7 +433,7 @@ impl<D: Disk> Replay<'_, D> {
         if let Some(Tail { info, end, bad, .. }) = self.tail {
             let evidence = self.search(info, end, position)?;
             if let Some(at) = evidence.proof {
-                let proof = format!("the mark at byte {at} says that it was durable");
+                let proof = format!("the mark at byte {at} shows that it was durable");
                 return Err(self.rot(info.id, end, bad.to_string(), proof));
             }
             let is_reused = segments.iter().any(|segment| segment.info.id == info.id && segment.is_reused);
@@ -466,7 +467,7 @@ impl<D: Disk> Replay<'_, D> {
         let look = |&Found { info, is_reused, .. }: &Found| {
             let evidence = self.search(info, HEADER_BYTES, self.expected())?;
             if let Some(at) = evidence.proof {
-                let proof = format!("the mark at byte {at} says that it was durable");
+                let proof = format!("the mark at byte {at} shows that it was durable");
                 return Err(self.rot(info.id, HEADER_BYTES, "no mark".into(), proof));
             }
             Ok((info, (!is_reused).then_some(evidence.end - HEADER_BYTES)))

@@ -87,17 +87,18 @@ impl Store {
             partition = partition.0,
             keys,
             hints = remains.hints.len(),
-            "a partition whose image is bad is begun anew with what the log still tells of it: it is incomplete until the other owners have made it whole"
+            "rebuilding a partition with a corrupt checkpoint file from the remaining log; it is incomplete until repaired from \
+             the other owners"
         );
         self.begin_anew(partition);
         for (key, entry) in remains.entries {
             if let Err(error) = self.take(partition, &key, &pack(&entry), None) {
-                tracing::warn!(?error, "a key of it could not be taken in again: the other owners bring it");
+                tracing::warn!(?error, "cannot restore a key of the partition; it will be repaired from the other owners");
             }
         }
         for (key, hint) in remains.hints.into_iter().filter(|(_, hint)| !hint.owed.is_empty()) {
             if let Err(error) = self.take_hint(partition, &key, &hint.entry, &hint.owed, hint.since_ms) {
-                tracing::warn!(?error, "what was kept of a key for its owners could not be taken in again");
+                tracing::warn!(?error, "cannot restore a hint");
             }
         }
     }

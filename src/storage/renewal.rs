@@ -88,7 +88,8 @@ pub(super) fn renew<D: Disk>(
         records = survivors.records,
         keys = survivors.entries.len(),
         refused,
-        "the log has been begun anew with what could be read; the old one is moved to quarantine/; all partitions are incomplete until the other owners have made them whole"
+        "rebuilt the log from its readable records and moved the old one to quarantine/; all partitions are incomplete until \
+         repaired from the other owners"
     );
     Ok(store_identity(disk, Identity { actor, segment, first_segment: first, ..identity })?)
 }
@@ -226,12 +227,12 @@ impl<'a, D: Disk> NewLog<'a, D> {
             let record = Record::Standing { partition, epoch: 0, incomplete: true, compared: &compared };
             Batch::push(&mut batch, &record);
         }
-        let batch = Batch::new(&batch).expect("it was made by push");
+        let batch = Batch::new(&batch).expect("the record was encoded by push");
         Ok(self.append(&Record::Batch(batch))?)
     }
 
     fn append(&mut self, record: &Record<'_>) -> Result<(), DiskError> {
-        self.log.append(record).expect("what is written anew fitted a record before");
+        self.log.append(record).expect("rewritten data already fitted in a record");
         if self.log.pending_bytes() > PENDING_BYTES { self.write() } else { Ok(()) }
     }
 
@@ -248,7 +249,7 @@ impl<'a, D: Disk> NewLog<'a, D> {
             match execute(self.disk, &mut self.files, job) {
                 DiskDone::Prepared(done) => self.log.on_prepared(done)?,
                 DiskDone::Written(done) => drop(self.log.on_write_done(done)?),
-                _ => unreachable!("nothing else was asked for"),
+                _ => unreachable!("no other job was submitted"),
             }
         }
     }

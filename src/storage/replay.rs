@@ -52,8 +52,8 @@ pub(super) fn replay_log<D: Disk>(disk: &D, identity: &Identity) -> Result<Repla
             match replay_behind(disk, known, *loaded) {
                 Ok(Some(replayed)) => return Ok(replayed),
                 Err(error @ (RecoveryError::Disk(_) | RecoveryError::Newer { .. })) => return Err(error),
-                Ok(None) => tracing::warn!("the checkpoint and the log do not fit each other: the whole log is read"),
-                Err(error) => tracing::warn!(%error, "the log cannot be read behind the checkpoint: all of it is read"),
+                Ok(None) => tracing::warn!("the checkpoint does not match the log; replaying the whole log"),
+                Err(error) => tracing::warn!(%error, "cannot read the log from the checkpoint onward; replaying the whole log"),
             }
         } else {
             with_losses = Some(loaded);
@@ -120,7 +120,7 @@ impl Stretch {
         let mut begin = 0;
         self.records.iter().map(move |(location, end)| {
             let bytes = &self.bytes[std::mem::replace(&mut begin, *end)..*end];
-            let (position, record) = Record::read(bytes).expect("it has been made sense of");
+            let (position, record) = Record::read(bytes).expect("the record was already decoded");
             (*location, position, record)
         })
     }
@@ -199,7 +199,7 @@ impl Replay {
             }
         });
         if let Err(reason) = self.try_record(location, position, record) {
-            self.senseless = Some(format!("record {} at {location:?} makes no sense: {reason}", position.0));
+            self.senseless = Some(format!("record {} at {location:?} is invalid: {reason}", position.0));
         }
     }
 

@@ -115,9 +115,9 @@ impl Store {
         match (was_full, self.is_full()) {
             (false, true) => {
                 self.compaction.hurry();
-                tracing::warn!("the disk is full: writes are refused until there is room; it is looked at again every second")
+                tracing::warn!("the disk is full: rejecting writes and checking for free space every second")
             }
-            (true, false) => tracing::warn!("the disk has room again: writes are taken"),
+            (true, false) => tracing::warn!("disk space is available again: accepting writes"),
             _ => {}
         }
     }

@@ -110,7 +110,7 @@ pub(super) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &Scru
                 while let Some(at) = next.filter(|at| *at < segment.end && bytes < SURVEY_BYTES) {
                     let piece = gather(disk, files, &segment.piece_from(at))?;
                     if piece.is_damaged {
-                        return Err(BadFile::Damaged(format!("there is no record behind byte {at}")));
+                        return Err(BadFile::Damaged(format!("there is no record after byte {at}")));
                     }
                     next = piece.next;
                     bytes = next.unwrap_or(segment.end) - from;
@@ -118,7 +118,7 @@ pub(super) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &Scru
                 Ok(None)
             }
             ScrubFile::Identity => match slots(disk)?.into_iter().find(|(_, is_whole)| *is_whole == Some(false)) {
-                Some((slot, _)) => Err(BadFile::Damaged(format!("{slot} is not whole"))),
+                Some((slot, _)) => Err(BadFile::Damaged(format!("{slot} is corrupt"))),
                 None => Ok(None),
             },
         }
@@ -207,7 +207,7 @@ impl Store {
         let found = match done.result {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "{file} cannot be read: what is damaged in it is healed when somebody needs it");
+                tracing::warn!(%error, "cannot scrub {file}; its corrupt records will be repaired on access");
                 self.mending.scrub.figures.damaged += 1;
                 self.mending.scrub.next = Next::Segment(id + 1, None);
                 return;
@@ -220,16 +220,16 @@ impl Store {
             None => Next::Segment(id + 1, None),
         };
         if found.is_header_worn {
-            tracing::warn!("one of the two copies of the header of {file} is damaged: the other one counts");
+            tracing::warn!("one of the two copies of the header of {file} is damaged: using the other copy");
         }
         if found.is_open {
-            tracing::warn!("{file} is damaged, and nothing says how far: images are made of all that a start would need of it");
+            tracing::warn!("{file} is damaged to an unknown extent: checkpointing all data that startup would need from it");
             self.checkpoints.hurry();
         }
         let new = found.gaps.iter().filter(|gap| !self.mending.knows(gap)).count() as u64;
         self.mending.scrub.figures.damaged += new + u64::from(found.is_open) + u64::from(found.is_header_worn);
         if new > 0 {
-            tracing::warn!("{file} is damaged: what lay there is fetched from the other owners");
+            tracing::warn!("{file} is damaged: repairing the affected records from the other owners");
             self.mending.want_survey(done.segment, self.durable());
         }
     }
@@ -260,7 +260,7 @@ impl Store {
                     return;
                 };
                 if let Err(bad) = &done.result {
-                    tracing::warn!("{name} is damaged ({bad}): it is made anew");
+                    tracing::warn!("{name} is damaged ({bad}): rebuilding it");
                     self.mending.scrub.figures.damaged += 1;
                     self.checkpoints.renew(part, Position(self.log.last().0 + 1));
                 }
@@ -270,7 +270,7 @@ impl Store {
             Next::Identity => match done.result {
                 Ok(_) => self.end_round(),
                 Err(bad) => {
-                    tracing::warn!("{bad}: it is written anew");
+                    tracing::warn!("{bad}: rewriting it");
                     self.mending.scrub.figures.damaged += 1;
                     self.mending.scrub.due_sequence = self.identity.sequence + 1;
                     self.identity_due = Some((Position(0), self.identity));
@@ -283,7 +283,7 @@ impl Store {
         self.mending.scrub.next = Next::Segment(0, None);
         self.mending.scrub.figures.rounds += 1;
         let Scrubbed { rounds, bytes, damaged } = self.mending.scrub.figures;
-        tracing::info!(rounds, bytes, damaged, "all that lies on the disk has been looked through for damage");
+        tracing::info!(rounds, bytes, damaged, "scrub complete");
     }
 }
 

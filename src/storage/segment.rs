@@ -105,10 +105,10 @@ pub(super) fn cold_segments<D: Disk>(disk: &D) -> Result<Vec<u32>, DiskError> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum BadHeader {
     /// Neither copy is intact.
-    #[error("neither copy of the segment's header is whole")]
+    #[error("both copies of the segment header are corrupt")]
     Damaged,
     /// Written by another version.
-    #[error("format version {0}, but this program knows only version {VERSION}")]
+    #[error("format version {0}, but this program supports only version {VERSION}")]
     Version(u32),
     /// The header is intact but belongs to another segment.
     #[error("the header of segment {0:016x}")]

@@ -166,7 +166,7 @@ impl Store {
         let compared = Standing::lost().coded();
         Batch::push(&mut batch, &Record::PartitionDropped { partition: partition.0, epoch: 0 });
         Batch::push(&mut batch, &Record::Standing { partition: partition.0, epoch: 0, incomplete: true, compared: &compared });
-        let (position, _) = self.append(&Record::Batch(Batch::new(&batch).expect("what was just written")));
+        let (position, _) = self.append(&Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
         self.tables.clear(partition);
         self.tables.partition_mut(partition).standing = Standing::lost();
         self.forget_removed(partition);

@@ -413,7 +413,7 @@ impl Store {
         incoming: &Bytes,
         retry: Option<&RetryNote>,
     ) -> Result<Taken, StoreError> {
-        let malformed = |error: PackError| StoreError::Unreadable(format!("the entry that arrived makes no sense: {error}"));
+        let malformed = |error: PackError| StoreError::Unreadable(format!("cannot decode the incoming entry: {error}"));
         let incoming = unpack(incoming).map_err(malformed)?;
         let newest = incoming.versions().iter().map(|version| version.time).max().unwrap_or_default();
         let (before, position) = self.read(partition, key)?;
@@ -421,8 +421,7 @@ impl Store {
             entry.versions().iter().map(|version| version.value.len() + version.path.as_bytes().len() + 64).sum::<usize>()
         };
         if bytes(&before) + bytes(&incoming) > RECORD_BYTES_MAX / 2 {
-            let message =
-                "what the key holds and what arrives are too large together for a record of the log: reconcile its siblings";
+            let message = "the merged entry exceeds the log record size limit: resolve the key's siblings";
             return Err(StoreError::Unreadable(message.to_string()));
         }
         if !self.watches.is_empty() {
@@ -600,7 +599,7 @@ impl Store {
     }
 }
 
-const BOUNDED: &str = "what is written was bounded when it came in";
+const BOUNDED: &str = "the record size was checked on input";
 
 fn held(entry: Entry) -> Held {
     match entry.versions() {

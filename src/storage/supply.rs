@@ -83,7 +83,7 @@ impl Supply {
     /// The segments before `id`, in order, each with the last LSN it may contain. Segment `id` must have a first LSN.
     pub fn before(&self, id: u32) -> impl Iterator<Item = (SegmentInfo, Position)> {
         self.segments.range(..id).map(|(id, segment)| {
-            let next = self.firsts.range(id + 1..).next().expect("a later one has been begun");
+            let next = self.firsts.range(id + 1..).next().expect("a later segment has been started");
             (*segment, Position(next.1.0 - 1))
         })
     }
@@ -125,7 +125,7 @@ impl Supply {
         if self.ahead.is_empty() {
             self.plan(bytes);
         }
-        let next = self.ahead.pop_front().expect("it has been planned");
+        let next = self.ahead.pop_front().expect("the segment was planned");
         self.firsts.insert(next.id, first);
         next
     }
@@ -189,7 +189,7 @@ impl Supply {
     /// Removes an obsolete segment. Returns true if it is kept for recycling, which `may_serve` permits; otherwise the caller must
     /// delete its file.
     pub fn release(&mut self, id: u32, may_serve: bool) -> bool {
-        let segment = self.segments.remove(&id).expect("it is there");
+        let segment = self.segments.remove(&id).expect("the segment exists");
         self.firsts.remove(&id);
         let is_kept = may_serve && segment.size == self.bytes_max && self.spare.len() < SPARE_MAX;
         if is_kept {

@@ -131,7 +131,7 @@ impl Store {
         let trie = done.result?.take_keys(&mut self.tables.authors);
         match self.tables.partition_mut(done.partition).load(trie) {
             true => Ok(done.partition),
-            false => Err("its image holds other keys than those that went from memory".to_string()),
+            false => Err("its checkpoint file does not match the unloaded index".to_string()),
         }
     }
 

@@ -45,7 +45,7 @@ impl Usage {
     #[inline(always)]
     pub fn remove(&mut self, location: Location) {
         let bytes = location.bytes_max() as u64;
-        let at = self.place(location.segment).expect("what is taken back was added");
+        let at = self.place(location.segment).expect("released usage was added earlier");
         let used = &mut self.segments[at].1;
         *used -= bytes;
         self.bytes -= bytes;

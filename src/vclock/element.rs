@@ -15,7 +15,7 @@ pub fn element_name(member: &[u8]) -> String {
         _ => {
             let mut name = String::with_capacity(MARK.len_utf8() + 2 * member.len());
             name.push(MARK);
-            member.iter().for_each(|byte| write!(name, "{byte:02x}").expect("a string takes what is written to it"));
+            member.iter().for_each(|byte| write!(name, "{byte:02x}").expect("writing to a String cannot fail"));
             name
         }
     }

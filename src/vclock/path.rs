@@ -27,7 +27,7 @@ pub enum PathError {
         position: usize,
     },
     /// An unknown or incomplete escape sequence.
-    #[error("the backslash at character {position} of the path stands alone; write \\. for a dot, \\\\ for a backslash")]
+    #[error("the backslash at character {position} of the path is not a valid escape; write \\. for a dot, \\\\ for a backslash")]
     BadEscape {
         /// 1-based character position of the backslash.
         position: usize,

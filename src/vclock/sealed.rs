@@ -51,21 +51,22 @@ pub struct SealKeys {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SealError {
     /// The context is truncated or malformed.
-    #[error("the context is damaged or cut off; read the key again and use the context of that answer")]
+    #[error("the context is damaged or truncated; read the key again and use the returned context")]
     Damaged,
     /// The signing key has been retired or belongs to another cluster.
     #[error(
-        "the context was sealed with key {number}, which this cluster does not accept; read the key again and use the context of that answer"
+        "the context was signed with key {number}, which this cluster does not accept; read the key again and use the returned \
+         context"
     )]
     UnknownKey {
         /// The signing key's number.
         number: u8,
     },
     /// MAC mismatch: the context is for another data key, from another cluster, or forged.
-    #[error("the context was not sealed for this key by this cluster; read the key again and use the context of that answer")]
+    #[error("the context was not signed for this key by this cluster; read the key again and use the returned context")]
     BadSeal,
     /// The context exceeds the size limit.
-    #[error("the context is larger than {CONTEXT_BYTES_MAX} bytes; read the key again and use the context of that answer")]
+    #[error("the context is larger than {CONTEXT_BYTES_MAX} bytes; read the key again and use the returned context")]
     TooLarge,
 }
 

@@ -121,7 +121,7 @@ impl Seen {
 
     /// Adds an interval. Panics if `first > last`.
     pub fn insert_interval(&mut self, new: Interval) {
-        assert!(new.first <= new.last, "an interval runs upwards");
+        assert!(new.first <= new.last, "an interval must not end before it starts");
         // Coalesce the `count` intervals starting at `from`, which overlap or adjoin the new one.
         let is_before = |old: &Interval| old.actor < new.actor || (old.actor == new.actor && is_apart(old, &new));
         let from = self.intervals.partition_point(is_before);

@@ -13,13 +13,13 @@ pub struct Typed(Bytes);
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TypedError {
     /// The content type is empty or too long.
-    #[error("a content type has 1 to {CONTENT_TYPE_BYTES_MAX} bytes, and this one has {0}")]
+    #[error("a content type must be 1 to {CONTENT_TYPE_BYTES_MAX} bytes, got {0}")]
     Length(usize),
     /// The content type is malformed.
-    #[error("`{0}` is no content type: that is type/subtype, such as image/png, or with parameters text/html; charset=utf-8")]
+    #[error("`{0}` is not a valid content type: use type/subtype, such as image/png, or with parameters text/html; charset=utf-8")]
     Form(String),
     /// The input ends inside the content type.
-    #[error("the bytes end before their content type does")]
+    #[error("the value's content type is truncated")]
     Truncated,
 }
 
@@ -55,7 +55,7 @@ impl Typed {
 
     /// The content type: `type/subtype` and any parameters, in visible ASCII and spaces.
     pub fn content_type(&self) -> &str {
-        std::str::from_utf8(&self.0[1..self.begin()]).expect("it was checked when this was made")
+        std::str::from_utf8(&self.0[1..self.begin()]).expect("validated on construction")
     }
 
     /// The bytes, as a slice of the packed form.

@@ -33,7 +33,7 @@ impl<'a> BodyReader<'a> {
     /// caller must `skip` after reading the known ones.
     #[inline(always)]
     pub(super) fn fields(&mut self, field: &str, known: u32) -> Result<u32, WireError> {
-        let sent = self.array_length().ok_or_else(|| self.malformed(field, "an array should stand here"))?;
+        let sent = self.array_length().ok_or_else(|| self.malformed(field, "expected an array"))?;
         sent.checked_sub(known).ok_or_else(|| self.malformed(field, &format!("{sent} fields where {known} are needed")))
     }
 
@@ -68,7 +68,7 @@ impl<'a> BodyReader<'a> {
     pub(super) fn finish(self) -> Result<(), WireError> {
         match self.rest.len() {
             0 => Ok(()),
-            _ => Err(self.malformed("end", "bytes stand behind the body's array")),
+            _ => Err(self.malformed("end", "trailing bytes after the body's array")),
         }
     }
 
@@ -118,12 +118,12 @@ impl<'a> BodyReader<'a> {
     /// Reads an unsigned integer that must fit `T`.
     #[inline(always)]
     pub(super) fn number<T: TryFrom<u64>>(&mut self, field: &str) -> Result<T, WireError> {
-        let number = self.integer().ok_or_else(|| self.malformed(field, "a number from 0 up should stand here"))?;
+        let number = self.integer().ok_or_else(|| self.malformed(field, "expected an unsigned integer"))?;
         T::try_from(number).map_err(|_| self.malformed(field, &format!("{number} is out of range")))
     }
 
     pub(super) fn signed(&mut self, field: &str) -> Result<i64, WireError> {
-        decode::read_int(&mut self.rest).map_err(|_| self.malformed(field, "a whole number of 64 bits should stand here"))
+        decode::read_int(&mut self.rest).map_err(|_| self.malformed(field, "expected a 64-bit integer"))
     }
 
     /// Expects nil.
@@ -133,13 +133,13 @@ impl<'a> BodyReader<'a> {
                 self.rest = rest;
                 Ok(())
             }
-            _ => Err(self.malformed(field, "nil should stand here")),
+            _ => Err(self.malformed(field, "expected nil")),
         }
     }
 
     #[inline]
     pub(super) fn flag(&mut self, field: &str) -> Result<bool, WireError> {
-        decode::read_bool(&mut self.rest).map_err(|_| self.malformed(field, "true or false should stand here"))
+        decode::read_bool(&mut self.rest).map_err(|_| self.malformed(field, "expected true or false"))
     }
 
     /// A byte string, as a slice of the frame.
@@ -150,13 +150,13 @@ impl<'a> BodyReader<'a> {
 
     #[inline(always)]
     fn raw(&mut self, field: &str) -> Result<&'a [u8], WireError> {
-        let length = self.byte_length().ok_or_else(|| self.malformed(field, "a byte string should stand here"))?;
+        let length = self.byte_length().ok_or_else(|| self.malformed(field, "expected a byte string"))?;
         self.take(field, length)
     }
 
     #[inline]
     pub(super) fn text(&mut self, field: &str) -> Result<String, WireError> {
-        let length = decode::read_str_len(&mut self.rest).map_err(|_| self.malformed(field, "a text should stand here"))?;
+        let length = decode::read_str_len(&mut self.rest).map_err(|_| self.malformed(field, "expected a string"))?;
         let bytes = self.take(field, length)?;
         std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| self.malformed(field, "the text is not UTF-8"))
     }
@@ -164,7 +164,7 @@ impl<'a> BodyReader<'a> {
     #[inline]
     fn take(&mut self, field: &str, length: u32) -> Result<&'a [u8], WireError> {
         let (taken, rest) =
-            self.rest.split_at_checked(length as usize).ok_or_else(|| self.malformed(field, "it ends before its length"))?;
+            self.rest.split_at_checked(length as usize).ok_or_else(|| self.malformed(field, "shorter than its declared length"))?;
         self.rest = rest;
         Ok(taken)
     }
@@ -214,9 +214,9 @@ impl<'a> BodyReader<'a> {
 
     #[inline]
     fn list_length(&mut self, field: &str, item_bytes_min: usize) -> Result<usize, WireError> {
-        let length = self.array_length().ok_or_else(|| self.malformed(field, "a list should stand here"))? as usize;
+        let length = self.array_length().ok_or_else(|| self.malformed(field, "expected a list"))? as usize;
         if length.saturating_mul(item_bytes_min) > self.rest.len() {
-            return Err(self.malformed(field, "it ends before its length"));
+            return Err(self.malformed(field, "shorter than its declared length"));
         }
         Ok(length)
     }
@@ -224,7 +224,7 @@ impl<'a> BodyReader<'a> {
     #[inline]
     pub(super) fn member(&mut self, field: &str) -> Result<MemberId, WireError> {
         let bytes = self.raw(field)?;
-        let bytes = bytes.try_into().map_err(|_| self.malformed(field, "a member's id has 16 bytes"))?;
+        let bytes = bytes.try_into().map_err(|_| self.malformed(field, "a member id must be 16 bytes"))?;
         Ok(MemberId(u128::from_be_bytes(bytes)))
     }
 
@@ -248,7 +248,7 @@ impl<'a> BodyReader<'a> {
         let extra = self.fields(field, 2)?;
         let (number, every_ms) = (self.number(field)?, self.number(field)?);
         self.skip(extra)?;
-        sync_from_wire(number, every_ms).ok_or_else(|| self.malformed(field, "0, 1 or 2 should stand here"))
+        sync_from_wire(number, every_ms).ok_or_else(|| self.malformed(field, "expected 0, 1 or 2"))
     }
 
     #[inline]

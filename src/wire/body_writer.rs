@@ -195,7 +195,7 @@ impl BodyWriter<'_> {
 
 /// Callers pass only lengths that fit a frame.
 fn length_u32(length: usize) -> u32 {
-    u32::try_from(length).expect("what fits a frame has a length that fits a u32")
+    u32::try_from(length).expect("a length within a frame fits in u32")
 }
 
 /// Encodes a sync mode as (mode number, interval in milliseconds).

@@ -159,7 +159,7 @@ fn read_seen(kind: Kind, body: &mut BodyReader<'_>, field: &'static str) -> Resu
     let mut rest = &coded[..];
     match decode_seen(&mut rest) {
         Ok(seen) if rest.is_empty() => Ok(seen),
-        Ok(_) => Err(WireError::Malformed { kind, what: format!("{field}: bytes stand behind the set of dots") }),
+        Ok(_) => Err(WireError::Malformed { kind, what: format!("{field}: trailing bytes after the dot set") }),
         Err(error) => Err(WireError::Malformed { kind, what: format!("{field}: {error}") }),
     }
 }
@@ -227,7 +227,7 @@ fn read_step(kind: Kind, body: &mut BodyReader<'_>) -> Result<Step, WireError> {
         let count = longer.short()?;
         let beyond = take_halves(&mut longer, count)?;
         if !longer.is_empty() {
-            return Err(longer.malformed("bytes stand behind it"));
+            return Err(longer.malformed("trailing bytes"));
         }
         Step::Sums { beyond, own, sums }
     } else {
@@ -235,6 +235,6 @@ fn read_step(kind: Kind, body: &mut BodyReader<'_>) -> Result<Step, WireError> {
     };
     match taker.is_empty() {
         true => Ok(step),
-        false => Err(taker.malformed("bytes stand behind it")),
+        false => Err(taker.malformed("trailing bytes")),
     }
 }

@@ -78,7 +78,7 @@ impl<'a> Contents<'a> {
     pub(super) fn no_payload(&self) -> Result<(), WireError> {
         match self.payload.len() {
             0 => Ok(()),
-            bytes => Err(WireError::Malformed { kind: self.kind, what: format!("{bytes} bytes of payload where none belongs") }),
+            bytes => Err(WireError::Malformed { kind: self.kind, what: format!("{bytes} bytes of unexpected payload") }),
         }
     }
 

@@ -17,7 +17,7 @@ pub enum WireError {
         max: usize,
     },
     /// The lengths in a frame header are inconsistent. The stream is corrupt or uses another protocol, and is unusable.
-    #[error("a frame of {bytes} bytes with a body of {body_bytes} bytes cannot be; what is sent here is not henge's protocol")]
+    #[error("a frame of {bytes} bytes cannot have a body of {body_bytes} bytes; this is not henge's protocol")]
     BrokenHeader {
         /// Frame size in bytes, including the length field.
         bytes: u64,
@@ -25,7 +25,7 @@ pub enum WireError {
         body_bytes: u64,
     },
     /// The frame's kind is unknown or not allowed here. The stream remains usable.
-    #[error("a frame of kind {number}{} is no {expected}; see docs/protocol.md for the kinds of this version", name(*.number))]
+    #[error("a frame of kind {number}{} is not a valid {expected}; see docs/protocol.md for the kinds of this version", name(*.number))]
     UnknownKind {
         /// The kind's number.
         number: u8,
@@ -41,7 +41,7 @@ pub enum WireError {
         what: String,
     },
     /// The two sides have no protocol version in common.
-    #[error("the other side speaks versions {theirs} of the protocol and this one {ours}; update the older one")]
+    #[error("the remote side supports protocol versions {theirs} and this side {ours}; update the older one")]
     Version {
         /// Versions supported locally.
         ours: Versions,

@@ -37,7 +37,7 @@ impl<'a> Taker<'a> {
     }
 
     pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], WireError> {
-        let (taken, rest) = self.rest.split_at_checked(count).ok_or_else(|| self.malformed("it ends before its length"))?;
+        let (taken, rest) = self.rest.split_at_checked(count).ok_or_else(|| self.malformed("shorter than its declared length"))?;
         self.rest = rest;
         Ok(taken)
     }
@@ -61,8 +61,7 @@ pub(super) fn put_short(out: &mut Vec<u8>, number: usize) {
     match number {
         0..128 => out.push(number as u8),
         _ => {
-            let number =
-                u16::try_from(number).ok().filter(|number| *number < 1 << 15).expect("what is counted here is below 32,768");
+            let number = u16::try_from(number).ok().filter(|number| *number < 1 << 15).expect("the count is below 32,768");
             out.extend([0x80 | (number >> 8) as u8, number as u8]);
         }
     }
@@ -88,7 +87,8 @@ pub(super) fn read_keys(kind: Kind, field: &'static str, body: &mut BodyReader<'
     while !taker.is_empty() {
         let (shared, rest) = (taker.short()?, taker.short()?);
         let before = keys.last().map_or(&[][..], |key| key);
-        let beginning = before.get(..shared).ok_or_else(|| taker.malformed("more is shared than there is"))?;
+        let beginning =
+            before.get(..shared).ok_or_else(|| taker.malformed("the shared prefix is longer than the previous item"))?;
         total += shared + rest;
         if shared + rest > KEY_BYTES_MAX || total > FRONT_CODED_BYTES_MAX {
             return Err(taker.malformed("too long"));
@@ -119,7 +119,7 @@ pub(super) fn read_prefixes(kind: Kind, field: &'static str, body: &mut BodyRead
     while !taker.is_empty() {
         let (shared, rest) = (taker.short()?, taker.short()?);
         if shared > before.len() {
-            return Err(taker.malformed("more is shared than there is"));
+            return Err(taker.malformed("the shared prefix is longer than the previous item"));
         }
         total += shared + rest;
         if shared + rest > 2 * KEY_BYTES_MAX || total > FRONT_CODED_BYTES_MAX {

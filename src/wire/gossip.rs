@@ -100,7 +100,7 @@ pub(super) fn read(number: u64, contents: &Contents<'_>) -> Result<Gossip, WireE
             let news = read_all_news(body)?;
             Ok(Gossip::CatchUp { news, wanted: body.list("wanted", MEMBER_BYTES, |body| body.member("wanted"))? })
         })?,
-        kind => unreachable!("{kind:?} is no kind of the gossip"),
+        kind => unreachable!("{kind:?} is not a gossip message kind"),
     })
 }
 
@@ -178,7 +178,7 @@ fn read_news(body: &mut BodyReader<'_>) -> Result<News, WireError> {
         RECORD => 10,
         SUSPECT => 4,
         DEAD => 3,
-        _ => return Err(body.malformed("news", "0, 1 or 2 should stand here")),
+        _ => return Err(body.malformed("news", "expected 0, 1 or 2")),
     };
     let extra = (more + 3u32).checked_sub(known).ok_or_else(|| body.malformed("news", "it has too few fields"))?;
     let news = match kind {
@@ -211,7 +211,7 @@ fn read_record(member: crate::ring::MemberId, body: &mut BodyReader<'_>) -> Resu
         || record.name.len() > MEMBER_NAME_BYTES_MAX
         || record.address.len() > MEMBER_ADDRESS_BYTES_MAX;
     if too_long {
-        Err(body.malformed("record", "its name, its address or its ended actors are over their limits"))
+        Err(body.malformed("record", "its name, its address or its retired actors are over their limits"))
     } else {
         Ok(record)
     }

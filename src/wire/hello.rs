@@ -142,7 +142,7 @@ pub fn decode_hello(frame: &Frame) -> Result<Hello, WireError> {
         return Err(WireError::Version { ours: Versions::OURS, theirs });
     }
     if !frame.payload().is_empty() {
-        return Err(malformed("payload where none belongs"));
+        return Err(malformed("unexpected payload"));
     }
     positional::read::<HelloBody>(Kind::Hello, frame.body())?.try_into()
 }
@@ -200,8 +200,8 @@ impl TryFrom<HelloBody> for Hello {
                 let HelloBody { earlier, address, name, .. } = body;
                 Role::Peer(Identity { cluster, member, actor, start, previous, earlier, address, name })
             }
-            (PEER, ..) => return Err(malformed("a peer says its member, actor and start")),
-            (role, ..) => return Err(malformed(&format!("no role has the number {role}"))),
+            (PEER, ..) => return Err(malformed("a peer must send its member id, actor and generation")),
+            (role, ..) => return Err(malformed(&format!("unknown role {role}"))),
         };
         Ok(Hello { versions, has_secret, nonce, role })
     }

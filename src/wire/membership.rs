@@ -47,7 +47,7 @@ impl TryFrom<NumberedChange> for ChangeBody {
 
     fn try_from(body: NumberedChange) -> Result<ChangeBody, String> {
         if body.number != FORMED {
-            return Err(format!("no membership change has the number {}", body.number));
+            return Err(format!("unknown membership change {}", body.number));
         }
         let FormedBody { cluster, secret: Sixteen(secret), partitions, replicas, placement_rule, founders } = body.formed;
         Ok(ChangeBody(Change::Formed { cluster, secret, partitions, replicas, placement_rule, founders }))

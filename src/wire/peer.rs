@@ -294,7 +294,7 @@ fn read_apply_all(operation: OperationId, body: &mut BodyReader<'_>) -> Result<V
         body.skip(extra)?;
         Ok(Apply { operation: OperationId(last), key, entry, naming: Naming::Rest, owed: Vec::new(), relief: false })
     })?;
-    if all.is_empty() { Err(body.malformed("writes", "there are none")) } else { Ok(all) }
+    if all.is_empty() { Err(body.malformed("writes", "must not be empty")) } else { Ok(all) }
 }
 
 #[inline]
@@ -310,7 +310,7 @@ fn read_uncovered(body: &mut BodyReader<'_>) -> Result<Uncovered, WireError> {
     let paths = |body: &mut BodyReader<'_>| {
         body.list("naming's paths", 1, |body| {
             let encoded = body.bytes("naming's path")?;
-            Path::from_encoded(encoded).map_err(|_| body.malformed("naming's path", "it is no encoded path"))
+            Path::from_encoded(encoded).map_err(|_| body.malformed("naming's path", "invalid path encoding"))
         })
     };
     let scope = Scope { set: paths(body)?.into(), removed: paths(body)?, objects: paths(body)? };
@@ -346,7 +346,7 @@ fn read_applied(operation: OperationId, body: &mut BodyReader<'_>) -> Result<App
         Ok(OperationId(last))
     })?);
     if applied.operations.len() > 1 && !applied.uncovered.is_empty() {
-        return Err(body.malformed("further operations", "dots are named for one operation alone"));
+        return Err(body.malformed("further operations", "dots may be given only for a single operation"));
     }
     Ok(applied)
 }
@@ -372,7 +372,7 @@ fn read_mode(body: &mut BodyReader<'_>) -> Result<FetchMode, WireError> {
         0u8 => Ok(FetchMode::Full),
         1 => Ok(FetchMode::Dots),
         2 => Ok(FetchMode::Explain),
-        _ => Err(body.malformed("mode", "0 (full), 1 (dots) or 2 (explain) should stand here")),
+        _ => Err(body.malformed("mode", "expected 0 (full), 1 (dots) or 2 (explain)")),
     }
 }
 

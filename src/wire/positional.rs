@@ -17,7 +17,7 @@ const BODY_DEPTH_MAX: usize = 16;
 
 /// Writes a struct as an array, straight into the send buffer.
 pub(super) fn write(out: &mut BytesMut, body: &impl Serialize) {
-    body.serialize(&mut rmp_serde::Serializer::new(out.writer())).expect("a body is plain data and memory takes it");
+    body.serialize(&mut rmp_serde::Serializer::new(out.writer())).expect("serializing a body to memory cannot fail");
 }
 
 /// Decodes a struct from an array, ignoring extra trailing elements.
@@ -25,11 +25,11 @@ pub(super) fn read<T: DeserializeOwned>(kind: Kind, body: &[u8]) -> Result<T, Wi
     let malformed = |what: &str| WireError::Malformed { kind, what: what.into() };
     match skip_values(body, 1) {
         Some([]) => {}
-        Some(_) => return Err(malformed("bytes stand behind the body's array")),
-        None => return Err(malformed("broken, or it ends before its length")),
+        Some(_) => return Err(malformed("trailing bytes after the body's array")),
+        None => return Err(malformed("invalid or truncated")),
     }
     let mut rest = body;
-    let length = rmp::decode::read_array_len(&mut rest).map_err(|_| malformed("an array should stand here"))?;
+    let length = rmp::decode::read_array_len(&mut rest).map_err(|_| malformed("expected an array"))?;
     let mut values = rmp_serde::Deserializer::from_read_ref(rest);
     values.set_max_depth(BODY_DEPTH_MAX);
     let elements = Elements { values: &mut values, left: length };

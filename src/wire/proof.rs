@@ -31,8 +31,8 @@ pub struct Secret {
 /// The secret is too short or too long.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
-    "a secret has {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes, and this one has {bytes}; \
-     make one with: head -c 32 /dev/urandom | base64 > FILE"
+    "a secret must be {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes, and this one has {bytes}; make one with: head -c 32 \
+     /dev/urandom | base64 > FILE"
 )]
 pub struct SecretError {
     /// Its length in bytes, excluding leading and trailing whitespace.
@@ -121,7 +121,7 @@ pub fn encode_proof(proof: &[u8; PROOF_BYTES], out: &mut BytesMut) -> Result<(),
 /// `UnknownKind` if the frame is not a proof, or `Malformed`.
 pub fn decode_proof(frame: &Frame) -> Result<[u8; PROOF_BYTES], WireError> {
     if frame.kind() != Kind::Proof as u8 {
-        return Err(WireError::UnknownKind { number: frame.kind(), expected: "proof, which is asked for" });
+        return Err(WireError::UnknownKind { number: frame.kind(), expected: "proof, which is required" });
     }
     let malformed = || WireError::Malformed { kind: Kind::Proof, what: format!("a proof has {PROOF_BYTES} bytes and no payload") };
     if !frame.payload().is_empty() {

@@ -92,7 +92,7 @@ impl Refused {
     pub fn wrong_cluster(ours: Option<ClusterId>, theirs: Option<ClusterId>) -> Refused {
         let name = |cluster: Option<ClusterId>| cluster.map_or("no cluster yet".into(), |cluster| format!("cluster {cluster}"));
         let message = format!(
-            "this peer belongs to {} and you belong to {}; check the addresses, or start with another folder",
+            "this peer belongs to {} and you belong to {}; check the addresses, or start with a different data directory",
             name(ours),
             name(theirs)
         );
@@ -102,8 +102,8 @@ impl Refused {
     /// Refuses a member for which a newer generation, or another process with the same generation, is known.
     pub fn old_start(member: MemberId, known: Start, theirs: Start) -> Refused {
         let message = format!(
-            "member {member} speaks from its start {}, and start {} of it is known here: this is an old or second copy of this folder; \
-             stop it, and start the peer from its newest folder",
+            "member {member} has generation {}, but generation {} has already been seen: this is an old or second copy of its \
+             data directory; stop it and start the peer from its newest data directory",
             theirs.0, known.0
         );
         Refused { code: RefusalCode::OldStart, message }
@@ -120,7 +120,7 @@ impl Refused {
 
     /// Refuses an invalid proof.
     pub fn secret_wrong() -> Refused {
-        let message = "your secret is not the one of this peer; give the same --secret-file everywhere";
+        let message = "your secret does not match this peer's; give the same --secret-file everywhere";
         Refused { code: RefusalCode::SecretWrong, message: message.into() }
     }
 
@@ -132,7 +132,8 @@ impl Refused {
 
     /// Refuses a member that advertises an unexpected address.
     pub fn wrong_address(member: MemberId, expected: &str, theirs: &str) -> Refused {
-        let message = format!("member {member} is known at {expected} and says {theirs}; start it with `--advertise {expected}`");
+        let message =
+            format!("member {member} is known at {expected} but advertises {theirs}; start it with `--advertise {expected}`");
         Refused { code: RefusalCode::WrongAddress, message }
     }
 }

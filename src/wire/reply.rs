@@ -174,13 +174,10 @@ fn value(body: &BodyReader<'_>, format: u8, bytes: Bytes) -> Result<Value, WireE
         FORMAT_COUNTER => Ok(Value::Counter(bytes)),
         FORMAT_SET => {
             let members = Members::from_packed(bytes);
-            members.map(Value::Set).ok_or_else(|| body.malformed("value", "a set's members end before their lengths"))
+            members.map(Value::Set).ok_or_else(|| body.malformed("value", "a set's members are truncated"))
         }
         FORMAT_TYPED => Ok(Value::Typed(typed(body, bytes)?)),
-        _ => {
-            Err(body
-                .malformed("format", "0 (bytes), 1 (JSON), 2 (counter), 3 (set) or 4 (bytes of a content type) should stand here"))
-        }
+        _ => Err(body.malformed("format", "expected 0 (bytes), 1 (JSON), 2 (counter), 3 (set) or 4 (typed bytes)")),
     }
 }
 

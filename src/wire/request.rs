@@ -158,7 +158,7 @@ fn read_put(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<Put, W
             FORMAT_BYTES => Body::Bytes(contents.payload()),
             FORMAT_JSON => Body::Json(contents.payload()),
             FORMAT_TYPED => Body::Typed(typed(body, contents.payload())?),
-            _ => return Err(body.malformed("format", "0 (bytes), 1 (JSON) or 4 (bytes of a content type) should stand here")),
+            _ => return Err(body.malformed("format", "expected 0 (bytes), 1 (JSON) or 4 (typed bytes)")),
         },
         context: body.bytes("context")?,
         w: body.quorum("w")?,
@@ -248,7 +248,7 @@ fn read_update(body: &mut BodyReader<'_>, contents: &Contents<'_>) -> Result<Upd
 fn read_patch(body: &mut BodyReader<'_>, contents: &Contents<'_>, number: u8, path: String) -> Result<PatchBody, WireError> {
     let json = contents.payload();
     match number {
-        PATCH_MERGE if !path.is_empty() => Err(body.malformed("path", "a merge patch has none")),
+        PATCH_MERGE if !path.is_empty() => Err(body.malformed("path", "not allowed in a merge patch")),
         PATCH_SET | PATCH_MERGE => {
             body.nothing("change")?;
             Ok(if number == PATCH_SET { PatchBody::Set { path, json } } else { PatchBody::Merge { json } })
@@ -265,7 +265,7 @@ fn read_patch(body: &mut BodyReader<'_>, contents: &Contents<'_>, number: u8, pa
             body.skip(extra)?;
             Ok(PatchBody::Elements { path, add, remove })
         }
-        _ => Err(body.malformed("patch", "0 (set), 1 (merge), 2 (increment) or 3 (elements) should stand here")),
+        _ => Err(body.malformed("patch", "expected 0 (set), 1 (merge), 2 (increment) or 3 (elements)")),
     }
 }
 

@@ -61,7 +61,7 @@ impl TryFrom<(u8, u32)> for SyncBody {
     type Error = String;
 
     fn try_from((number, every_ms): (u8, u32)) -> Result<SyncBody, String> {
-        sync_from_wire(number, every_ms).map(SyncBody).ok_or_else(|| format!("no sync mode has the number {number}"))
+        sync_from_wire(number, every_ms).map(SyncBody).ok_or_else(|| format!("unknown sync mode {number}"))
     }
 }
 

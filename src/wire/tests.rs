@@ -165,11 +165,17 @@ fn a_header_that_contradicts_itself_ends_the_stream() {
 #[test]
 fn unknown_kinds_and_malformed_bodies_are_recoverable() {
     let unknown = decode_request(&raw_frame(99, 7, b"\x90", b"")).unwrap_err();
-    assert_eq!(unknown.to_string(), "a frame of kind 99 is no request; see docs/protocol.md for the kinds of this version");
+    assert_eq!(
+        unknown.to_string(),
+        "a frame of kind 99 is not a valid request; see docs/protocol.md for the kinds of this version"
+    );
     let reply = decode_request(&raw_frame(Kind::Formed as u8, 7, b"\x90", b"")).unwrap_err();
-    assert_eq!(reply.to_string(), "a frame of kind 39 (Formed) is no request; see docs/protocol.md for the kinds of this version");
+    assert_eq!(
+        reply.to_string(),
+        "a frame of kind 39 (Formed) is not a valid request; see docs/protocol.md for the kinds of this version"
+    );
     let malformed = decode_request(&raw_frame(Kind::Get as u8, 7, b"\x97\x01", b"")).unwrap_err();
-    assert_eq!(malformed.to_string(), "the body of a Get frame is malformed: key: a byte string should stand here");
+    assert_eq!(malformed.to_string(), "the body of a Get frame is malformed: key: expected a byte string");
     for error in [unknown, reply, malformed] {
         let failure = error.failure().expect("the stream can go on");
         assert_eq!(failure.message, error.to_string());
@@ -191,7 +197,7 @@ fn invalid_content_types_are_rejected_on_decode() {
     }
     let frame = frame_of(encode(put));
     let error = decode_request(&raw_frame(frame.kind(), 7, frame.body(), b"\x05image")).unwrap_err();
-    let expected = "the body of a Put frame is malformed: value: `image` is no content type: that is type/subtype, such as image/png, or with \
+    let expected = "the body of a Put frame is malformed: value: `image` is not a valid content type: use type/subtype, such as image/png, or with \
                     parameters text/html; charset=utf-8";
     assert_eq!(error.failure().expect("the stream can go on").message, expected);
 }
@@ -246,10 +252,7 @@ fn a_hello_without_a_common_version_is_rejected() {
     let later = raw_frame(Kind::Hello as u8, 0, b"\x94\xa4HNGE\x07\x09\x80", b"and more");
     let error = decode_hello(&later).unwrap_err();
     assert_eq!(Refused::hello(&error).code, RefusalCode::Version);
-    assert_eq!(
-        error.to_string(),
-        "the other side speaks versions 7 to 9 of the protocol and this one 1 to 1; update the older one"
-    );
+    assert_eq!(error.to_string(), "the remote side supports protocol versions 7 to 9 and this side 1 to 1; update the older one");
     let foreign = raw_frame(Kind::Hello as u8, 0, b"\x93\xa4HNGX\x01\x01", b"");
     assert_eq!(Refused::hello(&decode_hello(&foreign).unwrap_err()).code, RefusalCode::NoHello);
 }

@@ -35,9 +35,9 @@ async fn a_command_over_a_limit_changes_nothing_and_keeps_the_connection() {
     for (command, error) in [
         (vec!["SET", "k", &commands, "EX", "100"], "at most 1048576 bytes"),
         ([vec!["MSET"], ["k", &largest].repeat(17)].concat(), "more than 16777216 bytes"),
-        ([vec!["DEL"], vec!["k"; 131_072]].concat(), "at most 131072 words"),
-        (vec!["MSET", "k", "lost", "", "v"], "a key has 1 to 4096 bytes"),
-        (vec!["DEL", "k", &largest], "a key has 1 to 4096 bytes"),
+        ([vec!["DEL"], vec!["k"; 131_072]].concat(), "at most 131072 arguments"),
+        (vec!["MSET", "k", "lost", "", "v"], "a key must be 1 to 4096 bytes"),
+        (vec!["DEL", "k", &largest], "a key must be 1 to 4096 bytes"),
     ] {
         let reply = redis.ask_words(&command).await;
         assert!(reply.starts_with("-ERR ") && reply.contains(error), "{reply}");

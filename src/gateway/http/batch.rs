@@ -113,11 +113,8 @@ pub(super) async fn get(State(serving): State<Serving>, request: Request) -> Ans
                 Outcome::found(&keys[at], &found, lww)
             }
             None => {
-                let detail = format!("the values of the others fill the {BATCH_ANSWER_BYTES_MAX} bytes that an answer may have");
-                Outcome::failed(
-                    &keys[at],
-                    &Problem::new(Kind::TooLarge, detail).next("ask for this key again, in a batch of its own"),
-                )
+                let detail = format!("the other values fill the response size limit of {BATCH_ANSWER_BYTES_MAX} bytes");
+                Outcome::failed(&keys[at], &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"))
             }
         },
         Ok(Reply::Missing(missing)) => {
@@ -202,9 +199,7 @@ fn encoded_bytes(bytes: &[u8]) -> usize {
 fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
     refuse_conditions(headers)?;
     if headers.contains_key(CONTEXT) {
-        return Err(
-            Problem::new(Kind::BadContext, "the keys of a batch have no context in common").next("give each entry its own context")
-        );
+        return Err(Problem::new(Kind::BadContext, "a batch cannot have a shared context").next("give each entry its own context"));
     }
     require_type(headers, &["application/json"])?;
     require_whole(headers)

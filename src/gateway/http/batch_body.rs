@@ -118,8 +118,8 @@ fn check_count(entries: usize) -> Result<(), Problem> {
         0 => Err(bad("the batch is empty").next("give at least one entry")),
         1..=BATCH_ENTRIES_MAX => Ok(()),
         more => {
-            Err(Problem::new(Kind::TooLarge, format!("the batch has {more} entries, and at most {BATCH_ENTRIES_MAX} are taken"))
-                .next("split it"))
+            Err(Problem::new(Kind::TooLarge, format!("the batch has {more} entries, and at most {BATCH_ENTRIES_MAX} are allowed"))
+                .next("split the batch"))
         }
     }
 }
@@ -130,7 +130,7 @@ fn object<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Problem> {
         Some(b'{') => serde_json::from_slice(json).map_err(|error| bad(&error.to_string())),
         _ => Err(bad("expected a JSON object")),
     };
-    parsed.map_err(|problem| problem.next("see docs/http.md or /openapi.json for what a batch looks like"))
+    parsed.map_err(|problem| problem.next("see docs/http.md or /openapi.json for the batch format"))
 }
 
 fn bad(detail: &str) -> Problem {
@@ -144,12 +144,12 @@ fn key_of(json: &RawValue) -> Result<Bytes, Problem> {
         Some(b'{') => decoded(&object::<Base64>(json)?.base64)?,
         _ => return Err(bad(r#"a key is a string or {"base64": "..."}"#)),
     };
-    check_key(&key).map_err(|detail| Problem::new(Kind::BadKey, detail).next("a key has 1 to 4096 bytes"))?;
+    check_key(&key).map_err(|detail| Problem::new(Kind::BadKey, detail).next("a key must be 1 to 4096 bytes"))?;
     Ok(key.into())
 }
 
 fn decoded(base64: &str) -> Result<Vec<u8>, Problem> {
-    STANDARD.decode(base64).map_err(|error| bad(&format!("that is no base64 with padding: {error}")))
+    STANDARD.decode(base64).map_err(|error| bad(&format!("invalid padded base64: {error}")))
 }
 
 /// Converts an entry to a `Put`. The caller fills in the batch-wide options.
@@ -160,17 +160,17 @@ fn put_of(entry: PutGiven) -> Result<Put, Problem> {
     };
     let body = match (entry.json, entry.text, entry.base64) {
         (Some(_), ..) if entry.content_type.is_some() => {
-            return Err(bad("content_type belongs to text or base64: what is given as json is application/json"));
+            return Err(bad("content_type applies only to text and base64; json is always application/json"));
         }
         (Some(json), None, None) => Body::Json(Bytes::from(json.get().to_string())),
         (None, Some(text), None) => typed(text.into())?,
         (None, None, Some(base64)) => typed(decoded(&base64)?.into())?,
-        _ => return Err(bad("an entry has just one of json, text and base64")),
+        _ => return Err(bad("an entry must have exactly one of json, text and base64")),
     };
     let ttl_ms = match entry.ttl {
         None => 0,
         Some(seconds @ 1..) if seconds <= TTL_MS_MAX / 1_000 => seconds * 1_000,
-        Some(_) => return Err(bad(&format!("ttl is a number of seconds from 1 to {}", TTL_MS_MAX / 1_000))),
+        Some(_) => return Err(bad(&format!("ttl must be a number of seconds from 1 to {}", TTL_MS_MAX / 1_000))),
     };
     Ok(Put {
         key: key_of(&entry.key)?,

@@ -28,10 +28,7 @@ pub(super) async fn arrived(serving: &Serving, headers: &HeaderMap, body: Body, 
         },
         None if headers.contains_key(TRANSFER_ENCODING) => {}
         None => {
-            return Err(Problem::new(
-                Kind::LengthRequired,
-                "neither Content-Length nor Transfer-Encoding says how long the body is",
-            ));
+            return Err(Problem::new(Kind::LengthRequired, "the request has neither Content-Length nor Transfer-Encoding"));
         }
     }
     let whole = timeout(Duration::from_millis(HTTP_BODY_DEADLINE_MS), whole(serving, body, bytes_max));
@@ -44,11 +41,11 @@ pub(super) async fn arrived(serving: &Serving, headers: &HeaderMap, body: Body, 
 async fn whole(serving: &Serving, mut body: Body, bytes_max: usize) -> Result<Arrived, Problem> {
     let (mut first, mut gathered, mut room) = (Bytes::new(), BytesMut::new(), Vec::new());
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| Problem::new(Kind::BadBody, format!("the body breaks off: {error}")).closing())?;
+        let frame = frame.map_err(|error| Problem::new(Kind::BadBody, format!("the body is truncated: {error}")).closing())?;
         let Ok(piece) = frame.into_data() else { continue };
         let bytes = first.len() + gathered.len() + piece.len();
         if bytes > bytes_max {
-            return Err(too_large("goes on beyond that", bytes_max));
+            return Err(too_large("exceeds it", bytes_max));
         }
         while bytes > (room.len() + 1) * HTTP_BODY_BYTES_STEP {
             room.push(serving.room_for_step().map_err(Problem::closing)?);
@@ -66,6 +63,6 @@ async fn whole(serving: &Serving, mut body: Body, bytes_max: usize) -> Result<Ar
 
 fn too_large(what: &str, bytes_max: usize) -> Problem {
     let problem =
-        Problem::new(Kind::TooLarge, format!("a body may have {bytes_max} bytes here, and this one {what}; nothing was done"));
+        Problem::new(Kind::TooLarge, format!("the body size limit is {bytes_max} bytes, and this body {what}; nothing was done"));
     problem.closing()
 }

@@ -65,9 +65,7 @@ pub(super) fn refuse_conditions(headers: &HeaderMap) -> Result<(), Problem> {
     let Some(name) = asked.iter().find(|name| headers.contains_key(*name)) else { return Ok(()) };
     Err(Problem::new(
         Kind::NoPreconditions,
-        format!(
-            "{name} was not looked at, and nothing was written: without a leader nobody can tell that no other write is under way"
-        ),
+        format!("{name} is not supported on writes, and nothing was written: a leaderless store cannot rule out concurrent writes"),
     ))
 }
 

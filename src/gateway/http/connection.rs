@@ -63,7 +63,7 @@ pub(super) async fn serve_connection<S, F>(
         Pin::new(&mut connection).graceful_shutdown();
     };
     if let Err(error) = served {
-        tracing::debug!(%error, "an HTTP connection ends");
+        tracing::debug!(%error, "HTTP connection closed");
     }
     // Linger, because the body of a rejected request may still be arriving.
     let mut socket = connection.into_parts().io.into_inner();

@@ -16,11 +16,11 @@ pub(super) fn context_in(headers: &HeaderMap) -> Result<Bytes, Problem> {
     let mut given = headers.get_all(CONTEXT).iter();
     let Some(value) = given.next() else { return Ok(Bytes::new()) };
     if given.next().is_some() {
-        return Err(Problem::new(Kind::BadContext, "the header Henge-Context stands there more than once"));
+        return Err(Problem::new(Kind::BadContext, "the Henge-Context header is given more than once"));
     }
     // An empty or non-ASCII header must not be treated as an absent context.
     let text = value.to_str().ok().filter(|text| !text.is_empty());
-    let text = text.ok_or_else(|| Problem::new(Kind::BadContext, "the header Henge-Context is empty or no text"))?;
+    let text = text.ok_or_else(|| Problem::new(Kind::BadContext, "the Henge-Context header is empty or not ASCII"))?;
     context_of(text)
 }
 

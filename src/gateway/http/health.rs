@@ -27,7 +27,7 @@ pub(super) async fn ready(State(serving): State<Serving>, request: Request) -> A
     }
     let status = ask_status(&serving).await?;
     if status.member.cluster.is_none() {
-        return Err(Problem::new(Kind::NotFormed, "the peer waits to be formed").retry_after(1));
+        return Err(Problem::new(Kind::NotFormed, "the peer is waiting for the cluster to be formed").retry_after(1));
     }
     match short_partitions(&status, &ask_ring(&serving).await?) {
         0 => Ok(said("ready\n")),

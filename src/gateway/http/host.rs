@@ -49,7 +49,7 @@ pub(super) fn host_of(version: Version, uri: &Uri, headers: &HeaderMap) -> Resul
     let mut lines = headers.get_all(HOST).iter();
     let (first, second) = (lines.next(), lines.next());
     if second.is_some() || (first.is_none() && version == Version::HTTP_11) {
-        return Err(Problem::new(Kind::BadHeader, "a request has exactly one header Host"));
+        return Err(Problem::new(Kind::BadHeader, "a request must have exactly one Host header"));
     }
     let text = uri.authority().map(|authority| authority.as_str().as_bytes()).or(first.map(HeaderValue::as_bytes));
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(String::new()) };

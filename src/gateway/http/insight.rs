@@ -32,7 +32,7 @@ pub(super) async fn why(State(serving): State<Serving>, request: Request) -> Ans
     let query = Query::read(request.uri().query(), &["path", "deadline"])?;
     let path = String::from_utf8(query.bytes("path")).map_err(|_| Problem::new(Kind::BadQuery, "path is not UTF-8"))?;
     if let Err(error) = Path::parse(&path) {
-        return Err(Problem::new(Kind::BadQuery, error.to_string()).next("path is written with dots: address.city"));
+        return Err(Problem::new(Kind::BadQuery, error.to_string()).next("separate path segments with dots: address.city"));
     }
     let deadline_ms = match query.deadline_ms()? {
         0 => WHY_DEADLINE_MS,

@@ -30,7 +30,7 @@ struct Page {
 pub(super) async fn keys(State(serving): State<Serving>, request: Request) -> Answer {
     let query = Query::read(request.uri().query(), &["prefix", "after", "limit", "r", "deadline"])?;
     if request.headers().contains_key(CONTEXT) {
-        return Err(Problem::new(Kind::BadContext, "a list of keys has no context").next("leave Henge-Context out"));
+        return Err(Problem::new(Kind::BadContext, "key listings do not accept a context").next("omit Henge-Context"));
     }
     let [prefix, after] = ["prefix", "after"].map(|name| bounded(&query, name));
     let limit = query.number("limit", 1, SCAN_PAGE_KEYS_MAX as u64, "a number of keys")?.unwrap_or(LIMIT_DEFAULT);
@@ -55,7 +55,7 @@ fn bounded(query: &Query, name: &str) -> Result<Bytes, Problem> {
     let bytes = query.bytes(name);
     match bytes.len() {
         ..=KEY_BYTES_MAX => Ok(bytes.into()),
-        long => Err(Problem::new(Kind::BadQuery, format!("{name} has {long} bytes, and no key has more than {KEY_BYTES_MAX}"))
+        long => Err(Problem::new(Kind::BadQuery, format!("{name} is {long} bytes, over the key size limit of {KEY_BYTES_MAX}"))
             .next(format!("give a shorter {name}"))),
     }
 }

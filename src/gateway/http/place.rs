@@ -45,10 +45,8 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), String> {
 
 fn name(text: &str) -> Result<String, Problem> {
     if text.is_empty() {
-        let problem = Problem::new(Kind::BadPath, "a name of the path is empty");
-        return Err(problem.next(
-            "leave out the slash that is too many; a member whose name is really empty is reached through the object that it stands in",
-        ));
+        let problem = Problem::new(Kind::BadPath, "a path segment is empty");
+        return Err(problem.next("remove the extra slash; access a member with an empty name through its parent object"));
     }
     let name = percent_decoded(text).map_err(|detail| Problem::new(Kind::BadPath, detail))?;
     String::from_utf8(name).map_err(|_| Problem::new(Kind::BadPath, format!("the name {text:?} is not UTF-8")))
@@ -60,7 +58,7 @@ pub(super) fn percent_decoded(text: &str) -> Result<Vec<u8>, String> {
         let digits = text.as_bytes().get(at + 1..at + 3);
         if !digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)) {
             let shown: String = text[at..].chars().take(3).collect();
-            return Err(format!("{shown:?} is no percent code: write a percent sign itself as %25"));
+            return Err(format!("{shown:?} is not valid percent-encoding: write a literal percent sign as %25"));
         }
     }
     Ok(percent_encoding::percent_decode_str(text).collect())

@@ -50,57 +50,55 @@ impl Kind {
             BadKey => (
                 StatusCode::BAD_REQUEST,
                 "bad-key",
-                "That is no key",
-                "a key has 1 to 4096 bytes, each written as itself or as a percent code such as %2F",
+                "Invalid key",
+                "a key must be 1 to 4096 bytes, each literal or percent-encoded, such as %2F",
             ),
             BadPath => (
                 StatusCode::BAD_REQUEST,
                 "bad-path",
-                "That is no path of a document",
+                "Invalid document path",
                 "write /doc/KEY/NAME/NAME with each name in UTF-8, and a slash in a name or in the key as %2F",
             ),
-            BadQuery => (StatusCode::BAD_REQUEST, "bad-query", "The query cannot be read", "see docs/http.md or /openapi.json"),
+            BadQuery => (StatusCode::BAD_REQUEST, "bad-query", "Invalid query string", "see docs/http.md or /openapi.json"),
             BadContext => (
                 StatusCode::BAD_REQUEST,
                 "bad-context",
-                "The causal context cannot be used",
-                "GET the key again, and send the Henge-Context of that answer, unchanged",
+                "Invalid causal context",
+                "GET the key again, and send the Henge-Context of that response, unchanged",
             ),
-            BadHeader => (StatusCode::BAD_REQUEST, "bad-header", "A header cannot be read", "correct the header"),
-            BadBody => (StatusCode::BAD_REQUEST, "bad-body", "The body cannot be read", "correct the body"),
-            BadRequest => (StatusCode::BAD_REQUEST, "bad-request", "The request cannot be done", "correct the request"),
+            BadHeader => (StatusCode::BAD_REQUEST, "bad-header", "Invalid header", "correct the header"),
+            BadBody => (StatusCode::BAD_REQUEST, "bad-body", "Invalid request body", "correct the body"),
+            BadRequest => (StatusCode::BAD_REQUEST, "bad-request", "Invalid request", "correct the request"),
             Unauthorized => (
                 StatusCode::UNAUTHORIZED,
                 "unauthorized",
-                "A token is needed",
+                "Authentication required",
                 "send the header Authorization: Bearer TOKEN, with the token of the peer's --client-token-file",
             ),
             Misdirected => (
                 StatusCode::MISDIRECTED_REQUEST,
                 "misdirected",
-                "This peer does not go by that name",
+                "Host not allowed",
                 "use localhost or an IP address, or add the name to the peer's --http-allowed-hosts",
             ),
             NoSuchPlace => (
                 StatusCode::NOT_FOUND,
                 "no-such-place",
-                "Nothing is served here",
-                "there are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /status, /ring, /why/KEY, /metrics, /healthz, /readyz and \
-                 /openapi.json",
+                "Unknown route",
+                "the routes are /kv/KEY, /doc/KEY/PATH, /keys, /batch/get, /batch/put, /status, /ring, /why/KEY, /metrics, \
+                 /healthz, /readyz and /openapi.json",
             ),
-            NotFound => {
-                (StatusCode::NOT_FOUND, "not-found", "Nothing is stored there", "PUT something, or look with /keys?prefix=")
-            }
+            NotFound => (StatusCode::NOT_FOUND, "not-found", "Value not found", "PUT a value, or list keys with /keys?prefix="),
             MethodNotAllowed => (
                 StatusCode::METHOD_NOT_ALLOWED,
                 "method-not-allowed",
-                "That cannot be done here",
-                "the header Allow lists what can be done",
+                "Method not allowed",
+                "use a method listed in the Allow header",
             ),
             NotADocument => (
                 StatusCode::CONFLICT,
                 "not-a-document",
-                "The key holds bytes and no document",
+                "The value is not a document",
                 "read it at /kv/KEY, or replace it by a document with PUT and Content-Type: application/json",
             ),
             TooManySiblings => (
@@ -115,28 +113,23 @@ impl Kind {
                 "The request has no body",
                 "send Content-Length (0 for an empty value), or Transfer-Encoding: chunked",
             ),
-            PreconditionFailed => (
-                StatusCode::PRECONDITION_FAILED,
-                "precondition-failed",
-                "What is stored has another ETag",
-                "GET it without If-Match",
-            ),
+            PreconditionFailed => {
+                (StatusCode::PRECONDITION_FAILED, "precondition-failed", "The ETag does not match", "GET it without If-Match")
+            }
             NoPreconditions => (
                 StatusCode::NOT_IMPLEMENTED,
                 "no-preconditions",
-                "Writes cannot be made to depend on an ETag or a date",
-                "send the Henge-Context of a GET: the write replaces what that answer showed and nothing newer, which then stands beside it",
+                "Conditional writes are not supported",
+                "send the Henge-Context of a GET: the write supersedes the versions in that response, and newer ones remain as \
+                 siblings",
             ),
-            TooLarge => (
-                StatusCode::PAYLOAD_TOO_LARGE,
-                "too-large",
-                "Something is over its limit",
-                "send less, or split it over several keys",
-            ),
+            TooLarge => {
+                (StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Size limit exceeded", "send less, or split it over several keys")
+            }
             UnsupportedType => (
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
                 "unsupported-type",
-                "A body of that kind is not taken here",
+                "Unsupported media type",
                 "send the body with the right Content-Type",
             ),
             UnsupportedTransferCoding => (
@@ -148,8 +141,8 @@ impl Kind {
             RangeNotSatisfiable => (
                 StatusCode::RANGE_NOT_SATISFIABLE,
                 "range-not-satisfiable",
-                "The value does not have these bytes",
-                "the header Content-Range says how many there are",
+                "Range not satisfiable",
+                "see the Content-Range header for the length of the value",
             ),
             SlowBody => {
                 (StatusCode::REQUEST_TIMEOUT, "slow-body", "The body did not arrive in time", "send it again; nothing was done")
@@ -158,7 +151,7 @@ impl Kind {
                 StatusCode::SERVICE_UNAVAILABLE,
                 "unavailable",
                 "Too few replicas can be reached",
-                "try again, or ask with r=one or w=one, which promise less",
+                "try again, or use r=one or w=one for weaker consistency",
             ),
             NotFormed => (
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -172,20 +165,20 @@ impl Kind {
             Overloaded => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "overloaded",
-                "This peer has too much to do",
-                "try again after what Retry-After says; nothing was done",
+                "This peer is overloaded",
+                "try again after the Retry-After delay; nothing was done",
             ),
             OutcomeUnknown => (
                 StatusCode::GATEWAY_TIMEOUT,
                 "outcome-unknown",
                 "The write may or may not take effect",
-                "GET the key to see, or issue the write again: that is a new write then, which may stand beside the first",
+                "GET the key to check, or retry; a retry is a new write and may become a sibling of the first",
             ),
             Storage => (
                 StatusCode::INSUFFICIENT_STORAGE,
                 "storage",
-                "The peer's disk is full or fails",
-                "ask another peer, and look at this peer's /status and log",
+                "The peer's disk is full or failing",
+                "try another peer, and check this peer's /status and log",
             ),
             OutOfMemory => (
                 StatusCode::INSUFFICIENT_STORAGE,
@@ -194,7 +187,7 @@ impl Kind {
                 "start it with a larger --memory, remove keys, or spread the data over more peers",
             ),
             Internal => {
-                (StatusCode::INTERNAL_SERVER_ERROR, "internal", "The peer made a mistake", "look at its log, and report it")
+                (StatusCode::INTERNAL_SERVER_ERROR, "internal", "Internal error", "check the peer's log and report the bug")
             }
         }
     }
@@ -222,7 +215,7 @@ impl Problem {
 
     /// Attributes the rejection of a whole batch to entry `number` (one-based).
     pub(super) fn in_entry(mut self, number: usize) -> Problem {
-        self.detail = format!("entry {number}: {}; nothing of the batch was done", self.detail);
+        self.detail = format!("entry {number}: {}; no entry was processed", self.detail);
         self
     }
 

@@ -20,13 +20,13 @@ impl Query {
             let name = decoded(name).map(|name| String::from_utf8_lossy(&name).into_owned())?;
             if !known.contains(&name.as_str()) {
                 let next = match known {
-                    [] => "leave the query out".to_string(),
-                    known => format!("known here: {}", known.join(", ")),
+                    [] => "omit the query string".to_string(),
+                    known => format!("supported parameters: {}", known.join(", ")),
                 };
-                return Err(wrong(format!("{name:?} means nothing in the query of this request")).next(next));
+                return Err(wrong(format!("unknown query parameter {name:?}")).next(next));
             }
             if pairs.iter().any(|(other, _)| *other == name) {
-                return Err(wrong(format!("{name} stands there twice")).next("give it once"));
+                return Err(wrong(format!("{name} is given twice")).next("give it once"));
             }
             pairs.push((name, value.map(decoded).transpose()?));
         }
@@ -91,7 +91,7 @@ impl Query {
     }
 
     fn refused(&self, name: &str, text: &str, wanted: &str) -> Problem {
-        wrong(format!("{name} cannot be {text:?}")).next(format!("{name} is {wanted}"))
+        wrong(format!("{name} cannot be {text:?}")).next(format!("{name} must be {wanted}"))
     }
 }
 

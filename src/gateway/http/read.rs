@@ -44,10 +44,10 @@ pub(super) async fn read(serving: &Serving, wants: Wants, method: &Method, query
         deadline_ms: query.deadline_ms()?,
         wants_context: true,
     };
-    let what = if get.path.is_empty() { "the key is not there" } else { "the key has nothing at this path" };
+    let what = if get.path.is_empty() { "the key does not exist" } else { "the key has nothing at this path" };
     match serving.ask(Asked::Get(get)).await? {
         Reply::Found(found) if wants.document && is_bytes(&found) => {
-            Err(Problem::new(Kind::NotADocument, "what is stored there are bytes, put without Content-Type: application/json"))
+            Err(Problem::new(Kind::NotADocument, "the value was stored as bytes, without Content-Type: application/json"))
         }
         Reply::Found(found) => answer_found(found, lww, method, headers),
         Reply::Missing(missing) => {
@@ -88,7 +88,7 @@ fn answer_value(value: Value, etag: &str, method: &Method, headers: &HeaderMap) 
     let wanted = if *method == Method::GET { wanted_part(headers, etag, length) } else { Wanted::Whole };
     let (status, body) = match (verdict, &wanted) {
         (Verdict::Failed, _) => {
-            return Err(Problem::new(Kind::PreconditionFailed, format!("the ETag of what is stored is {etag}")));
+            return Err(Problem::new(Kind::PreconditionFailed, format!("the current ETag is {etag}")));
         }
         (Verdict::NotModified, _) => (StatusCode::NOT_MODIFIED, Body::empty()),
         (Verdict::Whole, Wanted::Whole) => (StatusCode::OK, bytes.into()),
@@ -120,8 +120,8 @@ struct Siblings {
 }
 
 fn answer_siblings(value: Option<&Value>, conflicts: Vec<ConflictShown>) -> Response {
-    const NEXT: &str = "to resolve, PUT one value with the Henge-Context of this answer (below a path of a document: PATCH or DELETE, too); \
-                        to read the newest only, add ?lww";
+    const NEXT: &str = "to resolve, PUT one value with the Henge-Context of this response (below a path of a document: PATCH or \
+         DELETE, too); to read the newest only, add ?lww";
     let siblings = Siblings { value: value.map(ValueShown::new), conflicts, next: NEXT };
     json_response(StatusCode::MULTIPLE_CHOICES, &siblings)
 }
@@ -134,7 +134,7 @@ pub(super) fn text_value(text: &str) -> HeaderValue {
 /// A JSON response with a trailing newline for terminal output.
 pub(super) fn json_response(status: StatusCode, body: &impl Serialize) -> Response {
     // Cannot fail: the body holds only string-keyed maps, numbers and strings.
-    let mut text = serde_json::to_vec(body).expect("what we answer can be written as JSON");
+    let mut text = serde_json::to_vec(body).expect("responses serialize to JSON");
     text.push(b'\n');
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = status;

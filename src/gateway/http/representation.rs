@@ -26,7 +26,7 @@ fn content_type(headers: &HeaderMap) -> Result<&str, Problem> {
 }
 
 fn bad_type(detail: String) -> Problem {
-    Problem::new(Kind::BadHeader, detail).next("send one Content-Type such as image/png, or none for bytes of no type")
+    Problem::new(Kind::BadHeader, detail).next("send one Content-Type such as image/png, or none for untyped bytes")
 }
 
 /// The response content type and body for a value.
@@ -53,7 +53,7 @@ pub(super) fn require_type(headers: &HeaderMap, types: &[&str]) -> Result<(), Pr
         return Ok(());
     }
     let said = headers.get(CONTENT_TYPE).map_or("nothing".into(), |said| format!("{:?}", String::from_utf8_lossy(said.as_bytes())));
-    let problem = Problem::new(Kind::UnsupportedType, format!("the Content-Type says {said}"));
+    let problem = Problem::new(Kind::UnsupportedType, format!("the Content-Type is {said}"));
     Err(problem.next(format!("send Content-Type: {}", types.join(" or "))))
 }
 
@@ -73,16 +73,14 @@ pub(super) fn accept_patch() -> (HeaderName, HeaderValue) {
 /// Rejects partial and encoded bodies: values are written whole, and content codings are not stored.
 pub(super) fn require_whole(headers: &HeaderMap) -> Result<(), Problem> {
     if headers.contains_key(CONTENT_RANGE) {
-        return Err(
-            Problem::new(Kind::BadHeader, "Content-Range: a part of a value cannot be written").next("send the whole value")
-        );
+        return Err(Problem::new(Kind::BadHeader, "Content-Range: partial writes are not supported").next("send the whole value"));
     }
     // hyper decodes only `chunked`, and passes on the result of any other coding as if it were the content.
     if let Some(coding) = coding_other_than("chunked", headers, TRANSFER_ENCODING) {
         return Err(Problem::new(Kind::UnsupportedTransferCoding, format!("Transfer-Encoding: {coding} is not supported")));
     }
     if let Some(coding) = coding_other_than("identity", headers, CONTENT_ENCODING) {
-        return Err(Problem::new(Kind::UnsupportedType, format!("Content-Encoding: {coding} is not kept"))
+        return Err(Problem::new(Kind::UnsupportedType, format!("Content-Encoding: {coding} is not supported"))
             .next("send the value as it is, without Content-Encoding")
             .with(ACCEPT_ENCODING, HeaderValue::from_static("identity")));
     }

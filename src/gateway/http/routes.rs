@@ -90,7 +90,7 @@ impl Site {
         match bearer(request.headers()) {
             Some(shown) if token.is(shown) => Ok(()),
             shown => {
-                let detail = if shown.is_some() { "that token is not the one" } else { "no token was sent" };
+                let detail = if shown.is_some() { "the token is invalid" } else { "no token was sent" };
                 let challenge = HeaderValue::from_static("Bearer realm=\"henge\"");
                 Err(Problem::new(Kind::Unauthorized, detail).with(WWW_AUTHENTICATE, challenge))
             }
@@ -118,7 +118,7 @@ async fn no_such_place(request: Request) -> Response {
     if request.method() == Method::OPTIONS && request.uri().path() == "*" {
         return StatusCode::NO_CONTENT.into_response();
     }
-    Problem::new(Kind::NoSuchPlace, format!("nothing is served at {}", request.uri().path())).into_response()
+    Problem::new(Kind::NoSuchPlace, format!("no route matches {}", request.uri().path())).into_response()
 }
 
 /// The router adds the `Allow` header.
@@ -126,7 +126,9 @@ async fn method_not_allowed(request: Request) -> Response {
     match *request.method() {
         Method::OPTIONS if request.uri().path().starts_with("/doc/") => (StatusCode::NO_CONTENT, [accept_patch()]).into_response(),
         Method::OPTIONS => StatusCode::NO_CONTENT.into_response(),
-        ref other => Problem::new(Kind::MethodNotAllowed, format!("{other} is not for {}", request.uri().path())).into_response(),
+        ref other => {
+            Problem::new(Kind::MethodNotAllowed, format!("{other} is not allowed on {}", request.uri().path())).into_response()
+        }
     }
 }
 

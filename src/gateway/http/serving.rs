@@ -39,7 +39,7 @@ impl Serving {
     /// Reserves `HTTP_BODY_BYTES_STEP` bytes until the permit is dropped. Fails with `Overloaded` if the budget is exhausted.
     pub(super) fn room_for_step(&self) -> Result<OwnedSemaphorePermit, Problem> {
         self.room.clone().try_acquire_owned().map_err(|_| {
-            Problem::new(Kind::Overloaded, "too many large bodies are under way at this peer; nothing was done").retry_after(1)
+            Problem::new(Kind::Overloaded, "too many large bodies are in flight at this peer; nothing was done").retry_after(1)
         })
     }
 
@@ -59,5 +59,5 @@ impl Serving {
 
 /// The internal error for a response of the wrong type, which indicates a bug.
 pub(super) fn unexpected() -> Problem {
-    Problem::new(Kind::Internal, "the coordinator gave an answer of another kind")
+    Problem::new(Kind::Internal, "unexpected response type from the coordinator")
 }

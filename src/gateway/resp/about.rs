@@ -37,7 +37,7 @@ pub(super) fn time(_: &mut Session, _: &Words) -> Outcome {
 pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
     work(async move {
         let (Reply::Status(status), Some(usage)) = (gate.ask(Request::Status).await, gate.door.usage().await) else {
-            return Err(Answer::error("UNAVAILABLE this peer is stopping; ask another"));
+            return Err(Answer::error("UNAVAILABLE this peer is stopping; try another peer"));
         };
         let member = &status.member;
         let (_, port) = gate.address.rsplit_once(':').unwrap_or_default();
@@ -109,9 +109,7 @@ pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
 pub(super) fn config(session: &mut Session, words: &Words) -> Outcome {
     let [_, subcommand, patterns @ ..] = &words[..] else { return Err(syntax()) };
     if !subcommand.eq_ignore_ascii_case(b"GET") || patterns.is_empty() {
-        return Err(Answer::error(
-            "ERR CONFIG GET alone is supported: options are given to `henge serve` when a peer is started, see `henge serve --help`",
-        ));
+        return Err(Answer::error("ERR only CONFIG GET is supported: options are set at startup, see `henge serve --help`"));
     }
     let options: [(&'static str, String); 11] = [
         ("appendonly", "yes".into()),

@@ -122,7 +122,7 @@ fn put_bulk(out: &mut BytesMut, mark: u8, prefix: &[u8], bytes: &[u8]) {
 }
 
 fn put_length(out: &mut BytesMut, mark: u8, length: usize) {
-    put_number(out, mark, i64::try_from(length).expect("what is in memory has fewer bytes than 2^63"));
+    put_number(out, mark, i64::try_from(length).expect("an in-memory length fits in i64"));
 }
 
 fn put_number(out: &mut BytesMut, mark: u8, number: i64) {

@@ -60,9 +60,7 @@ pub(super) fn text(found: Found) -> Result<Bytes, Answer> {
         Some(Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes)) => Ok(bytes),
         Some(Value::Typed(typed)) => Ok(typed.bytes()),
         Some(Value::Set(_)) => Err(wrong_type()),
-        None => {
-            Err(Answer::error("ERR the key holds writes that conflict, and none of them could be chosen: read it with `henge get`"))
-        }
+        None => Err(Answer::error("ERR the key has siblings that cannot be resolved automatically: read it with `henge get`")),
     }
 }
 
@@ -80,7 +78,7 @@ pub(super) fn error(reply: Reply) -> Answer {
     match reply {
         Reply::Failed(failure) => failed(&failure),
         // For a forwarded request, the remote peer may return any response type.
-        _ => Answer::error("UNKNOWN the coordinator gave an answer of another kind; check that all peers run the same version"),
+        _ => Answer::error("UNKNOWN unexpected response type from the coordinator; check that all peers run the same version"),
     }
 }
 
@@ -97,7 +95,7 @@ pub(super) fn failed(failure: &Failure) -> Answer {
     };
     let again = match failure.retry_after_ms {
         0 => String::new(),
-        after => format!(" (again in {after} ms)"),
+        after => format!(" (retry in {after} ms)"),
     };
     Answer::error(format!("{code} {}{again}", failure.message))
 }
@@ -196,7 +194,7 @@ mod tests {
             (OutOfMemory, "OOM"),
         ] {
             let failure = Failure { kind, message: "too few".into(), retry_after_ms: 50 };
-            assert_eq!(failed(&failure), Answer::error(format!("{code} too few (again in 50 ms)")));
+            assert_eq!(failed(&failure), Answer::error(format!("{code} too few (retry in 50 ms)")));
             assert_eq!(failed(&Failure { retry_after_ms: 0, ..failure }), Answer::error(format!("{code} too few")));
         }
     }

@@ -104,7 +104,7 @@ pub(super) fn is_http(words: &Words) -> bool {
     words[0].eq_ignore_ascii_case(b"POST") || words[0].get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"Host:"))
 }
 
-const BEHIND_MULTI: &str = "ERR not done: it stands behind a MULTI, which was refused; EXEC or DISCARD ends that";
+const BEHIND_MULTI: &str = "ERR not executed: the preceding MULTI was rejected; send EXEC or DISCARD to continue";
 
 fn unknown(words: &Words) -> Answer {
     /// Maximum bytes echoed per argument.

@@ -79,7 +79,7 @@ pub(super) async fn serve(gate: Rc<Gate>, stream: TcpStream, address: SocketAddr
         stuck: None,
     };
     if let Err(error) = connection.run().await {
-        tracing::debug!(%address, %error, "a Redis connection has ended");
+        tracing::debug!(%address, %error, "RESP connection ended");
     }
 }
 
@@ -306,9 +306,9 @@ impl Connection {
     /// The connection's timers as `(start, timeout in milliseconds, close reason)`.
     fn patience(&self) -> [(Option<Instant>, u64, &'static str); 3] {
         [
-            (self.unfinished, limits::FRAME_DEADLINE_MS, "a command was not finished in time"),
-            (self.stuck, limits::DRAIN_DEADLINE_MS, "the client does not take its answers"),
-            (self.session.stranger_since(), limits::RESP_AUTH_DEADLINE_MS, "the client has not shown the token in time"),
+            (self.unfinished, limits::FRAME_DEADLINE_MS, "timed out reading a command"),
+            (self.stuck, limits::DRAIN_DEADLINE_MS, "the client is not reading its responses"),
+            (self.session.stranger_since(), limits::RESP_AUTH_DEADLINE_MS, "the client did not authenticate in time"),
         ]
     }
 

@@ -50,8 +50,8 @@ async fn add(gate: &Gate, key: &Bytes, amount: i64) -> Outcome {
     Ok(i64::try_from(after).map_or_else(|_| Answer::Bulk(after.to_string().into()), Answer::Integer))
 }
 
-const NO_COUNTER: &str = "WRONGTYPE the key holds a string, and not a counter: a string that two clients count up loses counts. A counter begins with its \
-                          first INCR or INCRBY, so DEL the key and INCRBY it by what it held";
+const NO_COUNTER: &str = "WRONGTYPE the key holds a string, not a counter: concurrent increments of a string would be lost. To \
+     convert it, DEL the key and INCRBY it by its previous value";
 
 fn overflow() -> Answer {
     Answer::error("ERR increment or decrement would overflow")

@@ -43,13 +43,13 @@ impl Bounds {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FramingError {
     /// The array length is malformed or over the limit.
-    #[error("invalid multibulk length: a command has at most {most} words")]
+    #[error("invalid multibulk length: a command has at most {most} arguments")]
     Words {
         /// Maximum number of arguments.
         most: usize,
     },
     /// A bulk string length is malformed or over the limit.
-    #[error("invalid bulk length: at most {most} bytes are taken; split a large value over several keys")]
+    #[error("invalid bulk length: at most {most} bytes are allowed; split a large value over several keys")]
     WordBytes {
         /// Maximum argument size in bytes.
         most: usize,
@@ -67,7 +67,7 @@ pub enum FramingError {
         found: u8,
     },
     /// A bulk string lacks its CRLF terminator.
-    #[error("a bulk string does not end with \\r\\n where its length says")]
+    #[error("a bulk string does not end with \\r\\n at its declared length")]
     NoEnd,
     /// An inline command is too long.
     #[error("too big inline request")]

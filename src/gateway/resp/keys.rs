@@ -16,7 +16,7 @@ use std::rc::Rc;
 pub(super) fn check_key(key: &[u8]) -> Result<(), Answer> {
     match key.len() {
         1..=KEY_BYTES_MAX => Ok(()),
-        length => Err(Answer::error(format!("ERR a key has 1 to {KEY_BYTES_MAX} bytes, this one {length}"))),
+        length => Err(Answer::error(format!("ERR a key must be 1 to {KEY_BYTES_MAX} bytes, got {length}"))),
     }
 }
 

@@ -66,8 +66,8 @@ pub(super) fn scan(gate: Rc<Gate>, words: Words) -> Work {
             0 => Bytes::new(),
             _ => gate.cursors.borrow_mut().place(cursor).ok_or_else(|| {
                 Answer::error(
-                    "ERR invalid cursor: it is of another peer, of before this one's last start, or has rested for so long that it was \
-                     forgotten; scan one peer, and begin anew with 0",
+                    "ERR invalid cursor: it has expired, predates a restart or belongs to another peer; restart the scan at 0 \
+                     and stay on one peer",
                 )
             })?,
         };

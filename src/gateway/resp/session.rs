@@ -126,7 +126,7 @@ impl Session {
 
     fn show(&mut self, user: &[u8], password: &[u8]) -> Result<(), Answer> {
         if user != b"default" || self.gate.options.token.as_ref().is_some_and(|token| !token.is(password)) {
-            tracing::debug!(address = %self.visitor.address, "a wrong token was shown at the door for Redis clients");
+            tracing::debug!(address = %self.visitor.address, "RESP authentication failed: invalid token");
             return Err(Answer::error(
                 "WRONGPASS invalid username-password pair or user is disabled: the user is `default`, the password the token",
             ));
@@ -146,7 +146,7 @@ impl Session {
                 _ if integer(version).is_err() => {
                     return Err(Answer::error("ERR Protocol version is not an integer or out of range"));
                 }
-                _ => return Err(Answer::error("NOPROTO unsupported protocol version: 2 and 3 are spoken here")),
+                _ => return Err(Answer::error("NOPROTO unsupported protocol version: use 2 or 3")),
             };
             rest = behind;
         }
@@ -205,9 +205,7 @@ impl Session {
     pub(super) fn select(&mut self, words: &Words) -> Outcome {
         match integer(&words[1])? {
             0 => Ok(Answer::OK),
-            _ => {
-                Err(Answer::error("ERR DB index is out of range: there is one database, 0; put a prefix before your keys instead"))
-            }
+            _ => Err(Answer::error("ERR DB index is out of range: there is one database, 0; prefix your keys instead")),
         }
     }
 
@@ -259,7 +257,7 @@ impl Session {
             (b"TRACKING", [switch, ..]) if switch.eq_ignore_ascii_case(b"OFF") => Ok(Answer::OK),
             (b"GETREDIR", []) => Ok(Answer::Integer(-1)),
             (b"REPLY" | b"TRACKING" | b"CACHING" | b"PAUSE" | b"UNPAUSE" | b"KILL" | b"UNBLOCK", _) => Err(Answer::error(format!(
-                "ERR CLIENT {} is not supported: no peer sees all writes, and none governs the clients of the others",
+                "ERR CLIENT {} is not supported: no peer sees all writes or controls other peers' clients",
                 subcommand.escape_ascii()
             ))),
             _ => Err(Answer::error(format!(

@@ -56,7 +56,7 @@ pub(super) fn mget(gate: Rc<Gate>, words: Words) -> Work {
 
 /// The error for a response that is too large to buffer.
 pub(super) fn too_long(instead: &str) -> Answer {
-    Answer::error(format!("ERR the answer has more than {} bytes: {instead}", limits::RESP_ANSWER_BYTES_MAX))
+    Answer::error(format!("ERR the response exceeds {} bytes: {instead}", limits::RESP_ANSWER_BYTES_MAX))
 }
 
 /// `SET key value [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
@@ -147,7 +147,7 @@ impl Failed {
         match self.first {
             None => Ok(answer),
             Some(Answer::Error(first)) if keys > 1 => {
-                Err(Answer::error(format!("{first} (this befell {} of the {keys} keys, and the others were done)", self.count)))
+                Err(Answer::error(format!("{first} ({} of the {keys} keys failed; the others succeeded)", self.count)))
             }
             Some(error) => Err(error),
         }

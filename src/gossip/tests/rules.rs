@@ -202,7 +202,7 @@ fn new_actor_supersedes_the_old_one_regardless_of_generation() {
             Event::Copy(reason) if event.1 == 4 => Some(reason.as_str()),
             _ => None,
         });
-        assert!(said.is_some_and(|said| said.contains("which has ended")), "{said:?}");
+        assert!(said.is_some_and(|said| said.contains("which is retired")), "{said:?}");
     }
 }
 

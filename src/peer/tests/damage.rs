@@ -172,7 +172,7 @@ fn replacing_a_member_is_idempotent_and_starts_incomplete() {
     let disk = &cluster.machines[0].disk;
     let old = Store::open(disk, &options(&cluster, false)).expect("it opens").0.actor();
     let occupied = replace(disk, &options(&cluster, false).log, (founders[1].member, Start(0)), &changes);
-    assert!(occupied.is_err_and(|error| error.to_string().contains("is that of member")));
+    assert!(occupied.is_err_and(|error| error.to_string().contains("belongs to member")));
     disk.wipe();
     let stranger = replace(disk, &options(&cluster, false).log, (MemberId(5), Start(0)), &changes);
     assert!(stranger.is_err_and(|error| error.to_string().contains("is not in the list of members")));

@@ -140,7 +140,7 @@ fn retry_fails_while_the_forwarding_target_is_unreachable() {
     let first = Some(attempt(&cluster, full));
     cluster.kill(owners[holder]);
     let failure = failed(cluster.ask(full, write_one(first)));
-    assert!(failure.message.contains("cannot be reached"), "{}", failure.message);
+    assert!(failure.message.contains("is unreachable"), "{}", failure.message);
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_
     assert_eq!(judge(met.clone()), Verdict::Welcome, "the same start dials again");
     let older = judge(Introduction { start: Start(start - 1), previous: Start(start - 2), ..met.clone() });
     assert!(is_copy(&older, &["p1 at 127.0.0.1:7402", "p0 at 127.0.0.1:7401", "old or second copy"]), "{older:?}");
-    assert!(is_copy(&judge(Introduction { nonce: !met.nonce, ..met.clone() }), &["with another nonce"]));
+    assert!(is_copy(&judge(Introduction { nonce: !met.nonce, ..met.clone() }), &["with a different nonce"]));
     let later = |previous, start| Introduction { previous: Start(previous), start: Start(start), nonce: 7, ..met.clone() };
     assert_eq!(judge(later(start, start + 1)), Verdict::Welcome);
     assert_eq!(judge(later(start + 2, start + 4)), Verdict::Welcome, "a start that nobody met lies between");
@@ -74,7 +74,7 @@ fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_
     };
     assert_eq!(judge(past(&[6, 5, 2])), Verdict::Welcome, "it knows of the start that was met");
     assert!(
-        is_copy(&judge(past(&[6, 2])), &["old copy", "knows nothing of its start"]),
+        is_copy(&judge(past(&[6, 2])), &["old copy", "has no record of its generation"]),
         "it was started twice since it was copied"
     );
     assert_eq!(judge(past(&[7, 6])), Verdict::Welcome, "its memory does not reach so far");
@@ -104,7 +104,7 @@ fn handshake_uses_generations_and_ended_actors_learned_from_gossip() {
     let other = Introduction { start: Start(other.start.0 + 9), ..other };
     tell(&mut cluster, 0, 2, replaced);
     let verdict = cluster.peer(0).judge(&other);
-    assert!(is_copy(&verdict, &["p1 at", "p0 at", "which has ended with start"]), "{verdict:?}");
+    assert!(is_copy(&verdict, &["p1 at", "p0 at", "which was retired at generation"]), "{verdict:?}");
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn self_connection_is_not_mistaken_for_a_copy() {
     let me = cluster.peer(0).introduction();
     assert!(matches!(cluster.peer(0).judge(&me), Verdict::Myself(_)));
     let twin = Introduction { nonce: !me.nonce, ..me };
-    assert!(matches!(cluster.peer(0).judge(&twin), Verdict::Refused(reason) if reason.contains("a member runs once")));
+    assert!(matches!(cluster.peer(0).judge(&twin), Verdict::Refused(reason) if reason.contains("one process per member")));
 }
 
 #[test]

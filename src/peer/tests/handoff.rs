@@ -170,7 +170,7 @@ fn delete_needs_w_owners_unless_it_has_a_context() {
     }] {
         let failure = failed(cluster.ask(owners[0], refused));
         assert_eq!(failure.kind, FailureKind::Unavailable);
-        assert!(failure.message.contains("a removal without a context needs 2 owners"), "{}", failure.message);
+        assert!(failure.message.contains("a delete without a context needs 2 owners"), "{}", failure.message);
     }
     written(cluster.ask(owners[0], set("k", "b", "3", &NONE)));
     written(cluster.ask(owners[0], remove("k", "a", &context)));
@@ -245,7 +245,7 @@ fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
         (0..).map(|n| format!("other{n}")).find(|key| cluster.owners(key)[..3] == owners[..3]).expect("there are many keys");
     let failure = failed(cluster.ask(owners[0], put(&other, "1", &NONE)));
     assert_eq!(failure.kind, FailureKind::Unknown);
-    assert!(failure.message.contains("stands in for nothing new"), "{}", failure.message);
+    assert!(failure.message.contains("rejecting new hints"), "{}", failure.message);
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
     assert_eq!(alarms(&mut cluster, 0).len(), 1, "it has been given up");
     // The dot is seen but not stored, which looks the same as superseded.
     let failure = failed(cluster.ask(0, lost));
-    assert!(failure.kind == FailureKind::Unknown && failure.message.contains("has lost what it held"), "{failure:?}");
+    assert!(failure.kind == FailureKind::Unknown && failure.message.contains("has since lost its copy"), "{failure:?}");
     written(cluster.ask(0, kept));
     assert_eq!(cluster.found(1, "other").value, json("\"sound\""));
 }
@@ -84,7 +84,7 @@ fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
                 let failure = failed(reply);
                 assert_eq!(failure.kind, FailureKind::Unknown, "{is_restarted}");
                 // The dedup entry does not survive the restart.
-                assert_eq!(failure.message.contains("has lost what it held"), !is_restarted, "{}", failure.message);
+                assert_eq!(failure.message.contains("has since lost its copy"), !is_restarted, "{}", failure.message);
             }
             false => assert_eq!(written(reply).acks.len(), 2),
         }

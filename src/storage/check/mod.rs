@@ -86,7 +86,7 @@ pub enum CheckError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The directory has no identity file.
-    #[error("NODE.0 and NODE.1 are not there: this is no folder of a peer")]
+    #[error("NODE.0 and NODE.1 are missing: this is not a henge data directory")]
     NoStore,
     /// The identity cannot be read.
     #[error(transparent)]
@@ -103,16 +103,19 @@ pub fn check<D: Disk>(disk: &D) -> Result<Checked, CheckError> {
     let mut checked = Checked::of(identity);
     for (slot, is_whole) in slots(disk)? {
         if is_whole == Some(false) {
-            checked.notes.push(format!(
-                "{slot} is not whole: the power failed while it was written, or it is damaged. The other slot counts, and the next start writes \
-                 this one anew"
-            ));
+            checked
+                .notes
+                .push(format!("{slot} is torn or corrupt. The other slot is used, and the next startup rewrites this one"));
         }
     }
     match disk.open(REFUSED_FILE, Mode::Read) {
         Err(error) if error.reason == Reason::NotFound => {}
         Err(error) => return Err(error.into()),
-        Ok(_) => checked.find(REFUSED_FILE, "the other peers have refused this folder as an old copy; the file says why", false),
+        Ok(_) => checked.find(
+            REFUSED_FILE,
+            "the other peers have refused this data directory as an old copy; see the file for the reason",
+            false,
+        ),
     }
     checked.segments = segments::check_segments(disk)?;
     let cold = find(disk).map_err(|error| match error {
@@ -128,13 +131,13 @@ pub fn check<D: Disk>(disk: &D) -> Result<Checked, CheckError> {
     checked.images = images(disk, identity.actor)?;
     for (file, _, bad) in checked.images.clone() {
         if let Some(bad) = bad {
-            checked.find(&file, format!("{bad}; a start does without it, and makes it anew"), false);
+            checked.find(&file, format!("{bad}; startup ignores and rebuilds it"), false);
         }
     }
     match replay_log(disk, &identity) {
         Err(RecoveryError::Disk(error)) => return Err(error.into()),
         Err(newer @ RecoveryError::Newer { .. }) => return Err(CheckError::Newer(newer)),
-        Err(refused) => checked.find("log", format!("a start is refused: {refused}"), true),
+        Err(refused) => checked.find("log", format!("startup would fail: {refused}"), true),
         Ok(replayed) => checked.look_at(disk, &replayed, &cold)?,
     }
     Ok(checked)
@@ -161,15 +164,15 @@ impl Checked {
     fn look_at<D: Disk>(&mut self, disk: &D, replayed: &Replayed, cold: &[ColdSegment]) -> Result<(), DiskError> {
         let Replayed { replay, recovered, manifest, wear, .. } = replayed;
         if let Some(reason) = &replay.senseless {
-            self.find("log", format!("a start is refused: {reason}"), true);
+            self.find("log", format!("startup would fail: {reason}"), true);
         }
         if self.identity.cluster.is_some() && replay.tables.is_none() {
-            self.find("log", "a start is refused: NODE.0 and NODE.1 name a cluster of which the log knows nothing", true);
+            self.find("log", "startup would fail: NODE.0 and NODE.1 name a cluster that is not recorded in the log", true);
         }
         for partition in wear.partitions.iter().filter(|_| manifest.is_some()) {
             let what = format!(
-                "the image of partition {} is bad, and the log does not reach back to its beginning: a start begins the partition anew with what \
-                 the log still tells, and the other owners make it whole",
+                "the checkpoint file of partition {} is corrupt and the log no longer has its full history: startup rebuilds it \
+                 from the remaining log, and the other owners restore the rest",
                 partition.0
             );
             self.find("checkpoint", what, false);
@@ -215,10 +218,10 @@ impl Checked {
                 match records.read(location, (partition, &key), is_hint)? {
                     Ok(bytes) => holds.bytes += if is_hint { 0 } else { bytes as u64 },
                     Err(why) => {
-                        let what = if is_hint { "what is kept for other owners of key" } else { "the record of key" };
+                        let what = if is_hint { "the hint for key" } else { "the record of key" };
                         let key = key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii();
                         let what = format!(
-                            "{what} {key:?} at byte {} cannot be read: {why}; the peer has it healed by the other owners",
+                            "{what} {key:?} at byte {} cannot be read: {why}; the peer will repair it from the other owners",
                             location.byte(),
                             key = key.to_string()
                         );
@@ -265,13 +268,13 @@ impl<D: Disk> Records<'_, D> {
         let count = self.disk.read_at(file, location.byte(), &mut bytes)?;
         bytes.truncate(count);
         if count < frame::FRAME_BYTES {
-            return Ok(Err("the file ends before it"));
+            return Ok(Err("it is past the end of the file"));
         }
-        let Ok(size) = frame::size(&bytes, count as u64) else { return Ok(Err("its length makes no sense")) };
+        let Ok(size) = frame::size(&bytes, count as u64) else { return Ok(Err("invalid length")) };
         if frame::verify(&bytes[..size], segment.salt, location.byte()).is_err() {
-            return Ok(Err("its checksum does not fit"));
+            return Ok(Err("checksum mismatch"));
         }
-        let Ok((_, record)) = Record::read(&bytes[..size]) else { return Ok(Err("it makes no sense")) };
+        let Ok((_, record)) = Record::read(&bytes[..size]) else { return Ok(Err("it cannot be decoded")) };
         let of = (partition.0, key);
         let is_there = match is_hint {
             true => {
@@ -285,7 +288,7 @@ impl<D: Disk> Records<'_, D> {
                 !packed.is_empty()
             }
         };
-        Ok(if is_there { Ok(size) } else { Err("it is of another key") })
+        Ok(if is_there { Ok(size) } else { Err("it belongs to a different key") })
     }
 }
 

@@ -70,10 +70,10 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
                 let first = head.get(HEADER_BYTES as usize..).and_then(|bytes| frame::read_proof(bytes, info.salt, HEADER_BYTES));
                 readable.push(Readable { at, info, first: first.map(|(position, _)| position) });
                 if header_copies(&head) < 2 {
-                    damage.push((0, HEADER_BYTES, "one of the two copies of its header is not whole".to_string()));
+                    damage.push((0, HEADER_BYTES, "one of the two copies of its header is corrupt".to_string()));
                 }
             }
-            Ok(info) => damage.push((0, bytes, format!("it has {bytes} bytes, but its header says {}", info.size))),
+            Ok(info) => damage.push((0, bytes, format!("it has {bytes} bytes, but its header specifies {}", info.size))),
             Err(bad) => damage.push((0, bytes, bad.to_string())),
         }
         checked.push(CheckedSegment { file: segment_path(id), bytes, damage, end: HEADER_BYTES, ..CheckedSegment::default() });
@@ -97,7 +97,7 @@ pub(super) fn check_segments<D: Disk>(disk: &D) -> Result<Vec<CheckedSegment>, D
         };
         let Some((at, first)) = begin else { continue };
         if at > HEADER_BYTES {
-            place.damage.push((HEADER_BYTES, at, "its first record is not whole".to_string()));
+            place.damage.push((HEADER_BYTES, at, "its first record is corrupt".to_string()));
         }
         // Records missing from the end may belong to a following segment whose start is corrupt.
         let is_followed = is_whole && readable.get(index + 1).is_some_and(|next| next.at == segment.at + 1 && next.first.is_some());

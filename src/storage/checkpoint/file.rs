@@ -84,7 +84,7 @@ pub(in crate::storage) enum BadFile {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Written by a newer version of henge.
-    #[error("format version {0}, but this program knows only version {VERSION}")]
+    #[error("format version {0}, but this program supports only version {VERSION}")]
     Version(u32),
     /// Corrupt or inconsistent contents.
     #[error("{0}")]
@@ -117,7 +117,7 @@ impl Writer {
         self.bytes.put_u8(kind);
         fill(&mut self.bytes);
         let length = self.bytes.len() - begin;
-        assert!(length <= crate::limits::RECORD_BYTES_MAX, "a block is ended long before it is as large as a record may be");
+        assert!(length <= crate::limits::RECORD_BYTES_MAX, "a block must stay below the record size limit");
         self.bytes.put_bytes(0, frame::padded(length) - length);
         self.bytes[begin + 4..begin + 8].copy_from_slice(&(length as u32).to_le_bytes());
         self.blocks += 1;
@@ -168,7 +168,7 @@ fn encode_header(header: &Header) -> [u8; HEADER_BYTES] {
 }
 
 fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
-    let no_header = || damaged("its header is not whole");
+    let no_header = || damaged("its header is corrupt");
     let (bytes, crc) = bytes.split_at_checked(HEADER_BYTES - 4).ok_or_else(no_header)?;
     if bytes[..8] != MAGIC || *crc != crc32c::crc32c(bytes).to_le_bytes() {
         return Err(no_header());
@@ -190,7 +190,7 @@ fn decode_header(bytes: &[u8]) -> Result<Header, BadFile> {
         };
         Some(Header { kind, number, salt, actor, start, position: Position(reader.u64()?) })
     };
-    read().ok_or_else(|| damaged("its header makes no sense"))
+    read().ok_or_else(|| damaged("its header is invalid"))
 }
 
 /// Passes every block except `END` to `take`, in order, and returns the header.
@@ -234,23 +234,23 @@ pub(in crate::storage) fn read_blocks<D: Disk>(
         let BlockPlace { at, number } = place;
         let head = window.get(at, FRAME_BYTES)?;
         if head.len() < FRAME_BYTES {
-            return Err(damaged("it ends early"));
+            return Err(damaged("it is truncated"));
         }
         let bad = |bad: frame::Bad| damaged(format!("{bad} at byte {at}"));
         let count = frame::size(head, size - at).map_err(bad)?;
         let bytes = window.get(at, count)?;
         if bytes.len() < count {
-            return Err(damaged("it ends early"));
+            return Err(damaged("it is truncated"));
         }
         frame::verify(bytes, header.salt, at).map_err(bad)?;
         if bytes[8..16] != u64::to_le_bytes(number) {
-            return Err(damaged(format!("block {number} is another one")));
+            return Err(damaged(format!("block {number} is out of sequence")));
         }
         let length = u32::from_le_bytes(bytes[4..8].try_into().expect("four bytes")) as usize;
         let (kind, body) = (bytes[FRAME_BYTES - 1], &bytes[FRAME_BYTES..length]);
         place = BlockPlace { at: at + count as u64, number: number + 1 };
         if kind == block::END {
-            return if place.at == size { Ok((header, None)) } else { Err(damaged("something stands behind its end")) };
+            return if place.at == size { Ok((header, None)) } else { Err(damaged("it has trailing data")) };
         }
         take(&header, kind, body)?;
     }

@@ -115,13 +115,13 @@ impl PartitionInMaking {
             return if self.root.is_none() && self.take_facts(&mut reader).is_some() && reader.is_empty() {
                 Ok(())
             } else {
-                Err(damaged("its facts make no sense"))
+                Err(damaged("its metadata is invalid"))
             };
         }
         while !reader.is_empty() {
             let taken = match kind {
                 block::CHUNKS => {
-                    self.trie.take_chunk(&mut reader).map_err(|bad| damaged(format!("its trie makes no sense: {bad}")))?;
+                    self.trie.take_chunk(&mut reader).map_err(|bad| damaged(format!("its trie is invalid: {bad}")))?;
                     Some(())
                 }
                 block::CONTEXTS => self.take_context(&mut reader),
@@ -129,7 +129,7 @@ impl PartitionInMaking {
                 block::HINTS => self.take_hint(&mut reader),
                 _ => None,
             };
-            taken.ok_or_else(|| damaged(format!("a block of kind {kind} makes no sense")))?;
+            taken.ok_or_else(|| damaged(format!("a block of kind {kind} is invalid")))?;
         }
         Ok(())
     }
@@ -177,7 +177,7 @@ impl PartitionInMaking {
 
     /// Validates the partition. Call after the last block.
     pub(in crate::storage) fn check(&mut self) -> Result<(), BadFile> {
-        let root = self.root.ok_or_else(|| damaged("it has no facts"))?;
+        let root = self.root.ok_or_else(|| damaged("its metadata is missing"))?;
         let (authors, usage) = (&mut self.authors, &mut self.usage);
         let (mut is_known, mut used) = (true, (0, 0));
         let show = |slot: Slot| {
@@ -194,7 +194,7 @@ impl PartitionInMaking {
                 }
             }
         };
-        self.trie.check(root, show).map_err(|bad| damaged(format!("its trie makes no sense: {bad}")))?;
+        self.trie.check(root, show).map_err(|bad| damaged(format!("its trie is invalid: {bad}")))?;
         self.usage.add_bytes(used.0, used.1);
         if is_known { Ok(()) } else { Err(damaged("a slot names an author that is not listed")) }
     }
@@ -219,7 +219,7 @@ impl PartitionInMaking {
     pub(in crate::storage) fn finish(mut self, tables: &mut Tables) -> Result<(), BadFile> {
         let trie = self.take_keys(&mut tables.authors);
         if let Some(key) = self.rest.expiries.keys().find(|key| trie.get(key).is_none()) {
-            return Err(damaged(format!("{key:?} is to expire and is not there")));
+            return Err(damaged(format!("expiry for nonexistent key {key:?}")));
         }
         self.rest.replace_trie(trie);
         tables.usage.absorb(self.usage);

@@ -385,7 +385,9 @@ impl Store {
 
     /// Completes a checkpoint file write. A full disk is not an error: the write is retried after the WAL has grown.
     pub(in crate::storage) fn on_image_stored(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
-        let Stage::Storing { part, bytes, images } = self.checkpoints.stage else { panic!("an image is on its way") };
+        let Stage::Storing { part, bytes, images } = self.checkpoints.stage else {
+            panic!("a checkpoint file write must be in progress")
+        };
         match result {
             Ok(()) => self.checkpoints.stage = Stage::Making { bytes, images },
             Err(error) if error.reason == Reason::Full => {

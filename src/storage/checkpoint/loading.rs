@@ -67,7 +67,7 @@ pub(in crate::storage) fn load<D: Disk>(disk: &D, identity: &Identity) -> Result
     let copies = Copies::read(disk);
     let mut refused = Vec::new();
     for (path, bad) in copies.bad {
-        tell(&path, bad, "the other copy of the manifest counts, if that is whole")?;
+        tell(&path, bad, "using the other copy of the manifest if it is intact")?;
         refused.push(path);
     }
     // A manifest with a different actor belongs to an abandoned WAL.
@@ -80,7 +80,7 @@ pub(in crate::storage) fn load<D: Disk>(disk: &D, identity: &Identity) -> Result
         Ok(Some(loaded)) => Ok(Found { proven, loaded: Some(Box::new(loaded)), refused: Vec::new() }),
         Ok(None) => Ok(Found { proven, loaded: None, refused }),
         Err((path, bad)) => {
-            tell(&path, bad, "the whole log is read instead, and the checkpoint made anew")?;
+            tell(&path, bad, "replaying the whole log and rebuilding the checkpoint")?;
             refused.push(path);
             Ok(Found { proven, loaded: None, refused })
         }
@@ -134,7 +134,7 @@ pub(in crate::storage) fn surviving_tables<D: Disk>(disk: &D, mut take: impl FnM
     if read.is_err()
         && let Err((path, bad)) = read_spare(disk, manifest.header.actor, tables, take_it)
     {
-        tracing::warn!("{path} cannot be used ({bad}): only the log says who the members are");
+        tracing::warn!("{path} cannot be used ({bad}): reading the membership from the log only");
     }
 }
 
@@ -182,7 +182,7 @@ impl Loaded {
         let mut replay = match whole {
             Ok(replay) => replay,
             Err((path, bad @ (BadFile::Damaged(_) | BadFile::Disk(_)))) => {
-                tracing::warn!("{path} cannot be used ({bad}): what is kept beside it is read instead, and it is made anew");
+                tracing::warn!("{path} cannot be used ({bad}): rebuilding it from redundant data");
                 let mut replay = Replay::default();
                 read_spare(disk, manifest.header.actor, tables, |header, kind, body| take(&mut replay, header, kind, body))?;
                 wear.tables = true;
@@ -195,7 +195,7 @@ impl Loaded {
         if manifest.images.len() != partitions + 1
             || (0..partitions).any(|at| !manifest.images.contains_key(&Part::Partition(at as u16)))
         {
-            return Err((MANIFEST_PATHS[0].to_string(), damaged("it names other partitions than there are")));
+            return Err((MANIFEST_PATHS[0].to_string(), damaged("its partitions do not match the cluster's")));
         }
         replay.reflects = manifest.images.values().map(|named| named.reflects).collect();
         let actor = manifest.header.actor;
@@ -238,7 +238,7 @@ impl Loaded {
 
 /// Records that a partition's checkpoint file is unreadable.
 fn lose(replay: &mut Replay, wear: &mut Wear, (partition, path, bad): (PartitionId, String, BadFile)) {
-    tracing::warn!(partition = partition.0, "{path}, the image of a partition, cannot be used ({bad})");
+    tracing::warn!(partition = partition.0, "checkpoint file {path} cannot be used ({bad})");
     replay.lose(partition);
     wear.partitions.push(partition);
     wear.files.push(path);
@@ -249,7 +249,7 @@ fn take_of_tables(replay: &mut Replay, header: &Header, block: (u8, &[u8])) -> R
     take_block(block, &mut healed, |record| match record {
         Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) => replay.take_of_image(header.position, record),
         Record::Entry { partition, retry: Some(retry), key: [], entry: [], .. } => replay.on_retry(PartitionId(*partition), retry),
-        _ => Err("a record in it is of another kind".to_string()),
+        _ => Err("it contains a record of an unexpected kind".to_string()),
     })?;
     replay.healed.extend(healed);
     Ok(())
@@ -303,11 +303,11 @@ fn read_named<D: Disk>(
         if let Some(size) = size
             && disk.size(&file)? != size
         {
-            return Err(damaged("it has another size than the manifest says"));
+            return Err(damaged("its size does not match the manifest"));
         }
         let header = read_file(disk, &file, take)?;
         let is_it = (header.kind, header.number, header.position) == (kind, named.number, named.position) && header.actor == actor;
-        if is_it { Ok(()) } else { Err(damaged("it is another image than the manifest names")) }
+        if is_it { Ok(()) } else { Err(damaged("it is not the checkpoint file listed in the manifest")) }
     };
     check().map_err(|bad| (path, bad))
 }

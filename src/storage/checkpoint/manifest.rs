@@ -89,13 +89,13 @@ impl Manifest {
             let mut reader = Reader::new(body);
             while !reader.is_empty() {
                 let row = take_row(&mut reader).filter(|row| kind == block::IMAGES && !images.contains_key(&row.0));
-                let (part, named) = row.ok_or_else(|| damaged("its list of images makes no sense"))?;
+                let (part, named) = row.ok_or_else(|| damaged("its list of checkpoint files is invalid"))?;
                 images.insert(part, named);
             }
             Ok(())
         })?;
         if header.kind != FileKind::Manifest {
-            return Err(damaged("it is no manifest"));
+            return Err(damaged("it is not a manifest"));
         }
         Ok(Some(Manifest { header, images }))
     }

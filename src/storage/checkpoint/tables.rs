@@ -63,11 +63,11 @@ pub(in crate::storage) fn take_block(
         block::GAPS => {
             let mut reader = Reader::new(body);
             while !reader.is_empty() {
-                healed.insert(take_gap(&mut reader).ok_or_else(|| damaged("its healed places make no sense"))?);
+                healed.insert(take_gap(&mut reader).ok_or_else(|| damaged("its list of repaired regions is invalid"))?);
             }
             Ok(())
         }
-        _ => Err(damaged(format!("a block of kind {kind} makes no sense"))),
+        _ => Err(damaged(format!("a block of kind {kind} is invalid"))),
     }
 }
 

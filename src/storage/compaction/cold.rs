@@ -49,7 +49,7 @@ pub(in crate::storage) fn find<D: Disk>(disk: &D) -> Result<Vec<ColdSegment>, Re
                 return Err(RecoveryError::Newer { file: path, offset: 0, found: bad.to_string() });
             }
             Err(bad) => {
-                tracing::warn!("{path}: {bad}; what lies in it is fetched from the other owners");
+                tracing::warn!("{path}: {bad}; repairing its records from the other owners");
                 SegmentInfo { id, salt: 0, size: end }
             }
         };

@@ -195,7 +195,7 @@ fn copy_into<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: &CopyRecords) -> 
     let mut locations = Vec::with_capacity(job.records.len());
     for (from, size) in &job.records {
         let record = &job.source[*from as usize..][..*size as usize];
-        let (position, record) = Record::read(record).expect("it has been read before");
+        let (position, record) = Record::read(record).expect("the record was read earlier");
         let Record::Entry { partition, epoch, key, entry, .. } = record else { unreachable!("only entries are copied") };
         let begin = out.len();
         let size = frame::put_unplaced(&mut out, &Record::Entry { partition, epoch, key, entry, gone: &[], retry: None }, salt);

@@ -349,7 +349,7 @@ impl Store {
         let piece = match done.result {
             Ok(piece) => piece,
             Err(error) => {
-                tracing::warn!(%error, "a segment cannot be read through: what is needed of it stays where it is");
+                tracing::warn!(%error, "cannot read a whole segment for compaction; leaving its live records in place");
                 (self.compaction.victim, self.compaction.found) = (None, Found::default());
                 self.compaction.damaged.insert(done.segment);
                 return Vec::new();
@@ -413,8 +413,8 @@ impl Store {
         if !self.log.is_running() {
             return Ok(Vec::new());
         }
-        let target = self.compaction.target.expect("it was copied there");
-        let cold = self.compaction.cold.get_mut(&target).expect("the target is there");
+        let target = self.compaction.target.expect("the record was copied to the target segment");
+        let cold = self.compaction.cold.get_mut(&target).expect("the target segment exists");
         self.compaction.copied_bytes += copied.end - cold.end;
         cold.end = copied.end;
         let mut moves = BytesMut::new();
@@ -433,7 +433,7 @@ impl Store {
         }
         if !moves.is_empty() && !is_broken(Rule::MovedUntold) {
             let from = places[0].segment;
-            self.append(&Record::Moved { from, to: target, moves: Moves::new(&moves).expect("they were made by push") });
+            self.append(&Record::Moved { from, to: target, moves: Moves::new(&moves).expect("the records were encoded by push") });
         }
         Ok(self.go_on())
     }
@@ -468,7 +468,7 @@ impl Store {
         }
         self.compaction.damaged.insert(id);
         let damaged = self.keys_at(|location| location.segment == id);
-        tracing::warn!(segment = id, keys = damaged.len(), "records are damaged: they are fetched from the other owners");
+        tracing::warn!(segment = id, keys = damaged.len(), "corrupt records; repairing them from the other owners");
         damaged
     }
 

@@ -5,7 +5,7 @@ use super::{Summary, Trie, leaf, node};
 
 /// A violated trie invariant, caused by a bug or faulty memory.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the trie contradicts itself at the key prefix {prefix:02x?}: {what}; load the partition again")]
+#[error("the trie is inconsistent at the key prefix {prefix:02x?}: {what}; load the partition again")]
 pub struct Contradiction {
     /// The key prefix of the offending node.
     pub prefix: Vec<u8>,
@@ -57,7 +57,7 @@ impl Trie {
             }
             let found = visit.found;
             if found != self.slabs.node_summary(visit.node) {
-                return Err(Contradiction { prefix: key, what: "count or sum is not that of the keys below" });
+                return Err(Contradiction { prefix: key, what: "the count or Merkle hash does not match the subtree" });
             }
             stack.pop();
             if let Some(above) = stack.last_mut() {
@@ -65,7 +65,7 @@ impl Trie {
             }
         }
         if reached != self.slabs.live() {
-            return Err(Contradiction { prefix: Vec::new(), what: "slots are in use that nothing leads to" });
+            return Err(Contradiction { prefix: Vec::new(), what: "allocated slots are unreachable" });
         }
         Ok(())
     }
@@ -78,10 +78,10 @@ impl Trie {
         reached[Kind::PIECE.index()] += self.slabs.text_pieces(handle);
         if kind.is_leaf() {
             let fits = kind == leaf::kind_for(self.slabs.text_length(handle));
-            return if fits { Ok(()) } else { wrong("a leaf is not of the kind that its text demands") };
+            return if fits { Ok(()) } else { wrong("a leaf's kind does not match its text") };
         }
         if !kind.is_inner() {
-            return wrong("a handle leads to no node");
+            return wrong("dangling node handle");
         }
         let own = self.slabs.node_own(handle);
         if !own.is_null() {
@@ -97,7 +97,7 @@ impl Trie {
             return wrong("a node has fewer than two entries");
         }
         if listed.len() != self.slabs.node_children(handle) || kind != node::kind_for(listed.len()) {
-            return wrong("a node is not of the kind that its children demand");
+            return wrong("a node's kind does not match its children");
         }
         if !listed.is_sorted_by(|a, b| a.0 < b.0) {
             return wrong("children are not in order");

@@ -74,7 +74,7 @@ impl TrieInMaking {
 
     /// Decodes the next chunk.
     pub(in crate::storage) fn take_chunk(&mut self, reader: &mut Reader<'_>) -> Result<(), BadTrie> {
-        const SHORT: BadTrie = BadTrie("a chunk ends early");
+        const SHORT: BadTrie = BadTrie("a chunk is truncated");
         if self.used.len() == CHUNKS_MAX {
             return Err(BadTrie("it has too many chunks"));
         }
@@ -83,7 +83,7 @@ impl TrieInMaking {
         if code == 0 {
             self.slabs.put_vacant();
         } else {
-            let kind = Kind::of_code(code).ok_or(BadTrie("a chunk is of no known kind"))?;
+            let kind = Kind::of_code(code).ok_or(BadTrie("unknown chunk kind"))?;
             let mut number = || Some(u16::from_le_bytes(reader.take(2)?.try_into().ok()?));
             let [slots, live, fresh, freed] = [number(), number(), number(), number()].map(|number| number.ok_or(SHORT));
             let (slots, live, fresh, freed) = (slots?, live?, fresh?, freed?);
@@ -110,13 +110,13 @@ impl TrieInMaking {
         for _ in 0..count {
             let slot = usize::from(freed).wrapping_sub(1);
             if slot > 255 || !has(used, slot) {
-                return Err(BadTrie("the freed slots of a chunk are no list"));
+                return Err(BadTrie("a chunk's free list is invalid"));
             }
             used[slot / 64] &= !(1 << (slot % 64));
             let at = slot * kind.bytes();
             freed = u16::from_le_bytes([bytes[at], bytes[at + 1]]);
         }
-        if freed == 0 { Ok(()) } else { Err(BadTrie("the freed slots of a chunk do not end")) }
+        if freed == 0 { Ok(()) } else { Err(BadTrie("a chunk's free list does not terminate")) }
     }
 
     fn each_used(
@@ -136,7 +136,7 @@ impl TrieInMaking {
         if !self.root.is_null() {
             self.reach(self.root)?;
             if self.root.kind() == Kind::PIECE {
-                return Err(BadTrie("the root is a piece of a text"));
+                return Err(BadTrie("the root is a text fragment"));
             }
         }
         for chunk in 0..self.used.len() {
@@ -147,7 +147,7 @@ impl TrieInMaking {
                 making.check_slot(handle)
             })?;
         }
-        if self.used == self.reached { Ok(()) } else { Err(BadTrie("slots are in use that nothing leads to")) }
+        if self.used == self.reached { Ok(()) } else { Err(BadTrie("allocated slots are unreachable")) }
     }
 
     /// Maps each leaf's value through `change`, preserving its hash.
@@ -175,9 +175,9 @@ impl TrieInMaking {
         let (chunk, slot) = (handle.chunk(), handle.slot());
         let is_used = self.used.get(chunk).is_some_and(|used| has(used, slot));
         if handle.is_null() || !is_used || self.slabs.kind(chunk) != Some(handle.kind()) {
-            return Err(BadTrie("a handle leads nowhere"));
+            return Err(BadTrie("dangling handle"));
         }
-        if mark(&mut self.reached[chunk], slot) { Ok(()) } else { Err(BadTrie("two handles lead to one place")) }
+        if mark(&mut self.reached[chunk], slot) { Ok(()) } else { Err(BadTrie("two handles point to the same slot")) }
     }
 
     fn check_slot(&mut self, handle: Handle) -> Result<(), BadTrie> {
@@ -191,7 +191,7 @@ impl TrieInMaking {
         }
         let bytes = self.slabs.get(handle);
         if !node::is_sound(kind, bytes) {
-            return Err(BadTrie("a node contradicts itself"));
+            return Err(BadTrie("a node is inconsistent"));
         }
         let own = node::own(bytes);
         let children: Vec<Handle> = node::each_child(kind, bytes).map(|(_, child)| child).collect();
@@ -210,12 +210,12 @@ impl TrieInMaking {
         }
         for child in children {
             if child.kind() == Kind::PIECE {
-                return Err(BadTrie("a node leads to a piece of a text"));
+                return Err(BadTrie("a node points to a text fragment"));
             }
             total = total.and(self.slabs.summary(child));
         }
         let is_right = total == self.slabs.node_summary(handle);
-        if is_right { Ok(()) } else { Err(BadTrie("count or sum is not that of the keys below")) }
+        if is_right { Ok(()) } else { Err(BadTrie("the count or Merkle hash does not match the subtree")) }
     }
 
     /// Validates the label of a node or leaf and returns its length.
@@ -224,20 +224,20 @@ impl TrieInMaking {
         let slot = self.slabs.get(handle);
         if slot[at] != text::LONG {
             let length = usize::from(slot[at]);
-            return if length <= fits { Ok(length) } else { Err(BadTrie("a text is longer than its place")) };
+            return if length <= fits { Ok(length) } else { Err(BadTrie("a text overflows its slot")) };
         }
         let length = usize::from(u16::from_le_bytes([slot[at + 1], slot[at + 2]]));
         if !(fits + 1..=KEY_BYTES_MAX).contains(&length) {
-            return Err(BadTrie("a long text has the length of none"));
+            return Err(BadTrie("a long text has an invalid length"));
         }
         let mut piece = Handle::from_bits(u32_at(slot, at + 3));
         for _ in 0..length.div_ceil(text::PIECE_TEXT_BYTES) {
             self.reach(piece)?;
             if piece.kind() != Kind::PIECE {
-                return Err(BadTrie("a text goes on in what is no piece of one"));
+                return Err(BadTrie("a text continues in a slot that is not a text fragment"));
             }
             piece = Handle::from_bits(u32_at(self.slabs.get(piece), 0));
         }
-        if piece.is_null() { Ok(length) } else { Err(BadTrie("a text goes on behind its end")) }
+        if piece.is_null() { Ok(length) } else { Err(BadTrie("a text continues past its length")) }
     }
 }

@@ -27,7 +27,7 @@ impl Trie {
 
     /// Replaces the value at `place` and returns the old one. Panics if the place is stale; check with [`Trie::at`].
     pub fn replace(&mut self, place: &Place, slot: Slot) -> Slot {
-        assert!(place.shape == self.shape, "a place is used while it holds");
+        assert!(place.shape == self.shape, "stale trie position");
         let old = self.slabs.leaf_replace(place.leaf, slot);
         let more = slot.hash.wrapping_sub(old.hash);
         // Relocating a record does not change its hash.

@@ -38,7 +38,7 @@ impl Nibbles {
 
     /// Appends a nibble. Panics unless it is below 16.
     pub fn push(&mut self, nibble: u8) {
-        assert!(nibble < 16, "a half byte is below 16, not {nibble}");
+        assert!(nibble < 16, "a nibble must be below 16, got {nibble}");
         match self.half.take() {
             Some(high) => self.bytes.push(high << 4 | nibble),
             None => self.half = Some(nibble),

@@ -200,7 +200,7 @@ fn open(node: &mut [u8], handles: usize, index: usize, count: usize, child: Hand
 
 /// Removes the child for `byte`, which must exist.
 fn take(kind: Kind, node: &mut [u8], byte: u8) {
-    let at = place(kind, node, byte).expect("a child that is taken out was there");
+    let at = place(kind, node, byte).expect("the child to remove exists");
     let count = usize::from(node[CHILDREN]);
     match kind {
         Kind::NODE4 | Kind::NODE16 => {
@@ -267,7 +267,7 @@ impl Slabs {
     /// Replaces the child for `byte`, which must exist.
     pub(super) fn node_replace(&mut self, node: Handle, byte: u8, child: Handle) {
         let slot = self.get_mut(node);
-        let at = place(node.kind(), slot, byte).expect("a child that is replaced was there");
+        let at = place(node.kind(), slot, byte).expect("the child to replace exists");
         put_u32(slot, at, child.bits());
     }
 

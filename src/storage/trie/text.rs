@@ -69,7 +69,7 @@ impl Slabs {
                 None => index -= part.len(),
             }
         }
-        panic!("a text has no byte {index} beyond its end")
+        panic!("text index {index} is out of bounds")
     }
 
     /// Strips the node's label from the front of `key`; `None` on mismatch. Runs at every step of a lookup.
@@ -192,7 +192,7 @@ fn equal(a: &[u8], b: &[u8]) -> bool {
 /// The first and last `N` bytes. Panics if `text` is shorter than `N`.
 #[inline(always)]
 fn ends<const N: usize>(text: &[u8]) -> [[u8; N]; 2] {
-    [text.first_chunk(), text.last_chunk()].map(|chunk| *chunk.expect("the length has been looked at"))
+    [text.first_chunk(), text.last_chunk()].map(|chunk| *chunk.expect("the length was checked"))
 }
 
 /// The fragments of a label, in order.

@@ -46,7 +46,7 @@ pub(super) fn parse(text: &[u8], depth: usize) -> Result<Parsed, DocumentError> 
     let root = reader.value()?;
     match reader.peek() {
         None => Ok(Parsed { root, texts: reader.texts.into() }),
-        Some(_) => Err(reader.wrong("something more after the end of the value")),
+        Some(_) => Err(reader.wrong("trailing characters after the value")),
     }
 }
 
@@ -124,7 +124,7 @@ impl Reader<'_> {
                 match self.peek() {
                     Some(b',') => self.texts.push(b','),
                     Some(b']') => break,
-                    _ => return Err(self.wrong("no `,` or `]` after an element of an array")),
+                    _ => return Err(self.wrong("expected `,` or `]` after an array element")),
                 }
                 self.at += 1;
             }
@@ -140,19 +140,19 @@ impl Reader<'_> {
         if self.peek() != Some(b'}') {
             loop {
                 if self.peek() != Some(b'"') {
-                    return Err(self.wrong("no name in quotes where a member of an object should begin"));
+                    return Err(self.wrong("expected a quoted member name"));
                 }
                 let token = self.string_token()?;
                 let name = self.decoded(token)?;
                 if self.peek() != Some(b':') {
-                    return Err(self.wrong("no `:` after the name of a member"));
+                    return Err(self.wrong("expected `:` after a member name"));
                 }
                 self.at += 1;
                 member(self, name)?;
                 match self.peek() {
                     Some(b',') => self.at += 1,
                     Some(b'}') => break,
-                    _ => return Err(self.wrong("no `,` or `}` after a member of an object")),
+                    _ => return Err(self.wrong("expected `,` or `}` after an object member")),
                 }
             }
         }
@@ -177,7 +177,7 @@ impl Reader<'_> {
 
     fn scalar_text(&mut self) -> Result<(), DocumentError> {
         match self.peek() {
-            None => Err(self.wrong("the end of the text where a value should begin")),
+            None => Err(self.wrong("unexpected end of input")),
             Some(b'"') => {
                 let token = self.string_token()?;
                 if self.text[token.clone()].contains(&b'\\') {
@@ -192,7 +192,7 @@ impl Reader<'_> {
             Some(_) => {
                 let rest = &self.text[self.at..];
                 let word = [&b"true"[..], b"false", b"null"].into_iter().find(|word| rest.starts_with(word));
-                let word = word.ok_or_else(|| self.wrong("something that is no value"))?;
+                let word = word.ok_or_else(|| self.wrong("expected a value"))?;
                 self.at += word.len();
                 self.texts.extend(word);
                 Ok(())
@@ -216,7 +216,7 @@ impl Reader<'_> {
             self.digits()?;
         }
         if self.byte().is_some_and(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'+' | b'-' | b'_')) {
-            return Err(self.wrong("a number that is not written as JSON has it"));
+            return Err(self.wrong("invalid number"));
         }
         self.texts.extend(&self.text[begin..self.at]);
         Ok(())
@@ -224,7 +224,7 @@ impl Reader<'_> {
 
     fn digits(&mut self) -> Result<(), DocumentError> {
         match self.skip(|byte| byte.is_ascii_digit(), usize::MAX) {
-            0 => Err(self.wrong("no digit where a number needs one")),
+            0 => Err(self.wrong("expected a digit")),
             _ => Ok(()),
         }
     }
@@ -238,10 +238,10 @@ impl Reader<'_> {
             match self.byte() {
                 Some(b'"') => break,
                 Some(b'\\') => self.at = (self.at + 2).min(self.text.len()),
-                Some(_) => return Err(self.wrong("a control character in a string; write it with a backslash")),
+                Some(_) => return Err(self.wrong("unescaped control character in a string")),
                 None => {
                     self.at = begin;
-                    return Err(self.wrong("a string without an end"));
+                    return Err(self.wrong("unterminated string"));
                 }
             }
         }
@@ -257,7 +257,7 @@ impl Reader<'_> {
         serde_json::from_slice(&self.text[token.clone()]).map_err(|error| {
             // A string has no line breaks, so serde_json's column is a byte offset into it.
             self.at = (token.start + error.column()).saturating_sub(1).clamp(token.start, token.end);
-            self.wrong("a wrong escape in a string")
+            self.wrong("invalid escape in a string")
         })
     }
 

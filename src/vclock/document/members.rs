@@ -13,7 +13,7 @@ impl Members {
         let mut packed = Vec::new();
         for member in members {
             let member = member.as_ref();
-            packed.extend(u32::try_from(member.len()).expect("a member is as long as a path at most").to_be_bytes());
+            packed.extend(u32::try_from(member.len()).expect("a member is no longer than a path").to_be_bytes());
             packed.extend(member);
         }
         Members(packed.into())

@@ -54,7 +54,8 @@ pub enum DocumentError {
     },
     /// The text exceeds the size limit.
     #[error(
-        "the document has {bytes} bytes, and at most {DOCUMENT_BYTES_MAX} are kept; split it over several keys, or put it as one value of bytes"
+        "the document has {bytes} bytes, and at most {DOCUMENT_BYTES_MAX} are allowed; split it over several keys, or put it as \
+         one value of bytes"
     )]
     TooLarge {
         /// The actual size.

@@ -46,10 +46,10 @@ use bytes::Bytes;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PackError {
     /// The input ends early, or a length exceeds the remaining bytes.
-    #[error("the packed bytes end too early")]
+    #[error("the packed entry is truncated")]
     Truncated,
     /// The input has trailing bytes.
-    #[error("the packed bytes go on after their end")]
+    #[error("the packed entry has trailing bytes")]
     Trailing,
     /// Unknown tag byte.
     #[error("the packed entry has the unknown form {0:#04x}")]
@@ -58,19 +58,19 @@ pub enum PackError {
     #[error("a packed version has the unknown kind {0}")]
     Kind(u8),
     /// An integer is out of range or not minimally encoded.
-    #[error("a packed number is out of range or not in its shortest spelling")]
+    #[error("a packed number is out of range or not minimally encoded")]
     Number,
     /// Leaves, actors, generations or intervals are out of order.
     #[error("the packed parts are not in order")]
     Order,
     /// A dot appears twice.
-    #[error("a dot stands twice in the packed entry")]
+    #[error("duplicate dot in the packed entry")]
     Duplicate,
     /// A path is invalid.
-    #[error("a packed version has a wrong path: {0}")]
+    #[error("a packed version has an invalid path: {0}")]
     Path(#[from] PathError),
     /// The encoding is not canonical.
-    #[error("the packed entry is not in its one proper spelling")]
+    #[error("the packed entry is not canonically encoded")]
     Spelling,
     /// The decoded paths would exceed the memory limit.
     #[error("the paths of the packed entry take too much memory")]

@@ -101,7 +101,7 @@ fn invalid_json_is_rejected_with_line_and_column() {
     }
     for escape in [r#"["\x"]"#, r#"["\ud800"]"#, r#"["\ud800\u0041"]"#, r#"["\u12"]"#, r#"{"\udc00":1}"#] {
         let error = leaves_from_json(escape.as_bytes(), &Path::ROOT).unwrap_err();
-        assert!(matches!(error, DocumentError::Syntax { what: "a wrong escape in a string", line: 1, .. }), "{escape}: {error}");
+        assert!(matches!(error, DocumentError::Syntax { what: "invalid escape in a string", line: 1, .. }), "{escape}: {error}");
     }
     let error = leaves_from_json(b"{\"a\":\"\xff\"}", &Path::ROOT).unwrap_err();
     assert_eq!(error, DocumentError::Syntax { what: "bytes that are not UTF-8", line: 1, column: 7 });
