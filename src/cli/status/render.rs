@@ -115,7 +115,9 @@ fn repair_progress(name: &str, Status { member, comparisons, .. }: &Status) -> O
     if incomplete_partitions == 0 {
         return None;
     }
-    let percent = 100 * u64::from(done) / u64::from(needed).max(1);
+    // The exchange counts cover only the partitions that are still incomplete.
+    let left = 100 - 100 * u64::from(done.min(needed)) / u64::from(needed).max(1);
+    let percent = 100 - (left * u64::from(incomplete_partitions)).div_ceil(partitions.max(incomplete_partitions).into());
     let keys: u64 = comparisons.iter().map(|comparison| comparison.keys).sum();
     let bytes = bytes_text(comparisons.iter().map(|comparison| comparison.received_bytes).sum());
     let fetched = if keys == 0 { String::new() } else { format!(", {} ({bytes}) fetched", plural(keys, "key")) };

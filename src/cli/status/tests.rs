@@ -84,7 +84,7 @@ fn wide_adds_sizes_counters_and_anti_entropy() {
 fn repair_progress_sums_over_replicas_and_omits_an_empty_fetch() {
     let mut reports = cluster("peer", "127.0.0.1");
     first(&mut reports).member.incomplete_partitions = 40;
-    assert_contains(&render(&reports, false), "peer-1: repair 0% done (0 of 0 exchanges); 40 of 150");
+    assert_contains(&render(&reports, false), "peer-1: repair 73% done (0 of 0 exchanges); 40 of 150");
 
     let status = first(&mut reports);
     (status.member.comparisons_done, status.member.comparisons_needed) = (20, 80);
@@ -100,7 +100,7 @@ fn repair_progress_sums_over_replicas_and_omits_an_empty_fetch() {
     }));
     let text = render(&reports, false);
     assert_eq!(text.lines().next(), Some("Health: DEGRADED (1 peer repairing)"));
-    assert_contains(&text, "peer-1: repair 25% done (20 of 80 exchanges), 1200 keys (2.0 MiB) fetched; 40 of 150 partitions");
+    assert_contains(&text, "peer-1: repair 80% done (20 of 80 exchanges), 1200 keys (2.0 MiB) fetched; 40 of 150 partitions");
 }
 
 #[test]
