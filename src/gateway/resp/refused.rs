@@ -78,7 +78,7 @@ pub(super) const CLUSTER: &str =
 pub(super) const MONITOR: &str = "ERR not supported: no peer sees the commands of all others. See `henge status`";
 /// Other value types.
 pub(super) const KIND: &str =
-    "ERR this data type is not supported: use strings, counters or sets, or write a document with `henge put --json` or over HTTP";
+    "ERR this data type is not supported: use strings, counters or sets, or write a document with `henge put` or over HTTP";
 /// RANDOMKEY.
 pub(super) const RANDOM: &str = "ERR not supported: no peer holds all keys. Use SCAN";
 /// Commands that use Redis's serialization format.
