@@ -156,7 +156,7 @@ impl Partition {
     pub fn strip_contexts(&mut self) {
         let (clock, mut bytes) = (&self.clock, 0);
         self.contexts.retain(|key, context| {
-            context.subtract(clock);
+            context.trim(clock);
             bytes += context_bytes(key, context);
             !context.is_empty()
         });

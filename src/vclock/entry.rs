@@ -157,7 +157,7 @@ impl Entry {
     }
 
     /// Applies an incoming entry at an owner: merges it as if the local context were filled from the partition clock, adds the
-    /// incoming *live* dots to the clock (never the incoming context: mutant `add_context`), and strips the context again.
+    /// incoming *live* dots to the clock (never the incoming context: mutant `add_context`), and trims the context again.
     ///
     /// Returns the dots that were new to the clock but already superseded. The caller must log them as seen.
     ///
@@ -167,7 +167,14 @@ impl Entry {
         drop_gone(&mut incoming.versions, clock, &self.versions);
         self.merge(incoming);
         new.iter().for_each(|dot| clock.insert(*dot));
-        self.strip(clock);
+        // A replica that is catching up has a hole in its clock for each missed write that was superseded since. Subtracting that
+        // clock exactly would store the list of holes with every key.
+        self.context.trim(clock);
+        if !self.context.is_empty() {
+            // Repair of a corrupt record relies on the explicit context holding only superseded dots.
+            self.context.subtract(&self.dots().collect());
+            self.context.trim(clock);
+        }
         let live = Live::among(&self.versions);
         new.retain(|dot| !live.contains(*dot));
         new

@@ -167,6 +167,24 @@ impl Seen {
         self.intervals = left;
     }
 
+    /// Removes the dots of `clock` from both ends of each interval. Unlike [`Seen::subtract`] it never splits an interval, so the
+    /// set stays small however many holes the clock has. Its union with the clock is unchanged.
+    pub(crate) fn trim(&mut self, clock: &Seen) {
+        self.intervals.retain(|interval| {
+            let actor = interval.actor;
+            let around = |counter| clock.last_from(Dot { actor, counter }).filter(|seen| counter <= seen.last);
+            match around(interval.first) {
+                Some(seen) if seen.last >= interval.last => return false,
+                Some(seen) => interval.first = seen.last + 1,
+                None => {}
+            }
+            if let Some(seen) = around(interval.last) {
+                interval.last = seen.first - 1;
+            }
+            true
+        });
+    }
+
     /// True if every dot of this set is in the other.
     pub fn is_subset_of(&self, other: &Seen) -> bool {
         self.intervals.iter().all(|mine| other.covers(mine))

@@ -102,13 +102,28 @@ proptest! {
 
         prop_assert_eq!(here.take(incoming.clone(), &mut clock), gone);
         prop_assert_eq!(here.versions(), filled.versions());
-        prop_assert_eq!(here.context(), filled.context());
+        let mut stripped = here.clone();
+        stripped.strip(&after);
+        prop_assert_eq!(stripped.context(), filled.context());
+        prop_assert_eq!(here.context().is_empty(), filled.context().is_empty());
+        prop_assert!(here.dots().all(|dot| !here.context().contains(dot)));
         prop_assert_eq!(&clock, &after);
         // Mutant `add_context`: only live dots enter the clock; the rest of the context stays with the key.
         let (before, clock_before) = (here.clone(), clock.clone());
         prop_assert_eq!(here.take(incoming, &mut clock), vec![]);
         prop_assert_eq!(here, before);
         prop_assert_eq!(clock, clock_before);
+    }
+
+    #[test]
+    fn trim_adds_no_interval_and_keeps_the_dots_outside_the_clock(mut context in clock(), clock in clock()) {
+        let mut trimmed = context.clone();
+        trimmed.trim(&clock);
+        prop_assert!(trimmed.is_subset_of(&context) && trimmed.interval_count() <= context.interval_count());
+        prop_assert_eq!(trimmed.is_empty(), context.is_subset_of(&clock));
+        trimmed.subtract(&clock);
+        context.subtract(&clock);
+        prop_assert_eq!(trimmed, context);
     }
 
     #[test]
@@ -184,4 +199,12 @@ fn largest_document_merges_in_subquadratic_time() {
     there.take(new.clone(), &mut other);
     assert_eq!(there.take(old, &mut other).len(), DOCUMENT_LEAVES_MAX);
     assert!(there.context().is_empty());
+}
+
+#[test]
+fn holes_in_the_clock_are_not_copied_into_each_key() {
+    let mut clock: Seen = (1..1_000).map(|n| dot(1, 2 * n)).collect();
+    let mut stored = Entry::default();
+    stored.take(Entry::new(vec![version(dot(1, 2_000))], (1..2_000).map(|n| dot(1, n)).collect()), &mut clock);
+    assert_eq!(stored.context().interval_count(), 1);
 }
