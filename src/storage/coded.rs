@@ -1,12 +1,13 @@
 //! Codecs for the individual on-disk structures, for tools that test corrupt or generated input. The store itself reads and writes
 //! whole logs. See docs/storage-format.md.
 
-use super::frame::{place, put_unplaced, size, verify};
-use super::members;
-use super::segment::{decode_header, encode_header};
-use super::{Identity, Malformed, MemberNote, Record, SegmentInfo, identity};
 use crate::message::{MemberRecord, Position};
 use crate::ring::Change;
+use crate::storage::log::frame::{place, put_unplaced, size, verify};
+use crate::storage::log::record::{Malformed, MemberNote, Record};
+use crate::storage::log::segment::{SegmentInfo, decode_header, encode_header};
+use crate::storage::meta::identity::{self, Identity};
+use crate::storage::meta::members;
 use bytes::{Bytes, BytesMut};
 
 /// Encodes a record with its frame, checksum and padding, for the given byte offset in a segment.

@@ -1,18 +1,20 @@
 //! Disk jobs: the sans-I/O core's I/O requests as plain data, and their executor.
 
-use super::checkpoint::{StoreImage, StoreManifest, store_image, store_manifest};
-use super::compaction::{Copied, CopyRecords, DropSegments, GatherRecords, Gathered, copy, drop_segments, gather};
-use super::disk::{Call, Disk, DiskError, Mode, Reason};
-use super::frame::{self, FRAME_BYTES};
-use super::gap::{SegmentSurveyed, SurveySegment, survey};
-use super::identity::{Identity, store_identity};
-use super::location::Location;
-use super::scrub::{FileScrubbed, ScrubFile, scrub_file};
-use super::segment::{HEADER_BYTES, LOG_DIR, SegmentInfo, TMP_DIR, encode_header, segment_path, temporary_path};
-use super::unloading::{LoadPartition, PartitionLoaded, load};
 use crate::broken::{Rule, is_broken};
 use crate::limits::SEGMENT_FILES_OPEN_MAX;
 use crate::message::Position;
+use crate::storage::checkpoint::{StoreImage, StoreManifest, store_image, store_manifest};
+use crate::storage::io::disk::{Call, Disk, DiskError, Mode, Reason};
+use crate::storage::log::corrupt_range::{SegmentSurveyed, SurveySegment, survey};
+use crate::storage::log::frame::{self, FRAME_BYTES};
+use crate::storage::log::location::Location;
+use crate::storage::log::segment::{HEADER_BYTES, LOG_DIR, SegmentInfo, TMP_DIR, encode_header, segment_path, temporary_path};
+use crate::storage::maintenance::compaction::{
+    Copied, CopyRecords, DropSegments, GatherRecords, Gathered, copy, drop_segments, gather,
+};
+use crate::storage::maintenance::scrub::{FileScrubbed, ScrubFile, scrub_file};
+use crate::storage::maintenance::unload::{LoadPartition, PartitionLoaded, load};
+use crate::storage::meta::identity::{Identity, store_identity};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -51,9 +53,9 @@ pub enum DiskJob {
 /// The result of a disk job.
 #[derive(Debug)]
 pub enum DiskDone {
-    /// Result of [`DiskJob::Write`], for [`Log::on_write_done`](super::Log::on_write_done).
+    /// Result of [`DiskJob::Write`], for [`Log::on_write_done`](crate::storage::Log::on_write_done).
     Written(LogDone),
-    /// Result of [`DiskJob::Prepare`], for [`Log::on_prepared`](super::Log::on_prepared).
+    /// Result of [`DiskJob::Prepare`], for [`Log::on_prepared`](crate::storage::Log::on_prepared).
     Prepared(SegmentPrepared),
     /// Result of [`DiskJob::Read`].
     Read(RecordRead),
@@ -147,7 +149,7 @@ pub struct RecordRead {
     pub ticket: u64,
     /// As in the job.
     pub location: Location,
-    /// The whole record with its checksum verified, for [`Record::read`](super::Record::read).
+    /// The whole record with its checksum verified, for [`Record::read`](crate::storage::Record::read).
     pub result: Result<Bytes, ReadError>,
 }
 

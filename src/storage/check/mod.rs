@@ -3,28 +3,30 @@
 //! This finds more than recovery, which replays only the WAL after the checkpoint. It cannot detect data that was lost together
 //! with the proof of its durability; that takes a comparison with the other replicas.
 
+mod read_only;
 mod segments;
-mod untouched;
 
 pub use segments::CheckedSegment;
 
-use super::checkpoint::images;
-use super::compaction::ColdSegment;
-use super::compaction::cold::find;
-use super::disk::{Disk, DiskError, Mode, Reason};
-use super::frame;
-use super::identity::slots;
-use super::open::begin;
-use super::record::Record;
-use super::replay::{Replayed, replay_log};
-use super::salvage::{entry_of, hint_of};
-use super::segment::{SegmentInfo, segment_path};
-use super::standing::Standing;
-use super::{Identity, Location, OpenError, OpenOptions, REFUSED_FILE, RecoveryError, load_identity};
 use crate::ring::PartitionId;
-use crate::storage::tables::Tables;
+use crate::storage::checkpoint::images;
+use crate::storage::index::Tables;
+use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
+use crate::storage::log::frame;
+use crate::storage::log::location::Location;
+use crate::storage::log::record::Record;
+use crate::storage::log::segment::{SegmentInfo, segment_path};
+use crate::storage::maintenance::compaction::ColdSegment;
+use crate::storage::maintenance::compaction::cold::find;
+use crate::storage::meta::completeness::Standing;
+use crate::storage::meta::identity::{Identity, IdentityError, load_identity, slots};
+use crate::storage::recovery::open_log::{OpenError, OpenOptions, begin};
+use crate::storage::recovery::rebuild::REFUSED_FILE;
+use crate::storage::recovery::replay::{Replayed, replay_log};
+use crate::storage::recovery::salvage::{entry_of, hint_of};
+use crate::storage::recovery::scan::RecoveryError;
+use read_only::Untouched;
 use std::collections::BTreeMap;
-use untouched::Untouched;
 
 /// The result of checking a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -90,7 +92,7 @@ pub enum CheckError {
     NoStore,
     /// The identity cannot be read.
     #[error(transparent)]
-    Identity(#[from] super::IdentityError),
+    Identity(#[from] IdentityError),
     /// It was written by a newer version of henge.
     #[error(transparent)]
     Newer(RecoveryError),

@@ -1,9 +1,9 @@
 //! Tests that the offline check finds corruption, predicts recovery and modifies nothing.
 
 use super::*;
-use crate::storage::identity::store_identity;
-use crate::storage::machine::{Machine, copy, with_images};
-use crate::storage::memory_disk::MemoryDisk;
+use crate::storage::meta::identity::store_identity;
+use crate::storage::testing::harness::{Machine, copy, with_images};
+use crate::storage::testing::memory_disk::MemoryDisk;
 
 /// An idle store with data, hints and a checkpoint.
 fn used() -> Machine {

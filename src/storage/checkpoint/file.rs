@@ -14,10 +14,10 @@
 //! block number, starting at 1. The file ends immediately after an `END` block.
 
 use crate::message::Position;
-use crate::storage::disk::{Disk, DiskError};
-use crate::storage::frame::{self, FRAME_BYTES};
-use crate::storage::varint::Reader;
-use crate::storage::window::Window;
+use crate::storage::io::disk::{Disk, DiskError};
+use crate::storage::io::varint::Reader;
+use crate::storage::io::window::Window;
+use crate::storage::log::frame::{self, FRAME_BYTES};
 use crate::vclock::{Actor, Start};
 use bytes::{BufMut, Bytes, BytesMut};
 

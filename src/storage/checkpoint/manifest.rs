@@ -13,8 +13,8 @@
 use super::file::{BadFile, FileKind, Header, Writer, block, damaged, read_file};
 use super::{IMAGE_DIR, MANIFEST_PATHS};
 use crate::message::Position;
-use crate::storage::disk::{Disk, Mode, Reason};
-use crate::storage::varint::{Reader, put_varint};
+use crate::storage::io::disk::{Disk, Mode, Reason};
+use crate::storage::io::varint::{Reader, put_varint};
 use bytes::{BufMut, Bytes};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Checkpoints, which bound WAL replay at startup.
 //!
 //! A checkpoint consists of one file (an "image") per *part*, and a *manifest* that lists them. Each partition is a part, and so
-//! are the store-wide tables: membership, fences and the dedup table. [`keeping::parts_of`] maps records to parts; a record can
+//! are the store-wide tables: membership, fences and the dedup table. [`schedule::parts_of`] maps records to parts; a record can
 //! modify more than one.
 //!
 //! * A file is an atomic snapshot of its part's in-memory state at some LSN. It *reflects* that LSN and all later ones before the
@@ -21,7 +21,8 @@
 //!
 //! * The manifest and the store-wide tables (except the dedup table) are stored twice, so both survive a single corruption.
 //! * If a partition's file is corrupt, the whole WAL is replayed. If the start of the WAL has been reclaimed, the partition is
-//!   rebuilt from the records after its checkpoint and completed from the other owners ([`remains`](super::remains)).
+//!   rebuilt from the records after its checkpoint and completed from the other owners
+//!   ([`partial`](crate::storage::recovery::partial)).
 //! * The whole WAL is also replayed if it is unreadable after the checkpoint: the range may have been repaired, and only a full
 //!   replay can prove that it is safe to skip.
 //!
@@ -32,31 +33,31 @@
 //! replaces the stale location. A repair record is useless without a full replay, so no WAL segment is dropped until the checkpoint
 //! has passed every such record.
 
+mod dedup;
 mod file;
-mod image;
-pub(super) mod keeping;
-pub(super) mod loading;
+mod global;
+mod job;
 mod manifest;
-mod memory;
-mod storing;
-mod tables;
+mod partition;
+pub(super) mod reader;
+pub(super) mod schedule;
 #[cfg(test)]
 pub(super) mod tests;
 
 pub use file::BlockPlace;
 pub(super) use file::{BadFile, read_blocks};
-pub(super) use image::PartitionInMaking;
-pub(super) use loading::images;
+pub use job::{StoreImage, StoreManifest};
+pub(super) use job::{store_image, store_manifest};
 pub(super) use manifest::{Manifest, Named};
-pub use storing::{StoreImage, StoreManifest};
-pub(super) use storing::{store_image, store_manifest};
+pub(super) use partition::PartitionInMaking;
+pub(super) use reader::images;
 #[cfg(test)]
 pub(super) use {
+    dedup::RetryLog,
     file::{FileKind, HEADER_BYTES, Header},
-    image::encode_partition,
+    global::{TablesView, encode_tables},
     manifest::{Part, image_path},
-    memory::RetryLog,
-    tables::{TablesView, encode_tables},
+    partition::encode_partition,
 };
 
 /// The directory of the checkpoint files and the manifest.

@@ -418,7 +418,7 @@ fn imaged(trie: &Trie) -> Trie {
     let mut out = bytes::BytesMut::new();
     (0..trie.chunks()).for_each(|chunk| trie.put_chunk(chunk, &mut out));
     let mut making = super::TrieInMaking::new();
-    let mut reader = crate::storage::varint::Reader::new(&out);
+    let mut reader = crate::storage::io::varint::Reader::new(&out);
     while !reader.is_empty() {
         making.take_chunk(&mut reader).unwrap();
     }

@@ -1,0 +1,194 @@
+//! Hash table of cached entries, keyed by log location (`place`).
+
+use crate::fetch::fetch;
+use bytes::Bytes;
+
+/// An open-addressing table with linear probing and backward-shift deletion (Knuth, "The Art of Computer Programming", vol. 3,
+/// §6.4, algorithms L and R). Memory latency dominates lookups, and library hash tables offer no way to prefetch a bucket.
+#[derive(Debug, Default)]
+pub(in crate::storage) struct Buckets {
+    /// Each bucket's key and reference bit, or 0 if empty. The length is zero or a power of two.
+    places: Vec<u64>,
+    entries: Vec<Bytes>,
+    count: usize,
+}
+
+/// The reference bit. No key uses it, since that would mean an offset of 16 GiB into a segment.
+const MARK: u64 = 1 << 31;
+const BUCKETS_MIN: usize = 8;
+
+impl Buckets {
+    /// Number of entries.
+    pub fn len(&self) -> usize {
+        self.count
+    }
+
+    /// Number of buckets.
+    pub fn buckets(&self) -> usize {
+        self.places.len()
+    }
+
+    /// Prefetches the first bucket that a lookup of `place` will probe.
+    #[inline]
+    pub fn fetch(&self, place: u64) {
+        if self.count > 0 {
+            let home = self.home(place);
+            fetch(&self.places[home]);
+            fetch(&self.entries[home]);
+        }
+    }
+
+    /// The index of the bucket holding `place`.
+    #[inline]
+    pub fn find(&self, place: u64) -> Option<usize> {
+        if self.count == 0 {
+            return None;
+        }
+        let mut at = self.home(place);
+        // Terminates because at least one bucket is always empty.
+        while self.places[at] != 0 {
+            if self.places[at] & !MARK == place {
+                return Some(at);
+            }
+            at = self.behind(at);
+        }
+        None
+    }
+
+    /// The key and entry in a bucket.
+    #[inline]
+    pub fn get(&self, bucket: usize) -> Option<(u64, &Bytes)> {
+        match self.places[bucket] {
+            0 => None,
+            place => Some((place & !MARK, &self.entries[bucket])),
+        }
+    }
+
+    /// Sets the reference bit.
+    #[inline]
+    pub fn mark(&mut self, bucket: usize) {
+        self.places[bucket] |= MARK;
+    }
+
+    /// Clears the reference bit and returns its previous value.
+    pub fn unmark(&mut self, bucket: usize) -> bool {
+        let had_one = self.places[bucket] & MARK != 0;
+        self.places[bucket] &= !MARK;
+        had_one
+    }
+
+    /// Inserts an entry with its reference bit clear. `place` must not be present.
+    pub fn insert(&mut self, place: u64, entry: Bytes) {
+        assert!(place != 0 && place & MARK == 0, "invalid record location {place:#x}");
+        if 4 * (self.count + 1) > 3 * self.buckets() {
+            self.resize((2 * self.buckets()).max(BUCKETS_MIN));
+        }
+        self.put(place, entry);
+        self.count += 1;
+    }
+
+    fn put(&mut self, place: u64, entry: Bytes) {
+        let mut at = self.home(place & !MARK);
+        while self.places[at] != 0 {
+            at = self.behind(at);
+        }
+        (self.places[at], self.entries[at]) = (place, entry);
+    }
+
+    /// Removes an entry. Displaced entries shift back, so the bucket may be occupied afterwards.
+    pub fn remove(&mut self, bucket: usize) -> Bytes {
+        let removed = std::mem::take(&mut self.entries[bucket]);
+        self.count -= 1;
+        let (mut hole, mut at) = (bucket, self.behind(bucket));
+        while self.places[at] != 0 {
+            let mask = self.buckets() - 1;
+            let from = |bucket: usize| at.wrapping_sub(bucket) & mask;
+            if from(self.home(self.places[at] & !MARK)) >= from(hole) {
+                self.places[hole] = self.places[at];
+                self.entries.swap(hole, at);
+                hole = at;
+            }
+            at = self.behind(at);
+        }
+        self.places[hole] = 0;
+        removed
+    }
+
+    /// Releases excess capacity.
+    pub fn shrink(&mut self) {
+        match self.count {
+            0 => *self = Buckets::default(),
+            count => self.resize((2 * count).next_power_of_two().max(BUCKETS_MIN)),
+        }
+    }
+
+    fn resize(&mut self, buckets: usize) {
+        let places = std::mem::replace(&mut self.places, vec![0; buckets]);
+        let entries = std::mem::replace(&mut self.entries, vec![Bytes::new(); buckets]);
+        places.into_iter().zip(entries).filter(|(place, _)| *place != 0).for_each(|(place, entry)| self.put(place, entry));
+    }
+
+    #[inline]
+    fn behind(&self, bucket: usize) -> usize {
+        (bucket + 1) & (self.buckets() - 1)
+    }
+
+    #[inline]
+    fn home(&self, place: u64) -> usize {
+        spread(place) as usize & (self.buckets() - 1)
+    }
+}
+
+/// Fibonacci hashing, with the upper half XORed into the low bits that index the table. Clients cannot choose locations, so a
+/// stronger hash is unnecessary.
+#[inline]
+pub(in crate::storage) fn spread(place: u64) -> u64 {
+    let mixed = place.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    mixed ^ (mixed >> 32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::rngs::ChaCha8Rng;
+    use rand::{RngExt, SeedableRng};
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn matches_a_btree_map() {
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        let (mut buckets, mut map) = (Buckets::default(), BTreeMap::new());
+        for round in 0..200_000u64 {
+            // Alternate between growing and draining.
+            let grows = round / 20_000 % 2 == 0;
+            let place = rng.random_range(1..4_000u64) << 32 | rng.random_range(0..2);
+            match buckets.find(place) {
+                Some(bucket) if !grows || rng.random_bool(0.2) => {
+                    let (marked, entry) = map.remove(&place).expect("it is there");
+                    assert_eq!(buckets.unmark(bucket), marked);
+                    assert_eq!(buckets.remove(bucket), entry);
+                }
+                Some(bucket) => {
+                    assert_eq!(buckets.get(bucket), Some((place, &map[&place].1)));
+                    buckets.mark(bucket);
+                    map.get_mut(&place).expect("it is there").0 = true;
+                }
+                None if grows => {
+                    let entry = Bytes::copy_from_slice(&round.to_le_bytes());
+                    buckets.insert(place, entry.clone());
+                    assert!(map.insert(place, (false, entry)).is_none());
+                }
+                None => assert!(!map.contains_key(&place)),
+            }
+            assert_eq!(buckets.len(), map.len());
+            if rng.random_bool(0.001) {
+                buckets.shrink();
+                assert!(buckets.buckets() <= (4 * map.len()).max(BUCKETS_MIN));
+            }
+        }
+        let mut left: Vec<u64> = (0..buckets.buckets()).filter_map(|bucket| Some(buckets.get(bucket)?.0)).collect();
+        left.sort_unstable();
+        assert!(left.iter().eq(map.keys()));
+        map.keys().for_each(|place| assert!(buckets.find(*place).is_some()));
+    }
+}

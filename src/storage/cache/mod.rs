@@ -1,0 +1,184 @@
+//! The record cache.
+
+pub(super) mod alloc;
+mod buckets;
+pub(super) mod budget;
+
+use crate::storage::log::location::Location;
+use alloc::in_one_piece;
+use buckets::{Buckets, spread};
+use bytes::Bytes;
+
+/// A cache of packed entries, bounded in bytes.
+///
+/// Eviction uses the CLOCK algorithm (Corbató, "A Paging Experiment with the Multics System", 1968): a hand sweeps the table,
+/// clears the reference bit of entries read since its last pass, and evicts the others. This approximates LRU, but a hit only sets
+/// a bit in a word it has already loaded, whereas moving an LRU node touches its old and new neighbours in separate cache lines.
+///
+/// The table is sharded because a resize moves every entry and holds both allocations meanwhile.
+#[derive(Debug)]
+pub(super) struct Cache {
+    tables: Vec<Buckets>,
+    /// The next shard and bucket to sweep.
+    hand: (usize, usize),
+    /// Number of entries.
+    count: usize,
+    /// Key of the most recently inserted entry.
+    newest: u64,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+/// Per-entry overhead: its bucket, an empty bucket, and allocation slack.
+const OVERHEAD_BYTES: usize = 128;
+
+/// Number of shards.
+const TABLES: usize = 256;
+/// Shards with at most this many buckets are not shrunk.
+const BUCKETS_KEPT: usize = 16;
+
+impl Cache {
+    pub fn new(bytes_max: usize) -> Cache {
+        let tables = (0..TABLES).map(|_| Buckets::default()).collect();
+        Cache { tables, hand: (0, 0), count: 0, newest: 0, bytes: 0, bytes_max }
+    }
+
+    /// Approximate memory usage.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Sets the size limit and evicts any excess.
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+        self.shrink();
+    }
+
+    pub fn get(&mut self, location: Location) -> Option<Bytes> {
+        let place = place_of(location);
+        let table = &mut self.tables[table_of(place)];
+        let bucket = table.find(place)?;
+        table.mark(bucket);
+        table.get(bucket).map(|(_, entry)| entry.clone())
+    }
+
+    /// Prefetches the bucket that [`Cache::peek`] will probe.
+    #[inline]
+    pub fn fetch(&self, location: Location) {
+        let place = place_of(location);
+        self.tables[table_of(place)].fetch(place);
+    }
+
+    /// Like `get`, but does not set the reference bit.
+    #[inline(always)]
+    pub fn peek(&self, location: Location) -> Option<&[u8]> {
+        let place = place_of(location);
+        let table = &self.tables[table_of(place)];
+        table.get(table.find(place)?).map(|(_, entry)| &entry[..])
+    }
+
+    /// Caches a copy of the entry and returns that copy.
+    pub fn insert(&mut self, location: Location, entry: &[u8]) -> Bytes {
+        let entry = in_one_piece(entry);
+        self.keep(location, entry.clone());
+        entry
+    }
+
+    fn keep(&mut self, location: Location, entry: Bytes) {
+        self.remove(location);
+        let place = place_of(location);
+        self.bytes += entry.len() + OVERHEAD_BYTES;
+        self.count += 1;
+        self.newest = place;
+        self.tables[table_of(place)].insert(place, entry);
+        self.shrink();
+    }
+
+    fn shrink(&mut self) {
+        // Never evict the newest entry, however large: the request waiting for it would otherwise reread it forever.
+        while self.bytes > self.bytes_max && self.count > 1 {
+            let (at, bucket) = self.hand;
+            let table = &mut self.tables[at];
+            if bucket >= table.buckets() {
+                if table.buckets() > BUCKETS_KEPT.max(8 * table.len()) {
+                    table.shrink();
+                }
+                self.hand = ((at + 1) % TABLES, 0);
+                continue;
+            }
+            match table.get(bucket).map(|(place, _)| place) {
+                Some(place) if place != self.newest && !table.unmark(bucket) => {
+                    // The hand stays, since another entry may shift into this bucket.
+                    self.bytes -= table.remove(bucket).len() + OVERHEAD_BYTES;
+                    self.count -= 1;
+                }
+                _ => self.hand.1 += 1,
+            }
+        }
+    }
+
+    /// Rekeys an entry whose record has moved.
+    pub fn rename(&mut self, from: Location, to: Location) {
+        if let Some(entry) = self.remove(from) {
+            self.keep(to, entry);
+        }
+    }
+
+    pub fn remove(&mut self, location: Location) -> Option<Bytes> {
+        let place = place_of(location);
+        let table = &mut self.tables[table_of(place)];
+        let entry = table.remove(table.find(place)?);
+        self.bytes -= entry.len() + OVERHEAD_BYTES;
+        self.count -= 1;
+        Some(entry)
+    }
+}
+
+fn place_of(location: Location) -> u64 {
+    u64::from(location.segment) << 32 | u64::from(location.offset)
+}
+
+/// Selects the shard using hash bits that the bucket index does not use.
+fn table_of(place: u64) -> usize {
+    (spread(place) >> 40) as usize % TABLES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(offset: u32) -> Location {
+        Location { segment: 1, offset, class: 0 }
+    }
+
+    #[test]
+    fn the_cache_respects_its_limit_and_evicts_unread_entries() {
+        let mut cache = Cache::new(100 * (100 + OVERHEAD_BYTES));
+        (0..100).for_each(|n| drop(cache.insert(at(n), &[n as u8; 100])));
+        assert!((0..50).all(|n| cache.get(at(n)).is_some_and(|entry| entry[0] == n as u8)));
+        (100..150).for_each(|n| drop(cache.insert(at(n), &[n as u8; 100])));
+        assert_eq!((0..50).filter(|n| cache.get(at(*n)).is_some()).count(), 50, "they were read");
+        assert_eq!(cache.bytes, 100 * (100 + OVERHEAD_BYTES));
+        cache.insert(at(3), &[9; 50]);
+        assert!(cache.remove(at(4)).is_some() && cache.remove(at(4)).is_none());
+        assert_eq!(cache.bytes, 98 * (100 + OVERHEAD_BYTES) + 50 + OVERHEAD_BYTES);
+        // Eviction also releases bucket capacity.
+        (0..10_000).for_each(|n| drop(cache.insert(at(n), &[])));
+        cache.set_bytes_max(0);
+        assert_eq!((cache.count, cache.bytes), (1, OVERHEAD_BYTES));
+        let buckets: usize = cache.tables.iter().map(Buckets::buckets).sum();
+        assert!(buckets <= (TABLES + 1) * BUCKETS_KEPT, "{buckets}");
+        assert!(cache.get(at(9_999)).is_some(), "the newest stays");
+    }
+
+    #[test]
+    fn an_entry_larger_than_the_cache_is_kept_until_the_next_one() {
+        let mut cache = Cache::new(100);
+        cache.insert(at(0), &[0; 500]);
+        assert!(cache.get(at(0)).is_some());
+        cache.insert(at(1), &[1; 500]);
+        assert!(cache.get(at(0)).is_none() && cache.get(at(1)).is_some());
+        cache.rename(at(1), at(2));
+        assert!(cache.get(at(1)).is_none() && cache.get(at(2)).is_some());
+    }
+}

@@ -1,0 +1,115 @@
+//! Disk jobs that write checkpoint files and the manifest.
+
+use super::manifest::{image_path, spare_path};
+use super::{IMAGE_DIR, MANIFEST_PATHS};
+use crate::broken::{Rule, is_broken};
+use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
+use crate::storage::log::segment::TMP_DIR;
+use bytes::Bytes;
+use std::fmt;
+
+/// A job that writes a checkpoint file.
+#[derive(Clone, PartialEq)]
+pub struct StoreImage {
+    /// The number of its file.
+    pub number: u64,
+    /// An obsolete file to reuse, so that a busy store does not keep creating and deleting files.
+    pub over: Option<u64>,
+    /// The file's contents.
+    pub bytes: Bytes,
+    /// The contents of the spare copy; only for the store-wide tables.
+    pub spare: Option<Bytes>,
+}
+
+/// A job that replaces the manifest.
+#[derive(Clone, PartialEq)]
+pub struct StoreManifest {
+    /// The file's contents.
+    pub bytes: Bytes,
+    /// Obsolete checkpoint files, set aside for reuse once the manifest is durable.
+    pub needless: Vec<u64>,
+}
+
+impl fmt::Debug for StoreImage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let crc = crc32c::crc32c(&self.bytes);
+        write!(f, "StoreImage({}, over {:?}, {} bytes, CRC {crc:08x})", self.number, self.over, self.bytes.len())
+    }
+}
+
+impl fmt::Debug for StoreManifest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let crc = crc32c::crc32c(&self.bytes);
+        write!(f, "StoreManifest({} bytes, CRC {crc:08x}, without {:?})", self.bytes.len(), self.needless)
+    }
+}
+
+/// Bytes per write and sync; small enough not to stall a concurrent WAL sync.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// Writes a checkpoint file. Its contents are durable on return; `store_manifest` syncs its directory entry.
+pub(in crate::storage) fn store_image<D: Disk>(disk: &D, job: &StoreImage) -> Result<(), DiskError> {
+    if let Some(spare) = &job.spare {
+        let path = spare_path(job.number);
+        store(disk, (&temporary(&path), &path), spare, true)?;
+    }
+    let written = temporary(&image_path(job.over.unwrap_or(job.number)));
+    store(disk, (&written, &image_path(job.number)), &job.bytes, !is_broken(Rule::ImageUnsynced))
+}
+
+/// Writes both copies of the manifest in sequence, then sets obsolete files aside. At every point, one copy is intact and all the
+/// files it lists exist.
+pub(in crate::storage) fn store_manifest<D: Disk>(disk: &D, job: &StoreManifest) -> Result<(), DiskError> {
+    if is_broken(Rule::ImagesRemovedEarly) {
+        set_aside(disk, &job.needless)?;
+    }
+    // Make the new files' directory entries durable before listing them.
+    disk.sync_dir(IMAGE_DIR)?;
+    for path in MANIFEST_PATHS {
+        store(disk, (&temporary(path), path), &job.bytes, true)?;
+        disk.sync_dir(IMAGE_DIR)?;
+    }
+    set_aside(disk, &job.needless)
+}
+
+/// Writes to the temporary path `written`, then renames it to `path`.
+fn store<D: Disk>(disk: &D, (written, path): (&str, &str), bytes: &[u8], is_synced: bool) -> Result<(), DiskError> {
+    write(disk, written, bytes, is_synced)?;
+    disk.rename(written, path)
+}
+
+/// The path of a file that is being written or awaits reuse. Startup clears this directory.
+fn temporary(path: &str) -> String {
+    path.replacen(IMAGE_DIR, TMP_DIR, 1)
+}
+
+fn set_aside<D: Disk>(disk: &D, images: &[u64]) -> Result<(), DiskError> {
+    let unless_gone = |done| match done {
+        Err(DiskError { reason: Reason::NotFound, .. }) => Ok(()),
+        done => done,
+    };
+    images.iter().try_for_each(|number| {
+        let path = image_path(*number);
+        unless_gone(disk.rename(&path, &temporary(&path)))?;
+        unless_gone(disk.remove(&spare_path(*number)))
+    })
+}
+
+fn write<D: Disk>(disk: &D, path: &str, bytes: &[u8], is_synced: bool) -> Result<(), DiskError> {
+    let all = || {
+        let file = disk.open(path, Mode::Create)?;
+        for (index, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
+            disk.write_at(&file, (index * PIECE_BYTES) as u64, piece)?;
+            if is_synced {
+                disk.sync(&file)?;
+            }
+        }
+        Ok(())
+    };
+    let written = all();
+    if written.is_err() {
+        // Free the space in case the disk is full, and report the original error.
+        let _ = disk.remove(path);
+    }
+    written
+}

@@ -1,0 +1,254 @@
+//! A partition's checkpoint file: the state that replaying its records would produce. It is encoded in one step between
+//! requests, which takes a few milliseconds per 100,000 keys.
+//!
+//! ```text
+//! facts     root of the trie u32 · completeness: flags u8 (1: incomplete), slice as in a Standing record · clock slice
+//!           · authors varint, per author: actor u64, generation u32
+//! chunks    chunks of the trie, one after the other (`trie/image.rs`)
+//! contexts  per key: key slice · context slice
+//! expiries  per key: key slice · first varint · hidden varint
+//! hints     per key: key slice · segment u32 · offset u32 · class u8 · LSN varint · since varint · bytes varint · members slice
+//!           · authors varint, per author: actor u64, generation u32 · dots slice
+//! ```
+//! A trie slot identifies its dot's author (actor and generation) by an alias. In the file, the alias is an index into the author
+//! list; loading remaps it to the store's own aliases.
+
+use super::file::{BadFile, Header, Writer, block, damaged};
+use crate::message::Position;
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::index::aliases::Authors;
+use crate::storage::index::expiry::Expiry;
+use crate::storage::index::hints::{Hint, Place};
+use crate::storage::index::partition::Partition;
+use crate::storage::index::usage::Usage;
+use crate::storage::index::{PLAIN, Tables, location_of};
+use crate::storage::io::varint::{Reader, put_slice, put_varint};
+use crate::storage::log::location::Location;
+use crate::storage::log::record::COMPARED_BYTES;
+use crate::storage::meta::completeness::Standing;
+use crate::storage::store::coded;
+use crate::storage::store::hints::{coded_members, decoded_members};
+use crate::storage::trie::{Slot, Trie, TrieInMaking};
+use crate::vclock::{Actor, Seen, Start, decode_seen};
+use bytes::{BufMut, Bytes, BytesMut};
+
+type Author = (Actor, Start);
+
+/// Encodes a snapshot of a partition.
+pub(in crate::storage) fn encode_partition(header: &Header, tables: &Tables, partition: PartitionId) -> Bytes {
+    let place = tables.partition(partition);
+    let mut writer = Writer::new(header);
+    writer.block(block::FACTS, |out| {
+        out.put_u32_le(place.trie().root_bits());
+        out.put_u8(u8::from(place.standing != Standing::Complete));
+        put_slice(out, &place.standing.coded());
+        put_slice(out, &coded(&place.clock));
+        put_authors(out, tables.authors.all());
+    });
+    writer.rows(block::CHUNKS, 0..place.trie().chunks(), |out, chunk| place.trie().put_chunk(chunk, out));
+    writer.rows(block::CONTEXTS, place.contexts.iter(), |out, (key, context)| {
+        put_slice(out, key);
+        put_slice(out, &coded(context));
+    });
+    writer.rows(block::EXPIRIES, place.expiries.iter(), |out, (key, expiry)| {
+        put_slice(out, key);
+        put_varint(out, expiry.first_ms);
+        put_varint(out, expiry.hidden_ms);
+    });
+    writer.rows(block::HINTS, tables.hints.of(partition), |out, (key, hint)| put_hint(out, key, hint));
+    writer.finish()
+}
+
+fn put_authors(out: &mut BytesMut, authors: &[Author]) {
+    put_varint(out, authors.len() as u64);
+    for (actor, start) in authors {
+        out.put_u64_le(actor.0);
+        out.put_u32_le(start.0);
+    }
+}
+
+fn put_hint(out: &mut BytesMut, key: &[u8], hint: &Hint) {
+    put_slice(out, key);
+    put_location(out, hint.location);
+    put_varint(out, hint.position.0);
+    put_varint(out, hint.since_ms);
+    put_varint(out, hint.bytes);
+    put_slice(out, &coded_members(&hint.owed));
+    put_authors(out, &hint.authors);
+    put_slice(out, &hint.dots);
+}
+
+fn put_location(out: &mut BytesMut, location: Location) {
+    out.put_u32_le(location.segment);
+    out.put_u32_le(location.offset);
+    out.put_u8(location.class);
+}
+
+/// Builds a partition from its checkpoint file.
+pub(in crate::storage) struct PartitionInMaking {
+    partition: PartitionId,
+    root: Option<u32>,
+    /// The file's author list, with a flag for those that a slot references.
+    authors: Vec<(Author, bool)>,
+    usage: Usage,
+    trie: TrieInMaking,
+    rest: Partition,
+    hints: Vec<(Place, Hint)>,
+}
+
+impl PartitionInMaking {
+    pub(in crate::storage) fn new(partition: PartitionId) -> PartitionInMaking {
+        PartitionInMaking {
+            partition,
+            root: None,
+            authors: Vec::new(),
+            usage: Usage::default(),
+            trie: TrieInMaking::new(),
+            rest: Partition::default(),
+            hints: Vec::new(),
+        }
+    }
+
+    /// Decodes the next block.
+    pub(in crate::storage) fn take(&mut self, kind: u8, body: &[u8]) -> Result<(), BadFile> {
+        let mut reader = Reader::new(body);
+        if kind == block::FACTS {
+            return if self.root.is_none() && self.take_facts(&mut reader).is_some() && reader.is_empty() {
+                Ok(())
+            } else {
+                Err(damaged("its metadata is invalid"))
+            };
+        }
+        while !reader.is_empty() {
+            let taken = match kind {
+                block::CHUNKS => {
+                    self.trie.take_chunk(&mut reader).map_err(|bad| damaged(format!("its trie is invalid: {bad}")))?;
+                    Some(())
+                }
+                block::CONTEXTS => self.take_context(&mut reader),
+                block::EXPIRIES => self.take_expiry(&mut reader),
+                block::HINTS => self.take_hint(&mut reader),
+                _ => None,
+            };
+            taken.ok_or_else(|| damaged(format!("a block of kind {kind} is invalid")))?;
+        }
+        Ok(())
+    }
+
+    fn take_facts(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let root = reader.u32()?;
+        let (flags, compared) = (reader.u8()?, reader.slice()?);
+        if flags > 1 || !compared.len().is_multiple_of(COMPARED_BYTES) || (flags == 0 && !compared.is_empty()) {
+            return None;
+        }
+        self.rest.standing = Standing::decoded(flags == 1, compared);
+        self.rest.clock = decoded_whole(reader.slice()?)?;
+        self.authors = take_authors(reader)?.into_iter().map(|author| (author, false)).collect();
+        self.root = Some(root);
+        Some(())
+    }
+
+    fn take_context(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let (key, context) = (reader.slice()?, decoded_whole(reader.slice()?)?);
+        self.rest.contexts.insert(Bytes::copy_from_slice(key), context);
+        Some(())
+    }
+
+    fn take_expiry(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let (key, expiry) = (reader.slice()?, Expiry { first_ms: reader.varint()?, hidden_ms: reader.varint()? });
+        self.rest.expiries.insert(Bytes::copy_from_slice(key), expiry);
+        Some(())
+    }
+
+    fn take_hint(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let key = Bytes::copy_from_slice(reader.slice()?);
+        let location = Location { segment: reader.u32()?, offset: reader.u32()?, class: reader.u8()? };
+        let (position, since_ms, bytes) = (Position(reader.varint()?), reader.varint()?, reader.varint()?);
+        let owed: Vec<MemberId> = decoded_members(reader.slice()?)?;
+        let authors = take_authors(reader)?;
+        let dots: Box<[u8]> = reader.slice()?.into();
+        let mut coded = &*dots;
+        let is_whole = decode_seen(&mut coded).is_ok() && decode_seen(&mut coded).is_ok() && coded.is_empty();
+        if !is_whole || !authors.is_sorted_by(|a, b| a < b) {
+            return None;
+        }
+        self.hints.push(((self.partition, key), Hint { location, position, since_ms, bytes, owed, authors, dots }));
+        Some(())
+    }
+
+    /// Validates the partition. Call after the last block.
+    pub(in crate::storage) fn check(&mut self) -> Result<(), BadFile> {
+        let root = self.root.ok_or_else(|| damaged("its metadata is missing"))?;
+        let (authors, usage) = (&mut self.authors, &mut self.usage);
+        let (mut is_known, mut used) = (true, (0, 0));
+        let show = |slot: Slot| {
+            // Neighbouring slots usually point into the same segment, so update usage once per run.
+            if used.0 != slot.segment {
+                usage.add_bytes(used.0, std::mem::take(&mut used.1));
+                used.0 = slot.segment;
+            }
+            used.1 += location_of(slot).bytes_max() as u64;
+            if slot.flags & PLAIN != 0 {
+                match authors.get_mut(usize::from(slot.author)) {
+                    Some((_, is_needed)) => *is_needed = true,
+                    None => is_known = false,
+                }
+            }
+        };
+        self.trie.check(root, show).map_err(|bad| damaged(format!("its trie is invalid: {bad}")))?;
+        self.usage.add_bytes(used.0, used.1);
+        if is_known { Ok(()) } else { Err(damaged("a slot names an author that is not listed")) }
+    }
+
+    /// Takes the trie, remapping author aliases to those in `known`. Requires a successful `check`.
+    pub(in crate::storage) fn take_keys(&mut self, known: &mut Authors) -> Trie {
+        let mut alias = |(author, is_needed): &(Author, bool)| is_needed.then(|| known.alias_of(*author)).flatten();
+        let aliases: Vec<Option<u16>> = self.authors.iter().map(&mut alias).collect();
+        let is_same = |(at, (_, is_needed)): (usize, &(Author, bool))| !is_needed || aliases[at].map(usize::from) == Some(at);
+        if !self.authors.iter().enumerate().all(is_same) {
+            self.trie.change_slots(|slot| match aliases.get(usize::from(slot.author)) {
+                _ if slot.flags & PLAIN == 0 => slot,
+                Some(Some(author)) => Slot { author: *author, ..slot },
+                // Aliases are exhausted, so the dot must be read from its record.
+                _ => Slot { author: 0, count: 0, flags: slot.flags & !PLAIN, ..slot },
+            });
+        }
+        std::mem::replace(&mut self.trie, TrieInMaking::new()).finish()
+    }
+
+    /// Installs the partition in the index, where it must exist and be empty. Requires a successful `check`.
+    pub(in crate::storage) fn finish(mut self, tables: &mut Tables) -> Result<(), BadFile> {
+        let trie = self.take_keys(&mut tables.authors);
+        if let Some(key) = self.rest.expiries.keys().find(|key| trie.get(key).is_none()) {
+            return Err(damaged(format!("expiry for nonexistent key {key:?}")));
+        }
+        self.rest.replace_trie(trie);
+        tables.usage.absorb(self.usage);
+        tables.put_partition(self.partition, self.rest);
+        for (place, hint) in self.hints {
+            tables.hints.set(&place, hint, std::iter::empty());
+        }
+        Ok(())
+    }
+}
+
+fn take_authors(reader: &mut Reader<'_>) -> Option<Vec<Author>> {
+    let count = usize::try_from(reader.varint()?).ok()?;
+    let coded = reader.take(count.checked_mul(12)?)?;
+    let one = |bytes: &[u8]| {
+        let (actor, start) = bytes.split_at(8);
+        let actor = Actor(u64::from_le_bytes(actor.try_into().expect("eight bytes")));
+        (actor, Start(u32::from_le_bytes(start.try_into().expect("four bytes"))))
+    };
+    Some(coded.chunks_exact(12).map(one).collect())
+}
+
+/// Decodes a dot set, rejecting trailing bytes.
+fn decoded_whole(bytes: &[u8]) -> Option<Seen> {
+    if bytes.is_empty() {
+        return Some(Seen::new());
+    }
+    let mut rest = bytes;
+    let seen = decode_seen(&mut rest).ok()?;
+    rest.is_empty().then_some(seen)
+}

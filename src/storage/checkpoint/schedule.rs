@@ -1,0 +1,442 @@
+//! Schedules checkpoint writes in a running store.
+
+use super::MANIFEST_PATHS;
+use super::dedup::RetryLog;
+use super::file::{FileKind, Header};
+use super::global::{TablesView, encode_tables};
+use super::job::{StoreImage, StoreManifest};
+use super::manifest::{Manifest, Named, Part, image_path, spare_path};
+use super::partition::encode_partition;
+use crate::broken::{Rule, is_broken};
+use crate::limits::{
+    CHECKPOINT_BATCH_BYTES, CHECKPOINT_BATCH_IMAGES, CHECKPOINT_BYTES_MIN, CHECKPOINT_LOG_PER_IMAGE, CHECKPOINT_RECORDS_MAX,
+};
+use crate::message::Position;
+use crate::ring::PartitionId;
+use crate::storage::io::disk::{DiskError, Reason};
+use crate::storage::job::DiskJob;
+use crate::storage::log::record::Record;
+use crate::storage::store::Store;
+use rand::rngs::ChaCha8Rng;
+use rand::{Rng, SeedableRng};
+use std::collections::BTreeMap;
+
+/// Calls `each` with the parts that a record modifies. Part 0 is the store-wide tables; part n is partition n − 1.
+pub(in crate::storage) fn parts_of(record: &Record<'_>, each: &mut impl FnMut(usize)) {
+    let of = |partition: u16| usize::from(partition) + 1;
+    match record {
+        Record::Entry { partition, retry, .. } => {
+            each(of(*partition));
+            if retry.is_some() {
+                each(0);
+            }
+        }
+        Record::PartitionDropped { partition, .. } => {
+            each(of(*partition));
+            each(0);
+        }
+        Record::Clock { partition, .. }
+        | Record::Hint { partition, .. }
+        | Record::HintPaid { partition, .. }
+        | Record::Standing { partition, .. } => each(of(*partition)),
+        Record::Moved { moves, .. } => moves.iter().for_each(|moved| each(of(moved.partition.0))),
+        Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) | Record::Healed { .. } => each(0),
+        Record::Batch(batch) => batch.iter().for_each(|record| parts_of(&record, each)),
+        Record::Mark { .. } | Record::Seal { .. } => {}
+    }
+}
+
+/// Per part, the first LSN missing from its checkpoint file; `None` if the part is clean.
+#[derive(Clone, Debug, Default)]
+pub(in crate::storage) struct Lags(Vec<Option<Position>>);
+
+impl Lags {
+    /// Marks a part dirty as of `position`, unless it already is.
+    #[inline]
+    pub(in crate::storage) fn note(&mut self, part: usize, position: Position) {
+        if part >= self.0.len() {
+            self.0.resize(part + 1, None);
+        }
+        self.0[part].get_or_insert(position);
+    }
+
+    fn of(&self, part: usize) -> Option<Position> {
+        self.0.get(part).copied().flatten()
+    }
+
+    fn set(&mut self, part: usize, lag: Option<Position>) {
+        match (self.0.get_mut(part), lag) {
+            (Some(place), lag) => *place = lag,
+            (None, Some(lag)) => self.note(part, lag),
+            (None, None) => {}
+        }
+    }
+}
+
+/// A new checkpoint file that is not in the manifest yet.
+#[derive(Clone, Copy, Debug)]
+struct Fresh {
+    named: Named,
+    /// The first LSN missing from the file.
+    lacks: Option<Position>,
+}
+
+/// The state of the checkpoint writer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    /// Idle until the WAL has grown enough.
+    Resting,
+    /// Writing a batch of files; the fields are its remaining budget.
+    Making { bytes: u64, images: usize },
+    /// A file write is in flight.
+    Storing { part: usize, bytes: u64, images: usize },
+    /// Waiting for the WAL to be durable up to the LSN that the new files reflect.
+    Waiting { until: Position },
+    /// The manifest write is in flight.
+    Naming,
+}
+
+/// The checkpoints of a store.
+#[derive(Debug)]
+pub(in crate::storage) struct Checkpoints {
+    /// The files in the durable manifest, indexed by part.
+    named: Vec<Named>,
+    /// The first LSN missing from each of those files.
+    lags: Lags,
+    /// Each part's last LSN in this generation.
+    last: Vec<Position>,
+    fresh: BTreeMap<usize, Fresh>,
+    stage: Stage,
+    /// Round-robin cursor over the parts.
+    turn: usize,
+    /// The number of the next file.
+    next: u64,
+    /// Files replaced before any manifest listed them.
+    needless: Vec<u64>,
+    /// Obsolete files available for reuse. New files overwrite them, which bounds the list to one batch.
+    aside: Vec<u64>,
+    /// WAL bytes not yet matched by checkpoint work.
+    owed: u64,
+    /// Bytes by which the last batch exceeded its budget; delays the next batch.
+    ahead: u64,
+    /// The WAL's appended byte count when `owed` was last updated.
+    counted: u64,
+    /// WAL bytes per round over all parts.
+    round_bytes: u64,
+    round_bytes_min: u64,
+    /// Total size of the files in the manifest.
+    image_bytes: u64,
+    /// Checkpoint bytes written since startup.
+    made_bytes: u64,
+    /// The minimum reflected LSN of the durable manifest, and of the manifest in flight.
+    reflected: (Position, Position),
+    pub(in crate::storage) retries: RetryLog,
+    random: ChaCha8Rng,
+}
+
+impl Checkpoints {
+    /// Creates the state after recovery, which loaded `images` and replayed `read_bytes` of WAL.
+    pub(in crate::storage) fn new(images: Vec<Named>, lags: Lags, (next, read_bytes, seed): (u64, u64, u64)) -> Checkpoints {
+        Checkpoints {
+            image_bytes: images.iter().map(|named| named.bytes).sum(),
+            reflected: (images.iter().map(|named| named.reflects).min().unwrap_or_default(), Position(0)),
+            made_bytes: 0,
+            named: images,
+            lags,
+            last: Vec::new(),
+            fresh: BTreeMap::new(),
+            stage: Stage::Resting,
+            turn: 0,
+            next,
+            needless: Vec::new(),
+            aside: Vec::new(),
+            owed: read_bytes,
+            ahead: 0,
+            counted: 0,
+            round_bytes: CHECKPOINT_BYTES_MIN,
+            round_bytes_min: CHECKPOINT_BYTES_MIN,
+            retries: RetryLog::default(),
+            random: ChaCha8Rng::seed_from_u64(seed),
+        }
+    }
+
+    /// Tracks a record appended to the WAL.
+    pub(in crate::storage) fn note(&mut self, record: &Record<'_>, position: Position) {
+        parts_of(record, &mut |part| self.note_part(part, position));
+        match record {
+            // The writes that these dedup entries refer to may have been dropped with the partition.
+            Record::Batch(batch) => batch.iter().for_each(|record| {
+                if let Record::PartitionDropped { partition, .. } = record {
+                    self.retries.forget(PartitionId(partition));
+                }
+            }),
+            // Only a full replay can skip a repaired range, so checkpoint past it as soon as possible.
+            Record::Healed { .. } => self.hurry(),
+            _ => {}
+        }
+    }
+
+    /// Tracks an appended record that modifies `part`.
+    #[inline(always)]
+    pub(in crate::storage) fn note_part(&mut self, part: usize, position: Position) {
+        self.lags.note(part, position);
+        if part >= self.last.len() {
+            self.last.resize(part + 1, Position(0));
+        }
+        self.last[part] = position;
+        if let Some(fresh) = self.fresh.get_mut(&part) {
+            fresh.lacks.get_or_insert(position);
+        }
+    }
+
+    /// The part's last LSN in this generation, or 0 if there is none.
+    pub(in crate::storage) fn last(&self, part: usize) -> Position {
+        self.last.get(part).copied().unwrap_or_default()
+    }
+
+    /// Schedules an immediate rewrite of a part whose file is corrupt or missing. `next` is the WAL's next LSN.
+    pub(in crate::storage) fn renew(&mut self, part: usize, next: Position) {
+        self.lags.note(part, next);
+        self.hurry();
+    }
+
+    /// Makes the next round due immediately.
+    pub(in crate::storage) fn hurry(&mut self) {
+        self.owed = u64::MAX / 2;
+    }
+
+    /// True while a batch is due, including after `hurry`.
+    pub(in crate::storage) fn are_due(&self) -> bool {
+        self.owed >= self.step_bytes(self.named.len())
+    }
+
+    /// True while a manifest write is in flight.
+    pub(in crate::storage) fn is_naming(&self) -> bool {
+        self.stage == Stage::Naming
+    }
+
+    /// Maps each file that must exist to its part. The manifest counts as part 0, since rewriting the tables rewrites it too.
+    pub(in crate::storage) fn files(&self) -> BTreeMap<String, usize> {
+        let named = self.named.iter().enumerate().filter(|(_, named)| named.number > 0);
+        let images = named.clone().map(|(part, named)| (image_path(named.number), part));
+        let spares = named.filter(|(part, _)| *part == 0).map(|(part, named)| (spare_path(named.number), part));
+        let manifests = MANIFEST_PATHS.into_iter().filter(|_| self.image_bytes > 0).map(|path| (path.to_string(), 0));
+        images.chain(spares).chain(manifests).collect()
+    }
+
+    /// The LSN up to which startup no longer needs the WAL.
+    pub(in crate::storage) fn reflected(&self) -> Position {
+        self.reflected.0
+    }
+
+    /// The manifest entry for a part.
+    pub(in crate::storage) fn named(&self, part: usize) -> Named {
+        self.named.get(part).copied().unwrap_or_default()
+    }
+
+    /// True if the part's file in the manifest is up to date and no replacement is pending.
+    pub(in crate::storage) fn has_all_of(&self, part: usize) -> bool {
+        self.named(part).number > 0 && self.lags.of(part).is_none() && !self.fresh.contains_key(&part)
+    }
+
+    /// Checkpoint bytes written since startup.
+    pub(in crate::storage) fn made_bytes(&self) -> u64 {
+        self.made_bytes
+    }
+
+    /// WAL bytes until the next batch is due.
+    fn step_bytes(&self, parts: usize) -> u64 {
+        let batches = (self.image_bytes / CHECKPOINT_BATCH_BYTES).max((parts / CHECKPOINT_BATCH_IMAGES) as u64) + 1;
+        let step = (self.round_bytes / batches).max(1);
+        (step + step.saturating_mul(self.ahead) / CHECKPOINT_BATCH_BYTES).min(self.round_bytes)
+    }
+
+    /// The next dirty part in round-robin order.
+    fn next_part(&self, parts: usize) -> Option<usize> {
+        let lacks = |part: usize| match self.fresh.get(&part) {
+            Some(fresh) => fresh.lacks.is_some(),
+            None => self.lags.of(part).is_some(),
+        };
+        (0..parts).map(|step| (self.turn + step) % parts).find(|part| lacks(*part))
+    }
+
+    /// The files that the next manifest makes obsolete.
+    fn not_named_any_more(&self) -> Vec<u64> {
+        let replaced = self.fresh.keys().map(|part| self.named(*part).number).filter(|number| *number > 0);
+        replaced.chain(self.needless.iter().copied()).collect()
+    }
+
+    fn header(&mut self, kind: FileKind, store: (crate::vclock::Actor, crate::vclock::Start), position: Position) -> Header {
+        let number = self.next;
+        self.next += 1;
+        Header { kind, number, salt: self.random.next_u64(), actor: store.0, start: store.1, position }
+    }
+}
+
+impl Store {
+    /// Sets the minimum number of WAL bytes per checkpoint round.
+    pub(in crate::storage) fn set_checkpoint_bytes_min(&mut self, bytes: u64) {
+        self.checkpoints.round_bytes_min = bytes;
+        self.pace_checkpoints();
+    }
+
+    /// Recomputes the round length, trading write amplification against replay time at startup.
+    pub(in crate::storage) fn pace_checkpoints(&mut self) {
+        let keys = self.tables.partitions.iter().map(|partition| partition.summary().count).sum::<u64>().max(1);
+        let read_by_a_start = (self.tables.live_bytes() / keys).saturating_mul(CHECKPOINT_RECORDS_MAX);
+        let checkpoints = &mut self.checkpoints;
+        let for_the_disk = checkpoints.image_bytes.saturating_mul(CHECKPOINT_LOG_PER_IMAGE);
+        checkpoints.round_bytes = for_the_disk.min(read_by_a_start).max(checkpoints.round_bytes_min);
+    }
+
+    /// Returns the next checkpoint job, if one is due and none is in flight.
+    pub(in crate::storage) fn take_checkpoint_job(&mut self) -> Option<DiskJob> {
+        let parts = self.tables.partitions.len() + 1;
+        if parts == 1 || !self.log.is_running() {
+            return None;
+        }
+        if self.checkpoints.stage == Stage::Resting {
+            let appended = self.log.appended_bytes();
+            let checkpoints = &mut self.checkpoints;
+            checkpoints.owed = (checkpoints.owed + (appended - checkpoints.counted)).min(checkpoints.round_bytes);
+            checkpoints.counted = appended;
+            let step = checkpoints.step_bytes(parts);
+            if checkpoints.owed < step {
+                return None;
+            }
+            checkpoints.owed -= step;
+            checkpoints.stage = Stage::Making { bytes: CHECKPOINT_BATCH_BYTES, images: CHECKPOINT_BATCH_IMAGES };
+        }
+        if let Stage::Making { bytes, images } = self.checkpoints.stage {
+            match self.checkpoints.next_part(parts).filter(|_| bytes > 0 && images > 0) {
+                // Only metadata changed since the partition was unloaded, but its checkpoint needs the keys too.
+                Some(part) if part > 0 && !self.ensure_loaded(PartitionId(part as u16 - 1)) => return None,
+                Some(part) => return Some(DiskJob::StoreImage(self.make_image(part, (bytes, images), parts))),
+                None if self.checkpoints.fresh.is_empty() => self.checkpoints.stage = Stage::Resting,
+                None => {
+                    let until = self.log.last();
+                    self.want_sync(until);
+                    self.checkpoints.stage = Stage::Waiting { until };
+                }
+            }
+        }
+        match self.checkpoints.stage {
+            Stage::Waiting { until } if until <= self.durable() || is_broken(Rule::ManifestAhead) => {
+                Some(DiskJob::StoreManifest(self.make_manifest(parts)))
+            }
+            _ => None,
+        }
+    }
+
+    fn make_image(&mut self, part: usize, (bytes, images): (u64, usize), parts: usize) -> StoreImage {
+        let position = self.log.last();
+        let writer = (self.identity.actor, self.identity.start);
+        let (header, image, spare) = match part.checked_sub(1) {
+            None => {
+                let header = self.checkpoints.header(FileKind::Tables, writer, position);
+                let view = TablesView {
+                    membership: &self.tables.membership,
+                    fences: &self.fences,
+                    members: &self.members,
+                    healed: self.mending.healed(),
+                    retries: &self.checkpoints.retries,
+                };
+                let spare = encode_tables(&header, &TablesView { retries: &RetryLog::default(), ..view });
+                (header, encode_tables(&header, &view), Some(spare))
+            }
+            Some(partition) => {
+                let header = self.checkpoints.header(FileKind::Partition(partition as u16), writer, position);
+                (header, encode_partition(&header, &self.tables, PartitionId(partition as u16)), None)
+            }
+        };
+        let size = image.len() as u64;
+        let checkpoints = &mut self.checkpoints;
+        checkpoints.turn = (part + 1) % parts;
+        checkpoints.made_bytes += size;
+        checkpoints.ahead = size.saturating_sub(bytes);
+        checkpoints.stage = Stage::Storing { part, bytes: bytes.saturating_sub(size), images: images - 1 };
+        let named = Named { number: header.number, bytes: size, position, reflects: position };
+        if let Some(old) = checkpoints.fresh.insert(part, Fresh { named, lacks: None }) {
+            checkpoints.needless.push(old.named.number);
+        }
+        StoreImage { number: header.number, over: checkpoints.aside.pop(), bytes: image, spare }
+    }
+
+    fn make_manifest(&mut self, parts: usize) -> StoreManifest {
+        let durable = if is_broken(Rule::ManifestAhead) { self.log.last() } else { self.durable() };
+        let writer = (self.identity.actor, self.identity.start);
+        let header = self.checkpoints.header(FileKind::Manifest, writer, durable);
+        let checkpoints = &mut self.checkpoints;
+        let images = (0..parts).map(|part| {
+            let (named, lacks) = match checkpoints.fresh.get(&part) {
+                Some(fresh) => (fresh.named, fresh.lacks),
+                None => (checkpoints.named(part), checkpoints.lags.of(part)),
+            };
+            let reflects =
+                lacks.map_or(durable, |lacks| Position(lacks.0 - u64::from(!is_broken(Rule::ReflectsMore))).min(durable));
+            let name = part.checked_sub(1).map_or(Part::Tables, |partition| Part::Partition(partition as u16));
+            (name, Named { reflects, ..named })
+        });
+        let manifest = Manifest { header, images: images.collect() };
+        let needless = checkpoints.not_named_any_more();
+        checkpoints.stage = Stage::Naming;
+        checkpoints.reflected.1 = manifest.from();
+        StoreManifest { bytes: manifest.encode(), needless }
+    }
+
+    /// Completes a checkpoint file write. A full disk is not an error: the write is retried after the WAL has grown.
+    pub(in crate::storage) fn on_image_stored(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
+        let Stage::Storing { part, bytes, images } = self.checkpoints.stage else {
+            panic!("a checkpoint file write must be in progress")
+        };
+        match result {
+            Ok(()) => self.checkpoints.stage = Stage::Making { bytes, images },
+            Err(error) if error.reason == Reason::Full => {
+                self.checkpoints.fresh.remove(&part);
+                (self.checkpoints.stage, self.checkpoints.owed) = (Stage::Resting, 0);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Completes a manifest write.
+    pub(in crate::storage) fn on_manifest_stored(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
+        let checkpoints = &mut self.checkpoints;
+        checkpoints.stage = Stage::Resting;
+        match result {
+            Ok(()) => {}
+            Err(error) if error.reason == Reason::Full => {
+                checkpoints.owed = 0;
+                return Ok(());
+            }
+            Err(error) => return Err(error),
+        }
+        let aside = checkpoints.not_named_any_more();
+        checkpoints.aside.extend(aside);
+        checkpoints.needless.clear();
+        checkpoints.reflected.0 = checkpoints.reflected.1;
+        for (part, fresh) in std::mem::take(&mut checkpoints.fresh) {
+            if part >= checkpoints.named.len() {
+                checkpoints.named.resize(part + 1, Named::default());
+            }
+            let old = std::mem::replace(&mut checkpoints.named[part], fresh.named);
+            checkpoints.image_bytes = checkpoints.image_bytes - old.bytes + fresh.named.bytes;
+            checkpoints.lags.set(part, fresh.lacks.filter(|_| !is_broken(Rule::LagForgotten)));
+        }
+        self.pace_checkpoints();
+        Ok(())
+    }
+
+    /// Total size of the checkpoint files in the manifest, in bytes.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.checkpoints.image_bytes
+    }
+
+    /// A lower bound on the number of WAL records that a restart would replay now.
+    pub fn checkpoint_lag(&self) -> u64 {
+        let parts = self.tables.partitions.len() + 1;
+        let lags = (0..parts).filter_map(|part| self.checkpoints.lags.of(part));
+        lags.map(|first| self.log.last().0 + 1 - first.0).max().unwrap_or(0)
+    }
+}

@@ -1,0 +1,293 @@
+//! The in-memory index: the membership list, and each partition's trie, clock and contexts.
+
+pub(super) mod aliases;
+pub(super) mod expiry;
+pub(super) mod hints;
+pub(super) mod partition;
+pub(super) mod usage;
+
+use crate::broken::{Rule, is_broken};
+use crate::ring::{Change, PartitionId};
+use crate::storage::log::location::Location;
+use crate::storage::trie::{LOOKED_FOR, Place, Slot, Walk, go_together};
+use crate::vclock::{Actor, Dot, Entry, Plain, Seen, Start, leaf_hash, plain_leaf_hash};
+use aliases::Authors;
+use bytes::Bytes;
+use expiry::Expiry;
+use hints::Hints;
+use partition::Partition;
+use smallvec::SmallVec;
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use usage::Usage;
+
+/// A store's in-memory index. Derived entirely from the log and rebuilt at startup.
+#[derive(Debug, Default)]
+pub(super) struct Tables {
+    pub membership: Vec<Change>,
+    pub partitions: Vec<Partition>,
+    /// Hints for owners that are down.
+    pub hints: Hints,
+    /// The expiry index: keys ordered by their earliest expiry time, in Unix milliseconds.
+    due: BTreeSet<(u64, PartitionId, Bytes)>,
+    /// Total length of the keys in `due`.
+    due_key_bytes: usize,
+    pub authors: Authors,
+    /// Bytes per segment that the tries reference.
+    pub usage: Usage,
+    hash_key: [u8; 16],
+}
+
+/// Slot flag for a single version at the root path, whose dot is stored in the slot.
+pub(super) const PLAIN: u8 = 1;
+
+impl Tables {
+    pub fn take_membership(&mut self, change: Change) {
+        let Change::Formed { secret, partitions, .. } = &change;
+        self.hash_key = *secret;
+        self.partitions = (0..*partitions).map(|_| Partition::default()).collect();
+        self.membership.push(change);
+    }
+
+    /// How many members the cluster was formed with.
+    pub fn founders(&self) -> usize {
+        self.membership
+            .iter()
+            .map(|change| match change {
+                Change::Formed { founders, .. } => founders.len(),
+            })
+            .sum()
+    }
+
+    pub fn has(&self, partition: PartitionId) -> bool {
+        usize::from(partition.0) < self.partitions.len()
+    }
+
+    pub fn partition(&self, partition: PartitionId) -> &Partition {
+        &self.partitions[usize::from(partition.0)]
+    }
+
+    pub fn partition_mut(&mut self, partition: PartitionId) -> &mut Partition {
+        &mut self.partitions[usize::from(partition.0)]
+    }
+
+    /// Drops a partition's state, including its hints.
+    pub fn clear(&mut self, partition: PartitionId) {
+        let place = &mut self.partitions[usize::from(partition.0)];
+        for (key, expiry) in &place.expiries {
+            self.due.remove(&(expiry.first_ms, partition, key.clone()));
+            self.due_key_bytes -= key.len();
+        }
+        let mut scan = place.trie().scan(&[], None);
+        while let Some((_, slot)) = scan.next_key() {
+            self.usage.remove(location_of(slot));
+        }
+        place.clear();
+        self.hints.clear_of(|of| of == partition);
+    }
+
+    /// Live bytes in a segment.
+    pub fn bytes_of(&self, segment: u32) -> u64 {
+        self.usage.of(segment) + self.hints.usage().of(segment)
+    }
+
+    /// Total size of all live records.
+    pub fn live_bytes(&self) -> u64 {
+        self.usage.bytes() + self.hints.usage().bytes()
+    }
+
+    /// The segments that contain live records.
+    pub fn segments(&self) -> impl Iterator<Item = u32> {
+        self.usage.segments().chain(self.hints.usage().segments())
+    }
+
+    /// Points a key at its moved record. Does nothing and returns false if the record has since been replaced.
+    pub fn relocate(&mut self, partition: PartitionId, key: &[u8], from: (u32, u32), to: Location) -> bool {
+        let trie = self.partitions[usize::from(partition.0)].trie_mut();
+        let Some((slot, place)) = trie.look_up(key).filter(|(slot, _)| (slot.segment, slot.offset) == from) else { return false };
+        let moved = Slot { segment: to.segment, offset: to.offset, class: to.class, ..slot };
+        match place {
+            Some(place) => Some(trie.replace(&place, moved)),
+            None => trie.insert(key, moved),
+        };
+        self.usage.add(to);
+        self.usage.remove(location_of(slot));
+        true
+    }
+
+    /// Installs a partition loaded from its checkpoint file. The existing partition must be empty.
+    pub fn put_partition(&mut self, partition: PartitionId, mut place: Partition) {
+        self.due_key_bytes += place.expiries.keys().map(Bytes::len).sum::<usize>();
+        self.due.extend(place.expiries.iter().map(|(key, expiry)| (expiry.first_ms, partition, key.clone())));
+        let before = &mut self.partitions[usize::from(partition.0)];
+        place.succeed(before);
+        *before = place;
+    }
+
+    pub fn mint(&mut self, partition: PartitionId, actor: Actor, start: Start, count: u32) -> Dot {
+        self.partition_mut(partition).mint(actor, start, count)
+    }
+
+    /// The location of a live key's record.
+    pub fn location(&self, partition: PartitionId, key: &[u8]) -> Option<Location> {
+        self.partition(partition).trie().get(key).map(location_of)
+    }
+
+    /// Like `location` for several keys, with the lookups interleaved.
+    pub fn locations(&self, keys: &[(PartitionId, &[u8])]) -> SmallVec<[Option<Location>; LOOKED_FOR]> {
+        let mut walks: SmallVec<[Walk<'_>; LOOKED_FOR]> = SmallVec::new();
+        walks.extend(keys.iter().map(|(partition, key)| self.partition(*partition).trie().walk_to(key)));
+        go_together(&mut walks);
+        walks.iter().map(|walk| Some(location_of(walk.end()?.0))).collect()
+    }
+
+    /// The location of a live key's record, and its dot if the slot holds it.
+    pub fn glance(&self, partition: PartitionId, key: &[u8]) -> Option<(Location, Option<Dot>)> {
+        let slot = self.partition(partition).trie().get(key)?;
+        Some((location_of(slot), self.dot_of(slot)))
+    }
+
+    /// The dot of a slot, if it holds one.
+    #[inline]
+    pub fn dot_of(&self, slot: Slot) -> Option<Dot> {
+        (slot.flags & PLAIN != 0).then(|| self.authors.dot(slot.author, slot.count))
+    }
+
+    /// The explicit context of a key.
+    pub fn context(&self, partition: PartitionId, key: &[u8]) -> Seen {
+        let contexts = &self.partition(partition).contexts;
+        if contexts.is_empty() { Seen::new() } else { contexts.get(key).cloned().unwrap_or_default() }
+    }
+
+    /// Updates the trie, contexts and expiries for the record at `location`. Returns the previous record's location.
+    pub fn index(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, location: Location) -> Option<Location> {
+        let old = if entry.versions().is_empty() {
+            self.partition_mut(partition).trie_mut().remove(key)
+        } else {
+            let slot = self.slot_of(entry, leaf_hash(key, entry, &self.hash_key), location);
+            self.usage.add(location);
+            self.partition_mut(partition).trie_mut().insert(key, slot)
+        };
+        self.partition_mut(partition).set_context(key, entry.context().clone());
+        self.set_expiry(partition, key, Expiry::of(entry));
+        self.let_go(old)
+    }
+
+    /// Subtracts a replaced slot's record from the live bytes and returns its location.
+    #[inline]
+    fn let_go(&mut self, old: Option<Slot>) -> Option<Location> {
+        let old = old.map(location_of)?;
+        self.usage.remove(old);
+        Some(old)
+    }
+
+    /// Like `index`, for a plain version without a context. `found` is the key's trie position, if known. Fails if author aliases
+    /// are exhausted.
+    #[inline]
+    pub fn index_plain(
+        &mut self,
+        partition: PartitionId,
+        (key, found): (&[u8], Option<&Place>),
+        plain: &Plain,
+        value: &[u8],
+        location: Location,
+    ) -> Result<Option<Location>, AuthorsUsedUp> {
+        let author = self.authors.alias(plain.dot).ok_or(AuthorsUsedUp)?;
+        let hash = plain_leaf_hash(key, plain.dot, plain.kind, plain.expiry_ms, value, &self.hash_key);
+        let place = self.partition_mut(partition);
+        if !place.contexts.is_empty() {
+            place.contexts.remove(key);
+        }
+        let slot = slot(location, hash, author, plain.dot, PLAIN);
+        let old = match found {
+            Some(found) => Some(place.trie_mut().replace(found, slot)),
+            None => place.trie_mut().insert(key, slot),
+        };
+        self.usage.add(location);
+        let old = self.let_go(old);
+        if !is_broken(Rule::ExpiryUnindexed) {
+            self.set_expiry(partition, key, Expiry::of_plain(plain.expiry_ms));
+        }
+        Ok(old)
+    }
+
+    #[inline]
+    fn set_expiry(&mut self, partition: PartitionId, key: &[u8], expiry: Option<Expiry>) {
+        if expiry.is_some() || !self.partition(partition).expiries.is_empty() {
+            self.replace_expiry(partition, key, expiry);
+        }
+    }
+
+    fn replace_expiry(&mut self, partition: PartitionId, key: &[u8], expiry: Option<Expiry>) {
+        let expiries = &mut self.partitions[usize::from(partition.0)].expiries;
+        // Copy the key to avoid pinning a large buffer.
+        let key = Bytes::copy_from_slice(key);
+        let old = match expiry {
+            Some(expiry) => expiries.insert(key.clone(), expiry),
+            None => expiries.remove(&key),
+        };
+        if let Some(old) = old {
+            self.due.remove(&(old.first_ms, partition, key.clone()));
+            self.due_key_bytes -= key.len();
+        }
+        if let Some(expiry) = expiry {
+            self.due_key_bytes += key.len();
+            self.due.insert((expiry.first_ms, partition, key));
+        }
+    }
+
+    /// Expiring keys, ordered by their earliest expiry time in Unix milliseconds.
+    pub fn due(&self) -> impl Iterator<Item = &(u64, PartitionId, Bytes)> {
+        self.due.iter()
+    }
+
+    /// The entry of [`Tables::due`] that follows `cursor`.
+    pub fn due_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
+        self.due.range((Bound::Excluded(cursor), Bound::Unbounded)).next()
+    }
+
+    /// Approximate memory used by expiring keys in addition to their slots.
+    pub fn expiry_bytes(&self) -> usize {
+        // An entry in the partition's map, one in `due`, and the key allocation they share.
+        const PLACES_BYTES: usize = 184;
+        self.due.len() * PLACES_BYTES + self.due_key_bytes
+    }
+
+    /// True if the author of this dot has an alias, or can be given one.
+    pub fn can_name(&mut self, dot: Dot) -> bool {
+        self.authors.alias(dot).is_some()
+    }
+
+    /// The keyed hash of a key's live state.
+    pub fn leaf_hash(&self, key: &[u8], entry: &Entry) -> u64 {
+        leaf_hash(key, entry, &self.hash_key)
+    }
+
+    /// The secret key for leaf hashes.
+    pub fn hash_key(&self) -> &[u8; 16] {
+        &self.hash_key
+    }
+
+    fn slot_of(&mut self, entry: &Entry, hash: u64, location: Location) -> Slot {
+        if let [only] = entry.versions()
+            && only.path.is_root()
+            && let Some(author) = self.authors.alias(only.dot)
+        {
+            return slot(location, hash, author, only.dot, PLAIN);
+        }
+        slot(location, hash, 0, Dot { actor: Actor(0), counter: 0 }, 0)
+    }
+}
+
+/// Author aliases are exhausted, so the dot cannot be stored in a slot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct AuthorsUsedUp;
+
+fn slot(location: Location, hash: u64, author: u16, dot: Dot, flags: u8) -> Slot {
+    let count = (dot.counter & 0xffff_ffff) as u32;
+    Slot { hash, segment: location.segment, offset: location.offset, class: location.class, author, count, flags }
+}
+
+pub(super) fn location_of(slot: Slot) -> Location {
+    Location { segment: slot.segment, offset: slot.offset, class: slot.class }
+}

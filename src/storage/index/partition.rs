@@ -1,0 +1,210 @@
+//! A partition's in-memory state: its trie, its clock, and the few explicit contexts that the clock does not yet subsume.
+
+use super::expiry::Expiry;
+use crate::broken::{Rule, is_broken};
+use crate::message::Position;
+use crate::storage::meta::completeness::Standing;
+use crate::storage::trie::{Summary, Trie};
+use crate::vclock::{Actor, Dot, Interval, Seen, Start};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// One partition of a store. Nothing in here is shared with another partition.
+#[derive(Debug, Default)]
+pub(in crate::storage) struct Partition {
+    /// The live keys; empty while unloaded.
+    trie: Trie,
+    /// While unloaded: the key count and Merkle hash, and the bytes of memory reserved for reloading.
+    unloaded: Option<(Summary, usize)>,
+    /// True if its keys were accessed since the last unload check.
+    pub is_used: bool,
+    /// Every dot that has been seen here.
+    pub clock: Seen,
+    /// LSN of the last clock merged from another owner. Reads depend on it, since it may be what marks a dot as deleted.
+    pub clock_at: Position,
+    /// Explicit contexts of live and deleted keys: the dots in a key's causal context that are not in the clock.
+    /// Few keys have one, so a side table keeps trie slots at 24 bytes.
+    pub contexts: BTreeMap<Bytes, Seen>,
+    /// Approximate memory of `contexts`: its size at the last strip plus all insertions since.
+    context_bytes: usize,
+    /// Every key with an expiring version. Empty in most stores.
+    pub expiries: BTreeMap<Bytes, Expiry>,
+    /// Whether this replica is complete.
+    pub standing: Standing,
+    /// Dots issued in this generation. Never reset within it (mutant `drop_counter`).
+    issued: u32,
+    /// The value of `issued` when the partition was last reset.
+    issued_before: u32,
+}
+
+impl Partition {
+    /// The live keys. Panics if unloaded; see `Store::ensure_loaded`.
+    #[inline]
+    pub fn trie(&self) -> &Trie {
+        self.loaded().expect(LOADED)
+    }
+
+    /// Mutable access to the live keys. Panics if unloaded.
+    #[inline]
+    pub fn trie_mut(&mut self) -> &mut Trie {
+        assert!(self.is_loaded(), "{LOADED}");
+        &mut self.trie
+    }
+
+    /// The live keys, if they are in memory.
+    #[inline]
+    pub fn loaded(&self) -> Option<&Trie> {
+        self.is_loaded().then_some(&self.trie)
+    }
+
+    /// The trie, which is empty while unloaded. Only for prefetching.
+    #[inline]
+    pub fn at_hand(&self) -> &Trie {
+        &self.trie
+    }
+
+    /// True if its keys are in memory.
+    #[inline]
+    pub fn is_loaded(&self) -> bool {
+        self.unloaded.is_none()
+    }
+
+    /// The key count and Merkle hash, available even while unloaded.
+    pub fn summary(&self) -> Summary {
+        self.unloaded.map_or_else(|| Summary { count: self.trie.len(), sum: self.trie.sum() }, |(summary, _)| summary)
+    }
+
+    /// Frees the trie. The checkpoint file must be up to date.
+    pub fn unload(&mut self) {
+        self.unloaded = Some((self.summary(), self.trie.bytes()));
+        self.replace_trie(Trie::new());
+    }
+
+    /// Installs a reloaded trie. Returns false if it does not match the one that was unloaded.
+    pub fn load(&mut self, trie: Trie) -> bool {
+        let is_same = self.unloaded.is_some() && self.summary() == trie.summary(&[]);
+        if is_same {
+            self.unloaded = None;
+            self.replace_trie(trie);
+        }
+        is_same
+    }
+
+    /// Replaces the trie, invalidating lookup hints into the old one.
+    pub fn replace_trie(&mut self, mut trie: Trie) {
+        trie.succeed(&self.trie);
+        self.trie = trie;
+    }
+
+    /// Prepares to replace the empty partition `before`, invalidating lookup hints into it.
+    pub fn succeed(&mut self, before: &Partition) {
+        self.trie.succeed(&before.trie);
+    }
+
+    /// Issues a run of `count` dots and returns the first; they enter the clock with their versions. Requires that many to be left.
+    pub fn mint(&mut self, actor: Actor, start: Start, count: u32) -> Dot {
+        if is_broken(Rule::DotsWrap) && count > self.dots_left() {
+            self.issued = 0;
+        }
+        assert!(count <= self.dots_left(), "the coordinator checks that enough dots are left");
+        let first = self.issued + 1;
+        self.issued += count;
+        Dot { actor, counter: start.base() | u64::from(first) }
+    }
+
+    /// Dots that this generation can still issue.
+    pub fn dots_left(&self) -> u32 {
+        ISSUED_MAX - self.issued
+    }
+
+    /// Skips dots until at most `left` remain.
+    pub fn skip_dots(&mut self, left: u32) {
+        self.issued = self.issued.max(ISSUED_MAX.saturating_sub(left));
+    }
+
+    /// The last dot issued in this generation before the partition was last reset. This replica has seen all later ones.
+    pub fn began_behind(&self, actor: Actor, start: Start) -> Dot {
+        Dot { actor, counter: start.base() | u64::from(self.issued_before) }
+    }
+
+    /// Resumes the dot counter from the clock, for the mutant `no_start`. This would be correct only if a store never lost writes.
+    pub fn go_on(&mut self, actor: Actor, start: Start) {
+        let own = self.clock.intervals(actor).iter().filter(|interval| interval.last > start.base());
+        self.issued = own.map(|interval| (interval.last - start.base()) as u32).max().unwrap_or(0);
+    }
+
+    /// Resets everything except the dot counter: issued dots may survive elsewhere, and a dot must identify one value.
+    pub fn clear(&mut self) {
+        let issued = if is_broken(Rule::DropCounter) { 0 } else { self.issued };
+        let mut trie = Trie::new();
+        trie.succeed(&self.trie);
+        *self = Partition { trie, issued, issued_before: issued, ..Partition::default() };
+    }
+
+    /// Replaces the explicit context of a key.
+    pub fn set_context(&mut self, key: &Bytes, context: Seen) {
+        if !context.is_empty() {
+            // Copy the key to avoid pinning a large buffer.
+            self.context_bytes += context_bytes(key, &context);
+            self.contexts.insert(Bytes::copy_from_slice(key), context);
+        } else if !self.contexts.is_empty() {
+            self.contexts.remove(key);
+        }
+    }
+
+    /// Removes the clock's dots from all contexts and drops those that become empty.
+    pub fn strip_contexts(&mut self) {
+        let (clock, mut bytes) = (&self.clock, 0);
+        self.contexts.retain(|key, context| {
+            context.trim(clock);
+            bytes += context_bytes(key, context);
+            !context.is_empty()
+        });
+        self.context_bytes = bytes;
+    }
+
+    /// Approximate memory of keys, versions and contexts; `Tables` accounts for expiries. Includes unloaded keys, or new keys could
+    /// use up the memory needed to reload them.
+    pub fn bytes(&self) -> usize {
+        self.unloaded.map_or_else(|| self.trie.bytes(), |(_, bytes)| bytes) + self.context_bytes
+    }
+
+    /// Memory currently used by the trie.
+    pub fn trie_bytes(&self) -> usize {
+        self.trie.bytes()
+    }
+}
+
+/// One below the maximum, so that the first dot of an empty run still belongs to this generation.
+const ISSUED_MAX: u32 = u32::MAX - 1;
+
+const LOADED: &str = "a partition's index must be loaded before a lookup";
+
+/// Memory of one explicit context, including map and allocation overhead.
+fn context_bytes(key: &[u8], context: &Seen) -> usize {
+    const PLACE_BYTES: usize = 256;
+    PLACE_BYTES + key.len() + context.interval_count() * size_of::<Interval>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dots_are_consecutive_within_a_generation() {
+        let (mut partition, actor) = (Partition::default(), Actor(7));
+        let first = partition.mint(actor, Start(5), 3);
+        assert_eq!(first.counter, Start(5).base() + 1);
+        assert_eq!(partition.mint(actor, Start(5), 1).counter, Start(5).base() + 4);
+    }
+
+    #[test]
+    fn clearing_resets_the_clock_but_does_not_reuse_dots() {
+        let (mut partition, actor) = (Partition::default(), Actor(7));
+        let first = partition.mint(actor, Start(5), 3);
+        partition.clock.insert(first);
+        partition.clear();
+        assert!(partition.clock.is_empty());
+        assert_eq!(partition.mint(actor, Start(5), 1).counter, Start(5).base() + 4);
+    }
+}

@@ -1,0 +1,76 @@
+//! Live bytes per segment.
+
+use crate::storage::log::location::Location;
+
+/// Bytes of referenced records, by segment. Sizes come from the locations' size classes, so they are up to an eighth too large but
+/// constant for a given record. Segments without live records are omitted.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub(in crate::storage) struct Usage {
+    /// Sorted by segment ID. A vector, since every write adds to one of the last segments and subtracts from another.
+    segments: Vec<(u32, u64)>,
+    bytes: u64,
+}
+
+impl Usage {
+    /// The segment's index, or its insertion point.
+    #[inline]
+    fn place(&self, segment: u32) -> Result<usize, usize> {
+        match self.segments.last() {
+            // New writes go to the newest segment.
+            Some((newest, _)) if *newest == segment => Ok(self.segments.len() - 1),
+            _ => self.segments.binary_search_by_key(&segment, |(segment, _)| *segment),
+        }
+    }
+
+    /// Counts a record as live.
+    #[inline]
+    pub fn add(&mut self, location: Location) {
+        self.add_bytes(location.segment, location.bytes_max() as u64);
+    }
+
+    /// Adds to a segment's live bytes.
+    #[inline(always)]
+    pub fn add_bytes(&mut self, segment: u32, bytes: u64) {
+        if bytes == 0 {
+            return;
+        }
+        self.bytes += bytes;
+        match self.place(segment) {
+            Ok(at) => self.segments[at].1 += bytes,
+            Err(at) => self.segments.insert(at, (segment, bytes)),
+        }
+    }
+
+    /// Stops counting a record as live.
+    #[inline(always)]
+    pub fn remove(&mut self, location: Location) {
+        let bytes = location.bytes_max() as u64;
+        let at = self.place(location.segment).expect("released usage was added earlier");
+        let used = &mut self.segments[at].1;
+        *used -= bytes;
+        self.bytes -= bytes;
+        if *used == 0 {
+            self.segments.remove(at);
+        }
+    }
+
+    /// Adds all counts from `other`.
+    pub fn absorb(&mut self, other: Usage) {
+        other.segments.into_iter().for_each(|(segment, bytes)| self.add_bytes(segment, bytes));
+    }
+
+    /// Live bytes in a segment.
+    pub fn of(&self, segment: u32) -> u64 {
+        self.place(segment).map_or(0, |at| self.segments[at].1)
+    }
+
+    /// Total live bytes.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The segments that contain live records, in order.
+    pub fn segments(&self) -> impl Iterator<Item = u32> {
+        self.segments.iter().map(|(segment, _)| *segment)
+    }
+}

@@ -1,0 +1,5 @@
+//! The disk interface and byte-level helpers.
+
+pub(super) mod disk;
+pub(super) mod varint;
+pub(super) mod window;

@@ -1,0 +1,218 @@
+//! Corrupt ranges of the log (`Gap`), each bounded by readable records, and the online segment scan (`survey`) that finds them.
+//!
+//! A range includes the LSNs of the lost records, and thus where the log resumes. Once their live data has been rewritten, a
+//! [`Record::Healed`](crate::storage::Record::Healed) is logged, which lets recovery skip exactly that range.
+
+use super::frame::{self, FRAME_BYTES, MARK_BYTES, UNIT};
+use super::location::Location;
+use super::record::kind;
+use super::segment::{HEADER_BYTES, SegmentInfo, header_copies, segment_path};
+use crate::message::Position;
+use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
+use crate::storage::io::window::Window;
+use crate::storage::recovery::scan::read_record;
+
+/// A corrupt range of a segment, containing no intact record.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Gap {
+    /// The segment ID.
+    pub segment: u32,
+    /// Byte offset of the first bad record.
+    pub from: u64,
+    /// Byte offset of the next intact record, or the segment size if that record starts a later segment.
+    pub to: u64,
+    /// LSN of the first lost record.
+    pub first: Position,
+    /// LSN of the next intact record.
+    pub next: Position,
+}
+
+impl Gap {
+    /// True if `location` is inside the range.
+    pub(in crate::storage) fn holds(&self, location: Location) -> bool {
+        location.segment == self.segment && (self.from..self.to).contains(&location.byte())
+    }
+
+    /// True if the range is aligned, starts after the segment's first record, and is large enough for the records it reports lost.
+    pub(in crate::storage) fn is_plausible(&self) -> bool {
+        let is_aligned = self.from.is_multiple_of(UNIT as u64) && self.to.is_multiple_of(UNIT as u64);
+        let room = self.to.saturating_sub(self.from) / frame::padded(FRAME_BYTES) as u64;
+        let lost = self.next.0.saturating_sub(self.first.0);
+        is_aligned && self.from >= HEADER_BYTES + MARK_BYTES as u64 && (1..=room).contains(&lost)
+    }
+}
+
+/// A job that scans one slice of a segment for corrupt ranges.
+#[derive(Clone, PartialEq, Debug)]
+pub struct SurveySegment {
+    /// The segment.
+    pub segment: SegmentInfo,
+    /// The following segments, in order. The first one with records determines where this one ends.
+    pub later: Vec<SegmentInfo>,
+    /// True if the log continued in the first of `later`. Otherwise a segment in between is gone, and bytes after the last intact
+    /// record may never have been durable.
+    pub is_followed: bool,
+    /// The durable LSN. Later records are ignored, since they may be partly written.
+    pub until: Position,
+    /// Where the previous slice ended; `None` for the first slice.
+    pub from: Option<Reached>,
+    /// Approximate slice size.
+    pub bytes_max: u64,
+}
+
+/// The cursor of a segment scan.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Reached {
+    /// LSN of the segment's first record.
+    first: Position,
+    /// The next byte offset.
+    at: u64,
+    /// The next expected LSN.
+    expected: Position,
+    /// Start of a corrupt range whose end has not been found yet.
+    bad_from: Option<u64>,
+}
+
+impl Reached {
+    /// Offset of the first unscanned byte.
+    pub fn byte(&self) -> u64 {
+        self.at
+    }
+}
+
+/// The completion of a segment scan job.
+#[derive(Clone, PartialEq, Debug)]
+pub struct SegmentSurveyed {
+    /// The segment ID.
+    pub segment: u32,
+    /// The findings, or an I/O error.
+    pub result: Result<Surveyed, DiskError>,
+}
+
+/// The findings in one slice of a segment.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Surveyed {
+    /// Corrupt ranges with known ends, in order.
+    pub gaps: Vec<Gap>,
+    /// Where to resume; `None` if the segment is finished.
+    pub next: Option<Reached>,
+    /// True if there is corruption of unknown extent: in the first record, which fixes the segment's place in the log, or in the
+    /// last records.
+    pub is_open: bool,
+    /// True if a copy of the segment header is corrupt.
+    pub is_header_worn: bool,
+}
+
+/// Scans one slice of a segment.
+pub(in crate::storage) fn survey<D: Disk>(disk: &D, job: &SurveySegment) -> Result<Surveyed, DiskError> {
+    let segment = job.segment;
+    let mut found = Surveyed::default();
+    let file = disk.open(&segment_path(segment.id), Mode::Read)?;
+    let mut reached = match job.from {
+        Some(from) => from,
+        None => {
+            let mut head = vec![0; HEADER_BYTES as usize];
+            let count = disk.read_at(&file, 0, &mut head)?;
+            found.is_header_worn = header_copies(&head[..count]) < 2;
+            match first_position(disk, segment)? {
+                Some(first) => Reached { first, at: HEADER_BYTES, expected: first, bad_from: None },
+                None => {
+                    // Unless the second record is valid and in range, the segment is unused, or its first write was torn and the
+                    // log continued elsewhere.
+                    let (end, _) = end_of(disk, job, Position(0))?;
+                    let at = HEADER_BYTES + MARK_BYTES as u64;
+                    let mut window = Window::new(disk, &file, segment.size);
+                    let Some(second) = sound_at(&mut window, segment, at, (Position(1), end))? else { return Ok(found) };
+                    found.is_open = true;
+                    Reached { first: Position(second.0 - 1), at, expected: second, bad_from: None }
+                }
+            }
+        }
+    };
+    let (end, next_segment) = end_of(disk, job, reached.first)?;
+    let limit = reached.at.saturating_add(job.bytes_max);
+    let mut window = Window::new(disk, &file, segment.size);
+    while reached.expected < end {
+        if reached.at >= limit && reached.at < segment.size {
+            found.next = Some(reached);
+            return Ok(found);
+        }
+        let first = reached.expected;
+        let gap = |from, to, next| Some(Gap { segment: segment.id, from, to, first, next }).filter(Gap::is_plausible);
+        match reached.bad_from {
+            None => match read_record(&mut window, segment, reached.at, reached.expected)? {
+                Ok(bytes) => {
+                    let is_seal = bytes[FRAME_BYTES - 1] == kind::SEAL;
+                    reached.at += bytes.len() as u64;
+                    reached.expected.0 += 1;
+                    if is_seal {
+                        break;
+                    }
+                }
+                // These bytes may never have been durable: the segment in which the log continued has been dropped.
+                Err(_) if !job.is_followed && !job.later.is_empty() => break,
+                Err(_) => {
+                    reached.bad_from = Some(reached.at);
+                    reached.at += UNIT as u64;
+                }
+            },
+            Some(from) if reached.at >= segment.size => {
+                match next_segment {
+                    Some(next) => found.gaps.extend(gap(from, segment.size, next)),
+                    None => found.is_open = true,
+                }
+                break;
+            }
+            Some(from) => match sound_at(&mut window, segment, reached.at, (reached.expected, end))? {
+                Some(next) => {
+                    found.gaps.extend(gap(from, reached.at, next));
+                    (reached.expected, reached.bad_from) = (next, None);
+                }
+                None => reached.at += UNIT as u64,
+            },
+        }
+    }
+    Ok(found)
+}
+
+/// The segment's exclusive end LSN, and the first LSN of the next segment if that has records.
+fn end_of<D: Disk>(disk: &D, job: &SurveySegment, first: Position) -> Result<(Position, Option<Position>), DiskError> {
+    let end = Position(job.until.0.saturating_add(1));
+    for later in &job.later {
+        if let Some(begun) = first_position(disk, *later)?
+            && begun > first
+        {
+            return Ok((end.min(begun), Some(begun).filter(|begun| *begun <= end)));
+        }
+    }
+    Ok((end, None))
+}
+
+/// The LSN of the record at offset `at`, if it is intact and strictly between `expected` and `end`.
+fn sound_at<D: Disk>(
+    window: &mut Window<'_, D>,
+    segment: SegmentInfo,
+    at: u64,
+    (expected, end): (Position, Position),
+) -> Result<Option<Position>, DiskError> {
+    let head = window.get(at, FRAME_BYTES)?;
+    if head.len() < FRAME_BYTES {
+        return Ok(None);
+    }
+    let position = Position(u64::from_le_bytes(head[8..16].try_into().expect("eight bytes")));
+    let is_likely = position > expected && position < end;
+    Ok((is_likely && read_record(window, segment, at, position)?.is_ok()).then_some(position))
+}
+
+/// The LSN of a segment's first record, if that is an intact mark or seal.
+fn first_position<D: Disk>(disk: &D, segment: SegmentInfo) -> Result<Option<Position>, DiskError> {
+    let path = segment_path(segment.id);
+    let file = match disk.open(&path, Mode::Read) {
+        // The segment is planned but not yet created.
+        Err(error) if error.reason == Reason::NotFound => return Ok(None),
+        opened => opened?,
+    };
+    let mut head = [0; MARK_BYTES];
+    let count = disk.read_at(&file, HEADER_BYTES, &mut head)?;
+    Ok(frame::read_proof(&head[..count], segment.salt, HEADER_BYTES).map(|(position, _)| position))
+}

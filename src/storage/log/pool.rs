@@ -1,0 +1,200 @@
+//! The log's segment pool.
+//!
+//! Segments are prepared one at a time while the previous one is still being written, recycling an obsolete file where possible.
+
+use super::frame::MARK_BYTES;
+use super::segment::{HEADER_BYTES, SegmentInfo};
+use super::writer::Resume;
+use crate::message::Position;
+use crate::storage::io::disk::{DiskError, Reason};
+use crate::storage::job::{PrepareSegment, SegmentPrepared};
+use rand::rngs::ChaCha8Rng;
+use rand::{Rng, SeedableRng};
+use std::collections::{BTreeMap, VecDeque};
+
+/// Tracks the log's segments and plans new ones.
+#[derive(Debug)]
+pub(in crate::storage) struct Supply {
+    /// Existing and planned segments by ID.
+    segments: BTreeMap<u32, SegmentInfo>,
+    /// The first LSN of each segment that has been active.
+    firsts: BTreeMap<u32, Position>,
+    /// Obsolete segments kept for recycling.
+    spare: Vec<SegmentInfo>,
+    /// Upcoming segments in order, ready or not.
+    ahead: VecDeque<SegmentInfo>,
+    /// Planned segments whose prepare job has not been issued.
+    to_prepare: VecDeque<SegmentInfo>,
+    /// The segment being prepared.
+    preparing: Option<SegmentInfo>,
+    /// When the last prepare job was issued, in monotonic milliseconds.
+    asked_ms: u64,
+    /// When to retry after a disk-full failure, in monotonic milliseconds.
+    full_until: Option<u64>,
+    /// The highest segment ID that is ready for writing.
+    ready: u32,
+    /// The number and size of the next segment to plan. A large record can increase the size.
+    next: (u32, u64),
+    /// Segment sizes double up to this limit.
+    bytes_max: u64,
+    random: ChaCha8Rng,
+}
+
+/// Retry delay on a full disk, since each attempt costs I/O.
+const FULL_RETRY_MS: u64 = 1_000;
+/// Maximum number of segments kept for recycling: one is prepared while another is written.
+const SPARE_MAX: usize = 2;
+
+impl Supply {
+    /// Builds the pool after recovery and returns it with the active segment. If none is ready, the disk is full and that segment
+    /// is only planned.
+    pub fn resume(resume: Resume) -> (Supply, SegmentInfo) {
+        let ahead: VecDeque<SegmentInfo> = resume.ready.into();
+        let next_size =
+            ahead.front().map_or(0, |current| current.size * 2).clamp(resume.segment_bytes_min, resume.segment_bytes_max);
+        let mut supply = Supply {
+            segments: resume.segments.into_iter().map(|segment| (segment.id, segment)).collect(),
+            firsts: resume.firsts,
+            spare: Vec::new(),
+            ready: ahead.back().map_or(resume.newest, |segment| segment.id),
+            full_until: ahead.is_empty().then_some(0),
+            ahead,
+            to_prepare: VecDeque::new(),
+            preparing: None,
+            asked_ms: 0,
+            next: (resume.newest + 1, next_size),
+            bytes_max: resume.segment_bytes_max,
+            random: ChaCha8Rng::seed_from_u64(resume.seed),
+        };
+        let current = supply.go_on(Position(resume.last.0 + 1), 0);
+        (supply, current)
+    }
+
+    /// The segment with this number.
+    pub fn get(&self, id: u32) -> Option<SegmentInfo> {
+        self.segments.get(&id).copied()
+    }
+
+    /// The segments from `id` onwards, in order.
+    pub fn from(&self, id: u32) -> impl Iterator<Item = SegmentInfo> {
+        self.segments.range(id..).map(|(_, segment)| *segment)
+    }
+
+    /// The segments before `id`, in order, each with the last LSN it may contain. Segment `id` must have a first LSN.
+    pub fn before(&self, id: u32) -> impl Iterator<Item = (SegmentInfo, Position)> {
+        self.segments.range(..id).map(|(id, segment)| {
+            let next = self.firsts.range(id + 1..).next().expect("a later segment has been started");
+            (*segment, Position(next.1.0 - 1))
+        })
+    }
+
+    /// A segment's first LSN, if it has been active.
+    pub fn first_of(&self, id: u32) -> Option<Position> {
+        self.firsts.get(&id).copied()
+    }
+
+    /// Total size of all segments, including spares.
+    pub fn bytes(&self) -> u64 {
+        self.segments.values().chain(&self.spare).map(|segment| segment.size).sum()
+    }
+
+    /// The limit up to which segment sizes double.
+    pub fn bytes_max(&self) -> u64 {
+        self.bytes_max
+    }
+
+    /// The highest segment ID that is ready for writing.
+    pub fn ready(&self) -> u32 {
+        self.ready
+    }
+
+    /// True if the segment after the active one is ready.
+    pub fn is_next_ready(&self) -> bool {
+        self.ahead.front().is_some_and(|next| next.id <= self.ready)
+    }
+
+    /// Allocates a number for a cold segment.
+    pub fn take_number(&mut self) -> u32 {
+        let number = self.next.0;
+        self.next.0 += 1;
+        number
+    }
+
+    /// Activates the next segment at LSN `first`. If none is planned, plans one that fits a record of `bytes`.
+    pub fn go_on(&mut self, first: Position, bytes: usize) -> SegmentInfo {
+        if self.ahead.is_empty() {
+            self.plan(bytes);
+        }
+        let next = self.ahead.pop_front().expect("the segment was planned");
+        self.firsts.insert(next.id, first);
+        next
+    }
+
+    /// Plans a segment of twice the previous size, up to the limit, or larger if a record of `bytes` needs it.
+    fn plan(&mut self, bytes: usize) {
+        let (id, size) = self.next;
+        let needed = (HEADER_BYTES + (2 * MARK_BYTES + bytes) as u64).next_power_of_two();
+        let segment = SegmentInfo { id, salt: self.random.next_u64(), size: size.max(needed) };
+        self.next = (id + 1, (segment.size * 2).min(self.bytes_max));
+        self.segments.insert(id, segment);
+        self.ahead.push_back(segment);
+        self.to_prepare.push_back(segment);
+    }
+
+    /// The next prepare job, if due: one at a time, and once a second on a full disk. `is_half_full` refers to the active segment.
+    pub fn take_prepare(&mut self, monotonic_ms: u64, wall_ms: u64, is_half_full: bool) -> Option<PrepareSegment> {
+        if self.preparing.is_some() || self.full_until.is_some_and(|until| monotonic_ms < until) {
+            return None;
+        }
+        if is_half_full && self.ahead.is_empty() {
+            self.plan(0);
+        }
+        self.asked_ms = monotonic_ms;
+        self.preparing = self.to_prepare.pop_front();
+        let segment = self.preparing?;
+        let spare = self.spare.iter().position(|spare| spare.size == segment.size);
+        let of = spare.map(|at| self.spare.swap_remove(at).id);
+        Some(PrepareSegment { segment, wall_ms, of, leaves: 0, with_zeros: true })
+    }
+
+    /// Handles the result of a prepare job. A full disk loses nothing and is not an error.
+    pub fn on_prepared(&mut self, done: SegmentPrepared) -> Result<(), DiskError> {
+        let segment = self.preparing.take().expect("a segment is being prepared");
+        assert!(done.id == segment.id && segment.id > self.ready, "segments are prepared one by one, in order");
+        match done.result {
+            Ok(()) => {
+                self.ready = segment.id;
+                self.full_until = None;
+                Ok(())
+            }
+            Err(error) if error.reason == Reason::Full => {
+                self.full_until = Some(self.asked_ms + FULL_RETRY_MS);
+                self.to_prepare.push_front(segment);
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// True while the disk has no space for the next segment.
+    pub fn is_full(&self) -> bool {
+        self.full_until.is_some()
+    }
+
+    /// When to retry on a full disk, in monotonic milliseconds.
+    pub fn next_try(&self) -> Option<u64> {
+        self.full_until.filter(|_| self.preparing.is_none())
+    }
+
+    /// Removes an obsolete segment. Returns true if it is kept for recycling, which `may_serve` permits; otherwise the caller must
+    /// delete its file.
+    pub fn release(&mut self, id: u32, may_serve: bool) -> bool {
+        let segment = self.segments.remove(&id).expect("the segment exists");
+        self.firsts.remove(&id);
+        let is_kept = may_serve && segment.size == self.bytes_max && self.spare.len() < SPARE_MAX;
+        if is_kept {
+            self.spare.push(segment);
+        }
+        is_kept
+    }
+}

@@ -1,0 +1,497 @@
+//! The sans-I/O write-ahead log (WAL): accepts records and produces batches for the disk.
+//!
+//! Group commit needs no timer: records appended while one batch is being written form the next. A batch never crosses a segment
+//! boundary. In every sync mode, a full segment is sealed and synced before the next is written, so a segment's first record proves
+//! that all earlier records were durable.
+
+use super::corrupt_range::SurveySegment;
+use super::frame::{self, MARK_BYTES};
+use super::location::Location;
+use super::pool::Supply;
+use super::record::Record;
+use super::segment::{HEADER_BYTES, SegmentInfo};
+use super::tail::Recent;
+use crate::broken::{Rule, is_broken};
+use crate::limits::{RECORD_BYTES_MAX, SURVEY_BYTES};
+use crate::message::Position;
+use crate::storage::io::disk::DiskError;
+use crate::storage::job::{LogDone, LogWrite, PrepareSegment, ReadRecord, SegmentPrepared};
+use crate::vclock::Start;
+use bytes::{Bytes, BytesMut};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The WAL writer. Appends records and tracks the written and durable LSNs.
+#[derive(Debug)]
+pub struct Log {
+    start: Start,
+    /// The segment pool.
+    pub(in crate::storage) supply: Supply,
+    /// The active segment.
+    current: SegmentInfo,
+    /// Byte offset of the next record in the active segment.
+    offset: u64,
+    /// Unwritten batches, in order. All but the last end with a seal.
+    pending: VecDeque<Chunk>,
+    pending_bytes: usize,
+    in_flight: Option<Flight>,
+    /// Bytes appended since startup.
+    appended_bytes: u64,
+    /// LSN of the last appended or recovered record.
+    last: Position,
+    written: Position,
+    durable: Position,
+    /// The last LSN that a mark proves durable, or that needs no mark.
+    marked: Position,
+    stop: Stop,
+    failed: bool,
+    /// The log tail cache, which also provides batch buffers.
+    pub(in crate::storage) recent: Recent,
+}
+
+#[derive(Debug)]
+/// A batch under construction. It starts with a mark, or consists of a single seal.
+struct Chunk {
+    segment: SegmentInfo,
+    offset: u64,
+    bytes: BytesMut,
+    first: Position,
+    last: Position,
+    /// The next segment's ID, if the batch ends with a seal.
+    sealed: Option<u32>,
+}
+
+#[derive(Debug)]
+/// A batch being written.
+struct Flight {
+    segment: u32,
+    offset: u64,
+    bytes: Bytes,
+    last: Position,
+    sync: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stop {
+    Running,
+    /// Appends have stopped. The clean mark follows once all earlier records are durable.
+    Asked,
+    /// The clean mark is pending, in flight or written.
+    Marked,
+}
+
+impl Chunk {
+    /// The segment that must be ready before this batch is written. A seal refers to the next segment, which must already exist.
+    fn needs(&self) -> u32 {
+        self.sealed.unwrap_or(self.segment.id)
+    }
+}
+
+/// The LSN and location assigned to an appended record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Appended {
+    /// The record is durable once the durable LSN reaches this value.
+    pub position: Position,
+    /// Its location on disk.
+    pub location: Location,
+}
+
+/// The log's written and durable LSNs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Progress {
+    /// The last LSN handed to the operating system.
+    pub written: Position,
+    /// The last LSN guaranteed to survive a power failure.
+    pub durable: Position,
+}
+
+/// A record above `limits::RECORD_BYTES_MAX`; nothing was appended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("a record of {bytes} bytes exceeds the log's limit ({RECORD_BYTES_MAX} bytes); split the value into several keys")]
+pub struct TooLarge {
+    /// The record's encoded size.
+    pub bytes: usize,
+}
+
+/// The state from which the log resumes after recovery.
+pub(in crate::storage) struct Resume {
+    pub start: Start,
+    /// All segments, including those in `ready`.
+    pub segments: Vec<SegmentInfo>,
+    /// The first LSN of each segment that has records.
+    pub firsts: BTreeMap<u32, Position>,
+    /// The highest segment number, log or cold.
+    pub newest: u32,
+    /// Prepared, unused segments; the log resumes in the first. Empty if the disk is full.
+    pub ready: Vec<SegmentInfo>,
+    /// The last recovered LSN.
+    pub last: Position,
+    pub segment_bytes_min: u64,
+    pub segment_bytes_max: u64,
+    pub seed: u64,
+}
+
+impl Log {
+    pub(in crate::storage) fn resume(resume: Resume) -> Log {
+        let (start, last) = (resume.start, resume.last);
+        let (supply, current) = Supply::resume(resume);
+        Log {
+            start,
+            supply,
+            current,
+            offset: HEADER_BYTES,
+            pending: VecDeque::new(),
+            pending_bytes: 0,
+            in_flight: None,
+            appended_bytes: 0,
+            last,
+            written: last,
+            durable: last,
+            // Forces a mark in the new segment, which proves that the old segments were durable.
+            marked: Position(0),
+            stop: Stop::Running,
+            failed: false,
+            recent: Recent::new(),
+        }
+    }
+
+    /// Adds a record to the next batch. [`peek`](Log::peek) can read it while it is pending or in flight. Panics for a mark or
+    /// seal, which the log writes itself, and after [`stop`](Log::stop).
+    pub fn append(&mut self, record: &Record<'_>) -> Result<Appended, TooLarge> {
+        assert!(!matches!(record, Record::Mark { .. } | Record::Seal { .. }), "the log writes marks and seals itself");
+        self.append_by(|chunk, salt| frame::put_unplaced(chunk, record, salt))
+    }
+
+    /// Fast path of `append` for a [`Record::Entry`] without `gone` or `retry`. The two slices of `entry` are concatenated.
+    #[inline]
+    pub(in crate::storage) fn append_entry(&mut self, partition: u16, key: &[u8], entry: [&[u8]; 2]) -> Result<Appended, TooLarge> {
+        self.append_by(|chunk, _| frame::put_entry(chunk, (partition, 0), key, entry))
+    }
+
+    /// Appends the record encoded by `put`, which returns its size.
+    #[inline]
+    fn append_by(&mut self, put: impl FnOnce(&mut BytesMut, u64) -> usize) -> Result<Appended, TooLarge> {
+        assert!(self.stop == Stop::Running, "nothing is appended after a stop");
+        let chunk = self.open_chunk();
+        let begin = chunk.bytes.len();
+        let bytes = put(&mut chunk.bytes, chunk.segment.salt);
+        if bytes <= RECORD_BYTES_MAX && (bytes + MARK_BYTES) as u64 <= self.room() {
+            return Ok(self.place(begin, bytes));
+        }
+        self.place_elsewhere(begin, bytes)
+    }
+
+    /// Handles a just-encoded record that does not fit: rejects it if it is too large, and otherwise moves it to the next segment.
+    #[cold]
+    fn place_elsewhere(&mut self, begin: usize, bytes: usize) -> Result<Appended, TooLarge> {
+        let chunk = self.open_chunk();
+        if bytes > RECORD_BYTES_MAX {
+            chunk.bytes.truncate(begin);
+            return Err(TooLarge { bytes });
+        }
+        let moved = chunk.bytes.split_off(begin);
+        while self.room() < (2 * MARK_BYTES + bytes) as u64 {
+            self.seal(bytes);
+        }
+        let chunk = self.open_chunk();
+        let begin = chunk.bytes.len();
+        chunk.bytes.unsplit(moved);
+        Ok(self.place(begin, bytes))
+    }
+
+    /// The next batch, unless one is in flight. `sync` makes it and all earlier batches durable; if nothing is pending but earlier
+    /// records are unsynced, the batch is a single mark.
+    pub fn take_write(&mut self, sync: bool) -> Option<LogWrite> {
+        if self.in_flight.is_some() || self.failed {
+            return None;
+        }
+        let sync = sync || self.stop != Stop::Running;
+        if self.pending.is_empty() {
+            if self.stop == Stop::Asked && self.durable == self.last {
+                self.open_chunk();
+                self.stop = Stop::Marked;
+            } else if sync && self.durable < self.last {
+                self.open_chunk();
+            }
+        }
+        if self.waits_for_segment() {
+            return None;
+        }
+        let chunk = self.pending.pop_front()?;
+        Some(self.send(chunk, sync))
+    }
+
+    /// A synced mark, if the last batch was synced and nothing has been appended since. Call after `limits::IDLE_MARK_MS` of
+    /// inactivity: without the mark, recovery cannot distinguish corruption of the last batch from a torn write.
+    pub fn take_idle_mark(&mut self) -> Option<LogWrite> {
+        if !self.needs_idle_mark() {
+            return None;
+        }
+        self.open_chunk();
+        self.take_write(true)
+    }
+
+    /// True if [`take_idle_mark`](Log::take_idle_mark) has a mark to write.
+    pub fn needs_idle_mark(&self) -> bool {
+        let idle = self.in_flight.is_none() && self.pending.is_empty() && self.stop == Stop::Running && !self.failed;
+        idle && self.durable == self.last && self.marked < self.last && self.current.id <= self.supply.ready()
+    }
+
+    /// Handles the completion of the in-flight batch, which `done` must match. After an error the log issues no more jobs and the
+    /// peer must stop, since the state of the disk is unknown.
+    pub fn on_write_done(&mut self, done: LogDone) -> Result<Progress, DiskError> {
+        let flight = self.in_flight.take().expect("a batch is in flight");
+        assert!(flight.last == done.last && flight.sync == done.sync, "the completed batch must be the one in flight");
+        if let Err(error) = done.result
+            && !is_broken(Rule::FailureIgnored)
+        {
+            self.failed = true;
+            self.in_flight = Some(flight);
+            return Err(error);
+        }
+        self.written = flight.last;
+        if flight.sync {
+            self.durable = flight.last;
+        }
+        self.recent.push(flight.segment, flight.offset, flight.bytes);
+        Ok(self.progress())
+    }
+
+    /// The next segment to prepare in the background. One at a time, and once a second on a full disk.
+    pub fn take_prepare(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<PrepareSegment> {
+        if self.failed {
+            return None;
+        }
+        let is_half_full = self.offset > self.current.size / 2 && self.stop == Stop::Running;
+        self.supply.take_prepare(monotonic_ms, wall_ms, is_half_full)
+    }
+
+    /// The segments before the active one, in order, each with the last LSN it may contain. Includes never-used segments, since the
+    /// preceding seal may refer to them.
+    pub(in crate::storage) fn full_segments(&self) -> impl Iterator<Item = (SegmentInfo, Position)> {
+        self.supply.before(self.current.id)
+    }
+
+    /// The ID of the active segment.
+    pub(in crate::storage) fn current_segment(&self) -> u32 {
+        self.current.id
+    }
+
+    /// True if the active segment has a durable record. Until then, only the previous segment shows where the log ends.
+    pub(in crate::storage) fn is_begun(&self) -> bool {
+        self.supply.first_of(self.current.id).is_some_and(|first| first <= self.durable)
+    }
+
+    /// The newest segment, up to the active one, whose file is durable.
+    pub(in crate::storage) fn newest_ready(&self) -> u32 {
+        self.current.id.min(self.supply.ready())
+    }
+
+    /// Handles the result of preparing a segment. A full disk loses nothing and is not an error; see [`is_full`](Log::is_full).
+    /// After any other failure the peer must stop.
+    pub fn on_prepared(&mut self, done: SegmentPrepared) -> Result<(), DiskError> {
+        let result = self.supply.on_prepared(done);
+        self.failed |= result.is_err();
+        result
+    }
+
+    /// True while a full disk prevents preparing the next segment. Records that still fit are written; the caller rejects new
+    /// writes and keeps polling [`take_prepare`](Log::take_prepare).
+    pub fn is_full(&self) -> bool {
+        self.supply.is_full()
+    }
+
+    /// When [`take_prepare`](Log::take_prepare) retries on a full disk, in monotonic milliseconds.
+    pub fn next_try(&self) -> Option<u64> {
+        self.supply.next_try().filter(|_| !self.failed)
+    }
+
+    /// Begins a clean shutdown and forbids further appends. Pending records are written and synced, followed by a clean mark;
+    /// [`is_stopped`](Log::is_stopped) reports when that is durable.
+    pub fn stop(&mut self) {
+        if self.stop == Stop::Running {
+            self.stop = Stop::Asked;
+        }
+    }
+
+    /// True once the clean-shutdown mark is durable.
+    pub fn is_stopped(&self) -> bool {
+        self.stop == Stop::Marked && self.durable == self.last
+    }
+
+    /// The written and durable LSNs.
+    pub fn progress(&self) -> Progress {
+        Progress { written: self.written, durable: self.durable }
+    }
+
+    /// The LSN of the last appended record.
+    pub fn last(&self) -> Position {
+        self.last
+    }
+
+    /// Bytes pending or in flight. The caller rejects work above `limits::LOG_PENDING_BYTES_MAX`.
+    pub fn pending_bytes(&self) -> usize {
+        self.pending_bytes + self.in_flight.as_ref().map_or(0, |flight| flight.bytes.len())
+    }
+
+    /// Memory used by pending and in-flight batches and spare buffers.
+    pub(in crate::storage) fn buffer_bytes(&self) -> usize {
+        let pending: usize = self.pending.iter().map(|chunk| chunk.bytes.capacity()).sum();
+        pending + self.in_flight.as_ref().map_or(0, |flight| flight.bytes.len()) + self.recent.free_bytes()
+    }
+
+    /// True while the next batch is blocked on a segment that is not ready.
+    pub fn waits_for_segment(&self) -> bool {
+        self.pending.front().is_some_and(|front| front.needs() > self.supply.ready())
+    }
+
+    /// True if the ready segments have space for a record of this size.
+    pub fn has_room_for(&self, bytes: u64) -> bool {
+        self.current.id <= self.supply.ready() && (self.room() >= bytes || self.supply.is_next_ready())
+    }
+
+    /// True while a batch is in flight.
+    pub fn is_writing(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    /// Record bytes appended since startup.
+    pub(in crate::storage) fn appended_bytes(&self) -> u64 {
+        self.appended_bytes
+    }
+
+    /// The bytes of an unwritten or recently written record, for [`Record::read`]. `None` if it must be read from disk.
+    pub fn peek(&self, location: Location) -> Option<&[u8]> {
+        let rest = self.recent.at(location).or_else(|| self.unwritten(location))?;
+        let size = frame::size(rest, rest.len() as u64).expect("a location is that of a record");
+        Some(&rest[..size])
+    }
+
+    fn unwritten(&self, location: Location) -> Option<&[u8]> {
+        let flight = self.in_flight.iter().map(|flight| (flight.segment, flight.offset, &flight.bytes[..]));
+        let pending = self.pending.iter().map(|chunk| (chunk.segment.id, chunk.offset, &chunk.bytes[..]));
+        flight.chain(pending).find_map(|(segment, offset, bytes)| {
+            let inside = usize::try_from(location.byte().checked_sub(offset)?).ok()?;
+            if segment != location.segment || inside >= bytes.len() {
+                return None;
+            }
+            Some(&bytes[inside..])
+        })
+    }
+
+    /// The job that reads a record. `location` must belong to this log.
+    pub fn read_job(&self, ticket: u64, location: Location) -> ReadRecord {
+        let segment = self.supply.get(location.segment).expect("a location names a segment of this store");
+        ReadRecord { ticket, location, segment }
+    }
+
+    /// The job that scans the durable part of a segment for corruption. `None` if the segment does not exist or the log is
+    /// stopping.
+    pub fn survey_job(&self, segment: u32) -> Option<SurveySegment> {
+        let later: Vec<_> = self.supply.from(segment + 1).collect();
+        let is_followed = later.first().is_some_and(|later| later.id == segment + 1);
+        // A segment that is only planned has no file yet.
+        let segment = self.supply.get(segment).filter(|segment| segment.id <= self.supply.ready())?;
+        (self.stop == Stop::Running).then_some(SurveySegment {
+            segment,
+            later,
+            is_followed,
+            until: self.durable,
+            from: None,
+            bytes_max: SURVEY_BYTES,
+        })
+    }
+
+    /// True if the log accepts appends.
+    pub fn is_running(&self) -> bool {
+        self.stop == Stop::Running
+    }
+
+    /// The chunk for the next record. A new chunk starts with a mark.
+    #[inline]
+    fn open_chunk(&mut self) -> &mut Chunk {
+        if self.pending.back().is_none_or(|chunk| chunk.sealed.is_some()) {
+            self.open_next_chunk();
+        }
+        self.pending.back_mut().expect("a current segment exists")
+    }
+
+    #[cold]
+    fn open_next_chunk(&mut self) {
+        if self.room() < (2 * MARK_BYTES) as u64 {
+            self.seal(0);
+        }
+        self.begin_chunk();
+        self.append_own(&Record::Mark { durable: Position(0), start: self.start, clean: false });
+    }
+
+    fn begin_chunk(&mut self) {
+        let (segment, offset) = (self.current, self.offset);
+        let bytes = self.recent.buffer();
+        let (first, last) = (Position(self.last.0 + 1), self.last);
+        self.pending.push_back(Chunk { segment, offset, bytes, first, last, sealed: None });
+    }
+
+    /// Appends a mark or a seal to the last chunk. There is always room for a seal.
+    fn append_own(&mut self, record: &Record<'_>) {
+        let chunk = self.pending.back_mut().expect("a chunk has been begun");
+        let begin = chunk.bytes.len();
+        let bytes = frame::put_unplaced(&mut chunk.bytes, record, chunk.segment.salt);
+        self.place(begin, bytes);
+    }
+
+    /// Assigns an LSN, location and checksum to the last record of the last chunk.
+    #[inline(always)]
+    fn place(&mut self, begin: usize, bytes: usize) -> Appended {
+        let chunk = self.pending.back_mut().expect("the chunk contains the record");
+        let position = Position(self.last.0 + 1);
+        frame::place_last(&mut chunk.bytes, begin, chunk.segment.salt, self.offset, position);
+        chunk.last = position;
+        let location = Location::new(chunk.segment.id, self.offset, bytes);
+        self.offset += bytes as u64;
+        self.last = position;
+        self.pending_bytes += bytes;
+        self.appended_bytes += bytes as u64;
+        assert!(self.offset <= self.current.size, "a record lies within its segment");
+        Appended { position, location }
+    }
+
+    fn room(&self) -> u64 {
+        self.current.size - self.offset
+    }
+
+    /// Seals the active segment and switches to the next. If that is not planned yet, it is sized to fit a record of `bytes`.
+    fn seal(&mut self, bytes: usize) {
+        if self.pending.back().is_none_or(|chunk| chunk.sealed.is_some()) {
+            self.begin_chunk();
+        }
+        // The seal consumes an LSN too.
+        let next = self.supply.go_on(Position(self.last.0 + 2), bytes);
+        self.append_own(&Record::Seal { durable: self.durable, next: next.id });
+        self.pending.back_mut().expect("the chunk contains the seal").sealed = Some(next.id);
+        self.current = next;
+        self.offset = HEADER_BYTES;
+    }
+
+    /// Puts a chunk in flight, filling in its leading mark now that the durable LSN is known.
+    fn send(&mut self, mut chunk: Chunk, sync: bool) -> LogWrite {
+        let sync = sync || chunk.sealed.is_some();
+        let clean = self.stop == Stop::Marked && self.pending.is_empty() && chunk.sealed.is_none();
+        let alone = chunk.first == chunk.last;
+        if !(chunk.sealed.is_some() && alone) {
+            let mark = Record::Mark { durable: self.durable, start: self.start, clean };
+            let mut bytes = BytesMut::with_capacity(MARK_BYTES);
+            frame::put_unplaced(&mut bytes, &mark, chunk.segment.salt);
+            frame::place(&mut bytes, chunk.segment.salt, chunk.offset, chunk.first);
+            chunk.bytes[..MARK_BYTES].copy_from_slice(&bytes);
+        }
+        if alone {
+            // No ack depends on a lone mark or seal, so it needs no further mark.
+            self.marked = chunk.last;
+        }
+        self.pending_bytes -= chunk.bytes.len();
+        let Chunk { segment: SegmentInfo { id: segment, .. }, offset, last, .. } = chunk;
+        let bytes = self.recent.complete(chunk.bytes);
+        self.in_flight = Some(Flight { segment, offset, bytes: bytes.clone(), last, sync });
+        LogWrite { segment, offset, bytes, last, sync }
+    }
+}

@@ -1,0 +1,499 @@
+//! Online compaction, which reclaims the space of superseded records.
+//!
+//! A segment can be dropped when:
+//! * the index has no references to it (counted by [`Usage`](crate::storage::index::usage::Usage)) and the record that removed the
+//!   last one is durable; and
+//! * for a WAL segment, every file in the durable manifest reflects it, so it is never replayed, and the WAL durably continues
+//!   after it, so startup still finds the last LSN.
+//!
+//! To empty a segment, its live records are copied piece by piece to a *cold* segment, and a `Moved` WAL record logs the new
+//! locations. Records that have survived so far tend to stay live, so separating them from new writes avoids copying them
+//! repeatedly. (Rosenblum and Ousterhout, "The Design and Implementation of a Log-Structured File System", SOSP 1991, §3.5:
+//! hot/cold separation and cost-benefit selection.)
+//!
+//! A checkpoint may still point into a dropped segment. The WAL record that replaces the location was durable before the drop, so
+//! replay corrects it.
+//!
+//! **Corruption** is skipped, which leaves the affected keys pointing into the segment. The peer repairs them from the other
+//! owners, and the segment then moves to `quarantine/`.
+//!
+//! **Rate limiting.** One scan runs concurrently with one copy. Under write load, pieces are small and each waits for proportional
+//! WAL growth ([`rate`]). Garbage that only awaits a checkpoint does not trigger compaction under load: those segments only get
+//! emptier, and compacting others instead would copy much for little gain. An idle store forces a checkpoint.
+//!
+//! **A full disk** disables the garbage threshold, since writes are waiting for space. Copies use reserved space (`room`). The
+//! segment with the fewest live bytes goes first, as it needs the least space and frees some for the next. It is copied in a single
+//! job, so a copy that runs out of space leaves nothing behind.
+
+pub(in crate::storage) mod cold;
+mod job;
+mod picker;
+mod rate;
+#[cfg(test)]
+mod tests;
+
+pub use cold::ColdSegment;
+pub use job::{Copied, CopyRecords, DropSegments, GatherRecords, Gathered, Piece};
+pub(in crate::storage) use job::{copy, drop_segments, gather};
+
+use crate::broken::{Rule, is_broken};
+use crate::limits::{COMPACTION_BYTES_MIN, COMPACTION_PIECE_BYTES};
+use crate::message::Position;
+use crate::ring::PartitionId;
+use crate::storage::io::disk::{DiskError, Reason};
+use crate::storage::job::DiskJob;
+use crate::storage::log::location::Location;
+use crate::storage::log::moves::Moves;
+use crate::storage::log::record::Record;
+use crate::storage::log::segment::{self, SegmentInfo, is_cold};
+use crate::storage::meta::identity::Identity;
+use crate::storage::store::Store;
+use crate::storage::trie::LOOKED_FOR;
+use bytes::{Bytes, BytesMut};
+use picker::Look;
+use rand::rngs::ChaCha8Rng;
+use rand::{Rng, SeedableRng};
+use rate::{Due, Pace};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The state of compaction.
+#[derive(Debug)]
+pub(in crate::storage) struct Compaction {
+    cold: BTreeMap<u32, ColdSegment>,
+    /// The cold segment currently being filled.
+    target: Option<u32>,
+    victim: Option<Victim>,
+    /// Live records from the victim that are waiting to be copied.
+    found: Found,
+    /// The current copy. It overlaps with scanning: both wait on the disk, so this halves the total time.
+    copying: Option<Copying>,
+    stage: Stage,
+    /// Segments with unreadable live records.
+    damaged: BTreeSet<u32>,
+    /// Cold segments in which a read found corruption; compacted first.
+    suspect: BTreeSet<u32>,
+    /// Unreferenced segments, each with the LSN that must be durable before it is dropped.
+    empty: BTreeMap<u32, Position>,
+    /// Minimum garbage threshold, regardless of the amount of live data.
+    bytes_min: u64,
+    /// Bytes per scan at full speed.
+    piece_bytes: usize,
+    /// The rate chosen at the last evaluation of all segments.
+    pace: Pace,
+    /// When the next piece is due.
+    next: Due,
+    /// The last copy failed because the disk was full.
+    is_full: bool,
+    looked: Option<Look>,
+    copied_bytes: u64,
+    random: ChaCha8Rng,
+}
+
+/// The segment being compacted.
+#[derive(Clone, Copy, Debug)]
+struct Victim {
+    info: SegmentInfo,
+    /// Offset of the next piece; `None` once the scan is complete.
+    at: Option<u64>,
+    /// Upper bound on the end offset of the last record.
+    to: u64,
+    /// Upper bound on the segment's LSNs.
+    last: Position,
+}
+
+/// The job in flight, apart from any copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    Resting,
+    Gathering,
+    Dropping,
+}
+
+/// A pending or in-flight copy.
+#[derive(Debug)]
+struct Copying {
+    /// The records' old locations.
+    places: Vec<Location>,
+    source: Bytes,
+    /// Offset and length of each record in `source`.
+    records: Vec<(u32, u32)>,
+    /// `None` once submitted.
+    job: Option<CopyRecords>,
+}
+
+/// Live records buffered across pieces, because a sync per piece would cost far more than copying its few live records.
+#[derive(Debug, Default)]
+struct Found {
+    places: Vec<Location>,
+    source: BytesMut,
+    /// Offset and length of each record in `source`.
+    records: Vec<(u32, u32)>,
+}
+
+impl Found {
+    fn push(&mut self, place: Location, record: &[u8]) {
+        self.places.push(place);
+        self.records.push((self.source.len() as u32, record.len() as u32));
+        self.source.extend_from_slice(record);
+    }
+}
+
+/// Keys whose live records are unreadable.
+type Damaged = Vec<(PartitionId, Bytes)>;
+
+impl Compaction {
+    pub fn new(cold: Vec<ColdSegment>, seed: u64) -> Compaction {
+        let unreadable = cold.iter().filter(|segment| segment.info.salt == 0).map(|segment| segment.info.id);
+        Compaction {
+            suspect: unreadable.collect(),
+            cold: cold.into_iter().map(|segment| (segment.info.id, segment)).collect(),
+            target: None,
+            victim: None,
+            found: Found::default(),
+            copying: None,
+            stage: Stage::Resting,
+            damaged: BTreeSet::new(),
+            empty: BTreeMap::new(),
+            bytes_min: COMPACTION_BYTES_MIN,
+            piece_bytes: COMPACTION_PIECE_BYTES,
+            pace: Pace::Full,
+            next: Due::default(),
+            is_full: false,
+            looked: None,
+            copied_bytes: 0,
+            random: ChaCha8Rng::seed_from_u64(seed),
+        }
+    }
+
+    pub fn set_bounds(&mut self, bytes_min: u64, piece_bytes: usize) {
+        (self.bytes_min, self.piece_bytes) = (bytes_min, piece_bytes);
+    }
+
+    /// True if enough is buffered to justify a copy and its sync before the scan ends.
+    fn has_enough(&self) -> bool {
+        let has_pieces = |count: usize| self.found.source.len() >= count * self.piece();
+        let has_records = self.found.records.len() >= RECORDS_PER_COPY / self.pace.part();
+        has_pieces(PIECES_PER_COPY) && (has_records || has_pieces(PIECES_PER_COPY_MAX))
+    }
+
+    /// Bytes per scan at the current rate.
+    fn piece(&self) -> usize {
+        self.piece_bytes / self.pace.part()
+    }
+
+    /// Makes the next step due immediately, because writes are waiting for space.
+    pub fn hurry(&mut self) {
+        self.next = Due::default();
+    }
+
+    /// True if no segment is being compacted.
+    pub fn is_idle(&self) -> bool {
+        self.victim.is_none() && self.copying.is_none()
+    }
+
+    /// The cold segment with this number.
+    pub fn segment(&self, id: u32) -> Option<SegmentInfo> {
+        self.cold.get(&id).map(|segment| segment.info)
+    }
+
+    /// The first closed cold segment at or after `id` with no known corruption.
+    pub fn full_from(&self, id: u32) -> Option<ColdSegment> {
+        let is_meant = |id: &u32| Some(*id) != self.target && !self.damaged.contains(id) && !self.suspect.contains(id);
+        self.cold.range(id..).find(|(id, _)| is_meant(id)).map(|(_, segment)| *segment)
+    }
+
+    /// Bytes of all cold segments.
+    pub fn bytes(&self) -> u64 {
+        self.cold.values().map(|segment| segment.end).sum()
+    }
+
+    /// Reports corruption in a cold segment. Its readable records will be moved and the rest repaired.
+    pub fn suspect(&mut self, id: u32) {
+        if !self.damaged.contains(&id) {
+            self.suspect.insert(id);
+            self.looked = None;
+        }
+    }
+
+    /// True if the segment has unreadable live records.
+    pub fn is_damaged(&self, id: u32) -> bool {
+        self.damaged.contains(&id)
+    }
+
+    /// The next wake-up time (monotonic milliseconds), given that the store becomes idle at `quiet_from`.
+    pub fn next_wake(&self, quiet_from: u64) -> Option<u64> {
+        let waits_for_quiet = self.looked.is_some_and(|look| look.waits_for_quiet());
+        match self.stage {
+            Stage::Resting if self.next_piece().is_some() => Some(self.next.ms),
+            Stage::Resting if waits_for_quiet => Some(self.next.ms.max(quiet_from)),
+            _ => None,
+        }
+    }
+
+    /// The victim and the offset of its next piece. `None` if there is nothing to scan or the buffer must be copied first.
+    fn next_piece(&self) -> Option<(Victim, u64)> {
+        let victim = self.victim.filter(|_| self.copying.is_none() || !self.has_enough())?;
+        Some((victim, victim.at?))
+    }
+
+    /// Finds space for `bytes` in a cold segment. Returns the segment, the offset, and whether the file must be created. `fresh`
+    /// supplies the number and size of a new segment.
+    fn room(&mut self, bytes: u64, fresh: impl FnOnce() -> (u32, u64)) -> (SegmentInfo, u64, bool) {
+        let has_room = |segment: &ColdSegment| segment.end + bytes <= segment.info.size;
+        if let Some(open) = self.target.and_then(|id| self.cold.get(&id)).filter(|segment| has_room(segment)) {
+            return (open.info, open.end, false);
+        }
+        let (number, size) = fresh();
+        let info = SegmentInfo { id: segment::cold(number), salt: self.random.next_u64(), size: size.max(job::BEGIN + bytes) };
+        self.cold.insert(info.id, ColdSegment { info, end: job::BEGIN });
+        self.target = Some(info.id);
+        (info, job::BEGIN, true)
+    }
+
+    /// Stops appending to the target. An empty target is forgotten, since its file may never have been created.
+    fn close_target(&mut self) {
+        if let Some(id) = self.target.take()
+            && self.cold.get(&id).is_some_and(|segment| segment.end == job::BEGIN)
+        {
+            self.cold.remove(&id);
+        }
+    }
+}
+
+impl Store {
+    /// Returns the next compaction job, if one is ready.
+    pub(in crate::storage) fn take_compaction_job(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
+        if let Some(job) = self.compaction.copying.as_mut().and_then(|copying| copying.job.take()) {
+            return Some(DiskJob::Copy(job));
+        }
+        if self.compaction.stage != Stage::Resting || !self.log.is_running() || self.tables.partitions.is_empty() {
+            return None;
+        }
+        if std::mem::take(&mut self.compaction.is_full) {
+            self.compaction.next = Due::at(monotonic_ms + FULL_RETRY_MS);
+        }
+        let is_due = self.compaction.next.is_over(monotonic_ms, self.log.appended_bytes());
+        if is_due {
+            self.look_at_segments(monotonic_ms);
+        }
+        if let Some(job) = self.drop_empty() {
+            self.compaction.stage = Stage::Dropping;
+            return Some(DiskJob::Drop(job));
+        }
+        if is_due && self.compaction.victim.is_none() && self.is_full() {
+            self.compaction.next = Due::at(monotonic_ms + FULL_RETRY_MS);
+        }
+        let (Victim { info, to, last, .. }, at) = self.compaction.next_piece().filter(|_| is_due)?;
+        if !self.ensure_all_loaded() {
+            return None;
+        }
+        self.compaction.stage = Stage::Gathering;
+        Some(DiskJob::Gather(GatherRecords { segment: info, from: at, to, last, bytes: self.compaction.piece() }))
+    }
+
+    /// Bytes copied by compaction since startup.
+    pub fn compacted_bytes(&self) -> u64 {
+        self.compaction.copied_bytes
+    }
+
+    /// Marks an unreferenced segment for dropping once the WAL is durable up to the current LSN.
+    fn note_empty(&mut self, id: u32) {
+        let last = self.log.last();
+        if let Entry::Vacant(place) = self.compaction.empty.entry(id) {
+            place.insert(last);
+            self.want_sync(last);
+        }
+    }
+
+    /// Releases durably unreferenced segments. Some WAL segments return to the segment pool instead of being removed.
+    fn drop_empty(&mut self) -> Option<DropSegments> {
+        if !self.log.is_begun() {
+            return None;
+        }
+        let durable = if is_broken(Rule::FreedEarly) { self.log.last() } else { self.durable() };
+        let ready: Vec<u32> = self.compaction.empty.iter().filter(|(_, last)| **last <= durable).map(|(id, _)| *id).collect();
+        let mut job = DropSegments { segments: Vec::new(), aside: None };
+        for id in ready {
+            if id == self.identity.segment {
+                // Startup requires the segment recorded in the identity file, so update that first.
+                let segment = self.log.newest_ready();
+                self.identity_due.get_or_insert((Position(0), Identity { segment, ..self.identity }));
+                continue;
+            }
+            let is_damaged = self.compaction.damaged.contains(&id);
+            if is_damaged != job.aside.is_some() && !job.segments.is_empty() {
+                continue;
+            }
+            self.compaction.empty.remove(&id);
+            self.compaction.suspect.remove(&id);
+            self.compaction.damaged.remove(&id);
+            self.mending.forget(id);
+            let is_kept = match is_cold(id) {
+                true => self.compaction.cold.remove(&id).is_none(),
+                false => self.log.supply.release(id, !is_damaged && !self.is_full()),
+            };
+            if !is_kept {
+                job.segments.push(id);
+                job.aside = is_damaged.then_some(self.identity.start);
+            }
+        }
+        (!job.segments.is_empty()).then_some(job)
+    }
+
+    /// Completes a scan and buffers its live records for copying. Returns the keys whose records are corrupt.
+    pub(in crate::storage) fn on_gathered(&mut self, done: Gathered) -> Damaged {
+        self.compaction.stage = Stage::Resting;
+        if self.compaction.victim.is_none_or(|victim| victim.info.id != done.segment) {
+            // The victim was abandoned during the scan because a copy ran out of space.
+            return Vec::new();
+        }
+        let piece = match done.result {
+            Ok(piece) => piece,
+            Err(error) => {
+                tracing::warn!(%error, "cannot read a whole segment for compaction; leaving its live records in place");
+                (self.compaction.victim, self.compaction.found) = (None, Found::default());
+                self.compaction.damaged.insert(done.segment);
+                return Vec::new();
+            }
+        };
+        let (mut keys, mut places, mut hints) = (Vec::new(), Vec::new(), Vec::new());
+        for (at, size) in &piece.records {
+            let bytes = &piece.bytes[*at as usize..][..*size as usize];
+            let location = Location::new(done.segment, piece.from + u64::from(*at), bytes.len());
+            match Record::read(bytes) {
+                Ok((_, Record::Entry { partition, key, .. })) if self.tables.has(PartitionId(partition)) => {
+                    keys.push((PartitionId(partition), key));
+                    places.push((location, bytes));
+                }
+                Ok((_, Record::Hint { partition, key, .. })) => {
+                    hints.push((PartitionId(partition), piece.bytes.slice_ref(key), location));
+                }
+                _ => {}
+            }
+        }
+        self.compaction.next = self.next_due(piece.bytes.len() as u64);
+        // Most records are dead, so look up only their locations.
+        for (keys, places) in keys.chunks(LOOKED_FOR).zip(places.chunks(LOOKED_FOR)) {
+            let live = self.tables.locations(keys).into_iter().zip(places).filter(|(live, (location, _))| *live == Some(*location));
+            live.for_each(|(_, (location, bytes))| self.compaction.found.push(*location, bytes));
+        }
+        if self.log.is_running() {
+            hints.into_iter().for_each(|(partition, key, location)| self.move_hint(partition, &key, location, &piece));
+        }
+        if let Some(victim) = &mut self.compaction.victim {
+            victim.at = piece.next.filter(|next| *next < victim.to);
+        }
+        self.go_on()
+    }
+
+    /// Rewrites a live hint to the WAL rather than a cold segment, since hints are short-lived.
+    fn move_hint(&mut self, partition: PartitionId, key: &Bytes, location: Location, piece: &Piece) {
+        let place = (partition, Bytes::copy_from_slice(key));
+        let Some(hint) = self.tables.hints.get(&place).filter(|hint| hint.location == location).cloned() else { return };
+        let at = (location.byte() - piece.from) as usize;
+        if let Ok((_, Record::Hint { entry, .. })) = Record::read(&piece.bytes[at..]) {
+            self.rewrite_hint(&place, Bytes::copy_from_slice(entry), hint);
+        }
+    }
+
+    /// Completes a copy: updates the index and cache, and logs the moves.
+    ///
+    /// # Errors
+    /// Any I/O error except a full disk, which is retried.
+    pub(in crate::storage) fn on_copied(&mut self, result: Result<Copied, DiskError>) -> Result<Damaged, DiskError> {
+        let Copying { places, source, records, .. } = self.compaction.copying.take().expect("records are being copied");
+        let copied = match result {
+            Ok(copied) => copied,
+            Err(error) if error.reason == Reason::Full => {
+                self.compaction.close_target();
+                (self.compaction.victim, self.compaction.looked, self.compaction.is_full) = (None, None, true);
+                return Ok(Vec::new());
+            }
+            Err(error) => return Err(error),
+        };
+        if !self.log.is_running() {
+            return Ok(Vec::new());
+        }
+        let target = self.compaction.target.expect("the record was copied to the target segment");
+        let cold = self.compaction.cold.get_mut(&target).expect("the target segment exists");
+        self.compaction.copied_bytes += copied.end - cold.end;
+        cold.end = copied.end;
+        let mut moves = BytesMut::new();
+        let keys: Vec<(PartitionId, &[u8])> = records.iter().map(|record| key_of(&source, *record)).collect();
+        for (number, ((from, (partition, key)), to)) in places.iter().zip(&keys).zip(copied.locations).enumerate() {
+            if number % LOOKED_FOR == 0 {
+                // Prefetch the cache and index entries about to be updated.
+                let some = number..keys.len().min(number + LOOKED_FOR);
+                places[some.clone()].iter().for_each(|place| self.cache.fetch(*place));
+                self.tables.locations(&keys[some]);
+            }
+            if self.tables.relocate(*partition, key, (from.segment, from.offset), to) {
+                Moves::push(&mut moves, (*partition, key), *from, to);
+                self.cache.rename(*from, to);
+            }
+        }
+        if !moves.is_empty() && !is_broken(Rule::MovedUntold) {
+            let from = places[0].segment;
+            self.append(&Record::Moved { from, to: target, moves: Moves::new(&moves).expect("the records were encoded by push") });
+        }
+        Ok(self.go_on())
+    }
+
+    /// Advances the victim: keeps scanning, starts a copy, or finishes. Returns the keys left behind as corrupt.
+    fn go_on(&mut self) -> Damaged {
+        let Some(victim) = self.compaction.victim.filter(|_| self.compaction.copying.is_none()) else { return Vec::new() };
+        let bytes = self.compaction.found.source.len() as u64;
+        let is_full = self.is_full();
+        if (self.compaction.has_enough() && !is_full) || (victim.at.is_none() && bytes > 0) {
+            if is_full {
+                // Use a new segment, which is removed entirely if the copy runs out of space.
+                self.compaction.close_target();
+            }
+            let Found { places, source, records } = std::mem::take(&mut self.compaction.found);
+            let Store { compaction, log, .. } = self;
+            let (target, at, is_new) = compaction.room(bytes, || (log.supply.take_number(), log.supply.bytes_max()));
+            let source = source.freeze();
+            let job = CopyRecords { target, at, is_new, source: source.clone(), records: records.clone() };
+            compaction.copying = Some(Copying { places, source, records, job: Some(job) });
+            return Vec::new();
+        }
+        if victim.at.is_some() {
+            return Vec::new();
+        }
+        let id = victim.info.id;
+        (self.compaction.victim, self.compaction.looked) = (None, None);
+        self.compaction.suspect.remove(&id);
+        if self.tables.bytes_of(id) == 0 {
+            self.note_empty(id);
+            return Vec::new();
+        }
+        self.compaction.damaged.insert(id);
+        let damaged = self.keys_at(|location| location.segment == id);
+        tracing::warn!(segment = id, keys = damaged.len(), "corrupt records; repairing them from the other owners");
+        damaged
+    }
+
+    /// Completes a drop job.
+    pub(in crate::storage) fn on_dropped(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
+        self.compaction.stage = Stage::Resting;
+        result
+    }
+}
+
+/// The key of a record that has been copied.
+fn key_of(source: &Bytes, (at, size): (u32, u32)) -> (PartitionId, &[u8]) {
+    match Record::read(&source[at as usize..][..size as usize]) {
+        Ok((_, Record::Entry { partition, key, .. })) => (PartitionId(partition), key),
+        _ => unreachable!("only entries are copied"),
+    }
+}
+
+/// Minimum size of all but a victim's last copy, since each copy costs a sync.
+const PIECES_PER_COPY: usize = 2;
+/// Size at which a copy starts even if it has only a few large records.
+const PIECES_PER_COPY_MAX: usize = 8;
+/// Record count at which a copy of at least the minimum size starts. The core takes 2–3 ms per 1,000 records.
+const RECORDS_PER_COPY: usize = 2_000;
+/// Retry delay after the disk was full.
+const FULL_RETRY_MS: u64 = 1_000;

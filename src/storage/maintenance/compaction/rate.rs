@@ -1,0 +1,70 @@
+//! Rate limiting for compaction.
+//!
+//! Scanning and copying compete with writes for the disk, the CPUs and the core's thread. Under write load, compaction therefore
+//! takes small steps in proportion to WAL growth: the further garbage exceeds its threshold, the more bytes are scanned per byte
+//! appended. Garbage from a burst drains gradually, and under steady load it settles where production and reclamation balance.
+
+use crate::storage::store::Store;
+
+/// The compaction rate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Pace {
+    /// Unthrottled.
+    Full,
+    /// Proportional to WAL growth. `excess` is the percentage by which garbage exceeds the threshold.
+    InStep { excess: u64 },
+}
+
+impl Pace {
+    /// The rate under write load when garbage is `excess` percent over the threshold.
+    pub fn for_excess(excess: u64) -> Pace {
+        if excess > EXCESS_MAX { Pace::Full } else { Pace::InStep { excess: excess.max(1) } }
+    }
+
+    /// The divisor applied to scan and copy sizes.
+    pub fn part(self) -> usize {
+        match self {
+            Pace::Full => 1,
+            Pace::InStep { .. } => PART_IN_STEP,
+        }
+    }
+}
+
+/// The next piece is due at a deadline or a WAL byte count, whichever is reached first.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Due {
+    /// Monotonic milliseconds.
+    pub ms: u64,
+    /// Total bytes appended to the WAL.
+    appended: u64,
+}
+
+impl Due {
+    /// Due at `ms` (monotonic milliseconds), regardless of WAL growth.
+    pub fn at(ms: u64) -> Due {
+        Due { ms, appended: u64::MAX }
+    }
+
+    pub fn is_over(&self, monotonic_ms: u64, appended: u64) -> bool {
+        monotonic_ms >= self.ms || appended >= self.appended
+    }
+}
+
+impl Store {
+    /// When the next piece is due after scanning `bytes`.
+    pub(super) fn next_due(&self, bytes: u64) -> Due {
+        match self.compaction.pace {
+            Pace::Full => Due::default(),
+            Pace::InStep { excess } => {
+                Due { ms: self.quiet_from(), appended: self.log.appended_bytes() + bytes * EXCESS_PER_LOG / excess }
+            }
+        }
+    }
+}
+
+/// For each this many percent of excess garbage, one byte is scanned per WAL byte appended.
+const EXCESS_PER_LOG: u64 = 10;
+/// Above this percentage of excess garbage, compaction is unthrottled.
+const EXCESS_MAX: u64 = 60;
+/// Keeps the core's work per throttled scan or copy well under a millisecond. Smaller steps would cost too many syncs.
+const PART_IN_STEP: usize = 8;

@@ -1,0 +1,5 @@
+//! Store metadata: identity, member records, completeness and fences.
+
+pub(super) mod completeness;
+pub(super) mod identity;
+pub(super) mod members;

@@ -1,0 +1,10 @@
+//! Startup: scanning and replaying the log, and salvaging a corrupt one.
+
+pub(super) mod open_log;
+mod partial;
+pub(super) mod rebuild;
+pub(super) mod repair_marker;
+pub(super) mod replay;
+pub(super) mod salvage;
+pub(super) mod scan;
+pub(super) mod torn_write;

@@ -1,0 +1,109 @@
+//! Partial recovery of a partition whose checkpoint file is corrupt, when the start of the log is gone.
+//!
+//! The remaining log is a suffix without holes. A key's last record in it is therefore the key's current state, and the deletions
+//! it records are real. Nothing is known about other keys. Logged clocks are ignored (mutants `hole_clock` and `hole_fill`),
+//! because they may include dots whose entries were only in the checkpoint file. The partition is reset to incomplete, the
+//! recovered entries are applied like replicated writes with only their explicit contexts, and anti-entropy restores the rest.
+//!
+//! **The actor is kept.** A log with a hole needs a new actor (`renewal`) because anything may have been lost. Here only one
+//! partition's entries and clock are lost, as when a replica is dropped, and the three guarantees tied to an actor still hold:
+//! * *A dot identifies one value.* Counters derive from the generation, which is synced to the `NODE` files before any write. No
+//!   later generation reissues a dot, whatever the clock has lost (mutants `no_start`, `drop_counter`).
+//! * *Fences survive.* They are in the checkpoint's tables file, which is stored twice.
+//! * *Clock gaps of ended generations stay open.* A dot that this store issued and lost is a gap for it, as for any owner that
+//!   never saw the dot. Sealing the gap involves all members; no store marks a dot as seen merely because it is its own (mutant
+//!   `skip_seen`).
+//!
+//! The partition's dedup records are discarded, as for a dropped replica, so a retry gets an unknown outcome.
+
+use crate::message::Position;
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::log::record::Record;
+use crate::storage::store::hints::decoded_members;
+use crate::storage::store::{Store, decoded};
+use crate::vclock::{Entry, Seen, pack, unpack};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// The entries and hints of a partition that the remaining log contains.
+#[derive(Debug, Default)]
+pub(in crate::storage) struct Remains {
+    entries: BTreeMap<Bytes, Entry>,
+    hints: BTreeMap<Bytes, KeptHint>,
+}
+
+#[derive(Debug)]
+struct KeptHint {
+    position: Position,
+    since_ms: u64,
+    owed: Vec<MemberId>,
+    entry: Bytes,
+}
+
+impl Remains {
+    /// Applies the partition's next record.
+    pub(in crate::storage) fn take(&mut self, position: Position, record: &Record<'_>) -> Result<(), String> {
+        match record {
+            Record::Entry { key, entry, gone, .. } => self.take_entry(key, entry, gone),
+            Record::Hint { since_ms, owed, key, entry, .. } => {
+                let owed = decoded_members(owed).ok_or("its members are not in order")?;
+                let hint = KeptHint { position, since_ms: *since_ms, owed, entry: Bytes::copy_from_slice(entry) };
+                self.hints.insert(Bytes::copy_from_slice(key), hint);
+                Ok(())
+            }
+            Record::HintPaid { member, position, key, .. } => {
+                if let Some(hint) = self.hints.get_mut(*key).filter(|hint| hint.position == *position) {
+                    hint.owed.retain(|owed| owed.0 != *member);
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn take_entry(&mut self, key: &[u8], packed: &[u8], gone: &[u8]) -> Result<(), String> {
+        let entry = match packed {
+            [] => Entry::default(),
+            packed => unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?,
+        };
+        let before = self.entries.remove(key).unwrap_or_default();
+        // Dots that were live before this record and are absent from it have been superseded.
+        let mut context: Seen = before.dots().collect();
+        context.union_with(before.context());
+        context.union_with(&decoded(gone).map_err(|error| error.to_string())?);
+        context.union_with(entry.context());
+        let (versions, _) = entry.into_parts();
+        self.entries.insert(Bytes::copy_from_slice(key), Entry::new(versions, context));
+        Ok(())
+    }
+}
+
+impl Store {
+    /// Resets a partition and applies the recovered data. These records precede in the log anything this generation will
+    /// acknowledge.
+    pub(in crate::storage) fn begin_with(&mut self, partition: PartitionId, remains: Remains) {
+        let keys = remains.entries.len();
+        tracing::warn!(
+            partition = partition.0,
+            keys,
+            hints = remains.hints.len(),
+            "rebuilding a partition with a corrupt checkpoint file from the remaining log; it is incomplete until repaired from \
+             the other owners"
+        );
+        self.begin_anew(partition);
+        for (key, entry) in remains.entries {
+            if let Err(error) = self.take(partition, &key, &pack(&entry), None) {
+                tracing::warn!(?error, "cannot restore a key of the partition; it will be repaired from the other owners");
+            }
+        }
+        for (key, hint) in remains.hints.into_iter().filter(|(_, hint)| !hint.owed.is_empty()) {
+            if let Err(error) = self.take_hint(partition, &key, &hint.entry, &hint.owed, hint.since_ms) {
+                tracing::warn!(?error, "cannot restore a hint");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "partial_tests.rs"]
+mod tests;

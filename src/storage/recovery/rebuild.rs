@@ -1,0 +1,284 @@
+//! Log rebuild: a store that has lost all or part of its log writes a new one under a new actor.
+//!
+//! The new log is written next to the old one, in higher-numbered segments. The commit point is a single identity update that sets
+//! the first segment and the new actor. Earlier segments are then moved to `quarantine/`, immediately or at a later startup. A
+//! crash before the commit point leaves the data directory logically unchanged.
+
+use super::open_log::{OpenError, OpenOptions, QUARANTINE_DIR, newest_segment};
+use super::replay::replay_log;
+use super::salvage::{Survivors, read_hint};
+use super::scan::RecoveryError;
+use crate::broken::{Rule, is_broken};
+use crate::message::Position;
+use crate::ring::{self, Change, MemberId};
+use crate::storage::io::disk::{Call, Disk, DiskError, Mode, Reason};
+use crate::storage::job::{DiskDone, DiskJob, OpenFiles, PrepareSegment, execute, prepare_segment};
+use crate::storage::log::record::{Batch, Record};
+use crate::storage::log::segment::{COLD_DIR, LOG_DIR, SegmentInfo, TMP_DIR, cold_segments, number, parse_file_name, segment_path};
+use crate::storage::log::writer::{Log, Resume};
+use crate::storage::meta::completeness::Standing;
+use crate::storage::meta::identity::{Identity, load_identity, store_identity};
+use crate::storage::meta::members::{Members, with_note};
+use crate::storage::store::coded;
+use crate::storage::store::hints::coded_members;
+use crate::vclock::{Actor, Start, pack};
+use bytes::BytesMut;
+use rand::Rng;
+use rand::rngs::ChaCha8Rng;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Marker file recording that peers rejected this data directory as a stale copy, and why.
+pub const REFUSED_FILE: &str = "REFUSED";
+
+/// The new log is flushed when its backlog exceeds this size.
+const PENDING_BYTES: usize = 4 << 20;
+
+/// Implements `serve --quarantine`: rebuilds an unusable log.
+///
+/// * Rejected as a stale copy: all data is quarantined and the store starts empty.
+/// * Corrupt: readable records are kept.
+/// * Otherwise: does nothing.
+pub(in crate::storage) fn renew<D: Disk>(
+    disk: &D,
+    identity: Identity,
+    options: &OpenOptions,
+    random: &mut ChaCha8Rng,
+) -> Result<Identity, OpenError> {
+    let refused = exists(disk, REFUSED_FILE)?;
+    if !refused {
+        match replay_log(disk, &identity) {
+            Ok(_) => return Ok(identity),
+            Err(error @ (RecoveryError::Disk(_) | RecoveryError::Newer { .. })) => return Err(error.into()),
+            Err(_) => {}
+        }
+    }
+    let mut survivors = Survivors::find(disk)?;
+    if survivors.changes.is_empty() {
+        return Err(OpenError::MembersLost(identity.member));
+    }
+    if refused {
+        survivors.entries.clear();
+        survivors.hints.clear();
+        survivors.clocks.clear();
+    }
+    survivors.fences.insert(identity.actor, (identity.member, Start(u32::MAX)));
+    let first = newest_segment(disk)?.max(identity.segment) + 1;
+    let mut log = NewLog::begin(disk, options, random, (first, identity.start))?;
+    log.append_beginning(&survivors.changes, &survivors.fences, &survivors.members)?;
+    for ((partition, key), (segment, at, _)) in &survivors.entries {
+        let Some(entry) = survivors.read(disk, (*partition, key), (*segment, *at))?.filter(|entry| !entry.is_empty()) else {
+            continue;
+        };
+        let entry = pack(&entry);
+        log.append(&Record::Entry { partition: *partition, epoch: 0, key, entry: &entry, gone: &[], retry: None })?;
+    }
+    for ((partition, key), (segment, at, _, owed)) in survivors.hints.iter().filter(|(_, (.., owed))| !owed.is_empty()) {
+        let Some((since_ms, entry)) = read_hint(disk, (*partition, key), (*segment, *at))? else { continue };
+        let owed = coded_members(owed);
+        log.append(&Record::Hint { partition: *partition, epoch: 0, since_ms, owed: &owed, key, entry: &entry })?;
+    }
+    if is_broken(Rule::HoleClock) {
+        for (partition, clock) in &survivors.clocks {
+            log.append(&Record::Clock { partition: *partition, epoch: 0, clock: &coded(clock) })?;
+        }
+    }
+    let segment = log.finish()?;
+    let actor = Actor(random.next_u64());
+    tracing::warn!(
+        records = survivors.records,
+        keys = survivors.entries.len(),
+        refused,
+        "rebuilt the log from its readable records and moved the old one to quarantine/; all partitions are incomplete until \
+         repaired from the other owners"
+    );
+    Ok(store_identity(disk, Identity { actor, segment, first_segment: first, ..identity })?)
+}
+
+/// Implements `serve --replace`: initialises a fresh data directory for a member that lost its own. The next generation exceeds
+/// `last` regardless of the wall clock, so that a retry addressed to the lost generation is not mistaken for a request that never
+/// arrived. Idempotent.
+///
+/// # Errors
+/// The directory belongs to another member, or `member` is not in the membership list.
+pub fn replace<D: Disk>(
+    disk: &D,
+    options: &OpenOptions,
+    (member, last): (MemberId, Start),
+    changes: &[Change],
+) -> Result<(), OpenError> {
+    let formed = ring::checked(changes).map_err(|error| OpenError::NoMember(member, error.to_string()))?;
+    let Change::Formed { cluster, founders, .. } = formed;
+    if !founders.iter().any(|founder| founder.member == member) {
+        return Err(OpenError::NoMember(member, "it is not in the list of members".to_string()));
+    }
+    for dir in [LOG_DIR, COLD_DIR, TMP_DIR, QUARANTINE_DIR] {
+        disk.make_dir(dir)?;
+    }
+    disk.sync_dir("")?;
+    if let Some(identity) = load_identity(disk)? {
+        let is_same = identity.member == member && identity.cluster == Some(*cluster);
+        return if is_same { Ok(()) } else { Err(OpenError::Occupied(identity.member, member)) };
+    }
+    use rand::SeedableRng;
+    // Use a different random stream from the one that opening the log derives from this seed.
+    let mut random = ChaCha8Rng::seed_from_u64(!options.seed);
+    let first = newest_segment(disk)? + 1;
+    let mut log = NewLog::begin(disk, options, &mut random, (first, last))?;
+    let coded = |change: &Change| rmp_serde::to_vec(change).expect("a change is plain data");
+    let changes = changes.iter().enumerate().map(|(index, change)| (index as u32, coded(change))).collect();
+    log.append_beginning(&changes, &BTreeMap::new(), &Members::default())?;
+    let segment = log.finish()?;
+    let (actor, cluster) = (Actor(random.next_u64()), Some(*cluster));
+    store_identity(disk, Identity { start: last, cluster, segment, first_segment: first, ..Identity::new(member, actor) })?;
+    Ok(())
+}
+
+/// Moves files to the quarantine directory, skipping missing ones.
+pub(in crate::storage) fn quarantine<D: Disk>(disk: &D, start: Start, paths: &[String]) -> Result<(), DiskError> {
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let dir = format!("{QUARANTINE_DIR}/{}", start.0);
+    disk.make_dir(&dir)?;
+    disk.sync_dir(QUARANTINE_DIR)?;
+    let folder_of = |path: &str| path.rsplit_once('/').map_or(String::new(), |(folder, _)| folder.to_string());
+    for path in paths {
+        let name = path.rsplit('/').next().unwrap_or(path);
+        if exists(disk, path)? {
+            disk.rename(path, &format!("{dir}/{name}"))?;
+        }
+    }
+    disk.sync_dir(&dir)?;
+    let folders: BTreeSet<String> = paths.iter().map(|path| folder_of(path)).collect();
+    folders.iter().try_for_each(|folder| disk.sync_dir(folder))
+}
+
+/// Quarantines segments that no longer belong to the log, and the `REFUSED` file if `with_refusal` is set.
+pub(in crate::storage) fn move_aside<D: Disk>(disk: &D, identity: &Identity, with_refusal: bool) -> Result<(), DiskError> {
+    let is_old = |id: &u32| number(*id) < identity.first_segment;
+    let of_log = disk.list(LOG_DIR)?.into_iter().filter_map(|name| parse_file_name(&name));
+    let mut old: Vec<String> = of_log.chain(cold_segments(disk)?).filter(is_old).map(segment_path).collect();
+    if with_refusal && exists(disk, REFUSED_FILE)? {
+        old.push(REFUSED_FILE.to_string());
+    }
+    quarantine(disk, identity.start, &old)
+}
+
+pub(in crate::storage) fn exists<D: Disk>(disk: &D, path: &str) -> Result<bool, DiskError> {
+    match disk.open(path, Mode::Read) {
+        Ok(_) => Ok(true),
+        Err(error) if error.reason == Reason::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// A synchronous writer for the new log, used before the peer serves requests.
+struct NewLog<'a, D: Disk> {
+    disk: &'a D,
+    files: OpenFiles<D>,
+    log: Log,
+    wall_ms: u64,
+}
+
+impl<'a, D: Disk> NewLog<'a, D> {
+    /// Starts a log in segment `id` under generation `start`.
+    fn begin(
+        disk: &'a D,
+        options: &OpenOptions,
+        random: &mut ChaCha8Rng,
+        (id, start): (u32, Start),
+    ) -> Result<NewLog<'a, D>, DiskError> {
+        let segment = SegmentInfo { id, salt: random.next_u64(), size: options.segment_bytes_min };
+        prepare_segment(disk, &PrepareSegment { segment, wall_ms: options.wall_ms, of: None, leaves: 0, with_zeros: true })?;
+        let log = Log::resume(Resume {
+            start,
+            segments: vec![segment],
+            ready: vec![segment],
+            firsts: BTreeMap::new(),
+            newest: id,
+            last: Position(0),
+            segment_bytes_min: options.segment_bytes_min,
+            segment_bytes_max: options.segment_bytes_max,
+            seed: random.next_u64(),
+        });
+        Ok(NewLog { disk, files: OpenFiles::default(), log, wall_ms: options.wall_ms })
+    }
+
+    /// Atomically appends the membership, fences and member records, and marks every partition incomplete.
+    fn append_beginning(
+        &mut self,
+        changes: &BTreeMap<u32, Vec<u8>>,
+        fences: &BTreeMap<Actor, (MemberId, Start)>,
+        members: &Members,
+    ) -> Result<(), OpenError> {
+        let decoded: Result<Vec<Change>, _> = changes.values().map(|change| rmp_serde::from_slice(change)).collect();
+        let decoded = decoded.map_err(|error| OpenError::Members(error.to_string()))?;
+        let Change::Formed { partitions, .. } = ring::checked(&decoded).map_err(|error| OpenError::Members(error.to_string()))?;
+        let mut batch = BytesMut::new();
+        changes.iter().for_each(|(index, change)| Batch::push(&mut batch, &Record::Membership { index: *index, change }));
+        for (actor, (member, below)) in fences {
+            Batch::push(&mut batch, &Record::Fence { actor: *actor, member: *member, below: *below });
+        }
+        for record in members.iter() {
+            with_note(record, |note| Batch::push(&mut batch, &Record::Member(note)));
+        }
+        let compared = Standing::lost().coded();
+        for partition in 0..*partitions {
+            let record = Record::Standing { partition, epoch: 0, incomplete: true, compared: &compared };
+            Batch::push(&mut batch, &record);
+        }
+        let batch = Batch::new(&batch).expect("the record was encoded by push");
+        Ok(self.append(&Record::Batch(batch))?)
+    }
+
+    fn append(&mut self, record: &Record<'_>) -> Result<(), DiskError> {
+        self.log.append(record).expect("rewritten data already fitted in a record");
+        if self.log.pending_bytes() > PENDING_BYTES { self.write() } else { Ok(()) }
+    }
+
+    /// Writes and syncs all pending records.
+    fn write(&mut self) -> Result<(), DiskError> {
+        loop {
+            let job = match self.log.take_prepare(0, self.wall_ms) {
+                Some(prepare) => DiskJob::Prepare(prepare),
+                None => match self.log.take_write(true) {
+                    Some(write) => DiskJob::Write(write),
+                    None => return self.check_full(),
+                },
+            };
+            match execute(self.disk, &mut self.files, job) {
+                DiskDone::Prepared(done) => self.log.on_prepared(done)?,
+                DiskDone::Written(done) => drop(self.log.on_write_done(done)?),
+                _ => unreachable!("no other job was submitted"),
+            }
+        }
+    }
+
+    fn check_full(&self) -> Result<(), DiskError> {
+        if !self.log.is_full() {
+            return Ok(());
+        }
+        let message = "there is no room for the new log beside the old one".to_string();
+        Err(DiskError { call: Call::Write, path: LOG_DIR.to_string(), reason: Reason::Full, message })
+    }
+
+    /// Flushes the log and appends a mark proving it durable. Returns the newest segment number.
+    fn finish(mut self) -> Result<u32, DiskError> {
+        self.write()?;
+        if let Some(mark) = self.log.take_idle_mark()
+            && let DiskDone::Written(done) = execute(self.disk, &mut self.files, DiskJob::Write(mark))
+        {
+            self.log.on_write_done(done)?;
+        }
+        self.disk.sync_dir(LOG_DIR)?;
+        newest_segment(self.disk)
+    }
+}
+
+/// Durably writes the `REFUSED` marker file with the given reason.
+pub fn store_refusal<D: Disk>(disk: &D, reason: &str) -> Result<(), DiskError> {
+    let file = disk.open(REFUSED_FILE, Mode::Create)?;
+    disk.write_at(&file, 0, reason.as_bytes())?;
+    disk.sync(&file)?;
+    disk.sync_dir("")
+}

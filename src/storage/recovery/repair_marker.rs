@@ -1,0 +1,131 @@
+//! Repair records (`Record::Healed`), which let recovery skip a corrupt range whose live data has been rewritten.
+//!
+//! A repair record follows the rewritten data in the log, so replay that reaches it has applied all of that data. If it is torn,
+//! corrupt or beyond a torn tail, replay never reaches it and rejects the range as usual. It also carries a digest of the store's
+//! state: recovery fails if skipping the range led to a different state.
+
+use crate::message::Position;
+use crate::storage::index::Tables;
+use crate::storage::io::disk::{Disk, DiskError, Mode};
+use crate::storage::io::window::Window;
+use crate::storage::log::corrupt_range::Gap;
+use crate::storage::log::frame::{self, FRAME_BYTES, UNIT};
+use crate::storage::log::record::{HEALED_BYTES, Record, kind};
+use crate::storage::log::segment::{HEADER_BYTES, SegmentInfo, segment_path};
+use crate::storage::meta::completeness::{Fence, Standing};
+use crate::storage::store::hints::coded_members;
+use crate::storage::trie::Summary;
+use crate::vclock::{Actor, encode_seen};
+use siphasher::sip::SipHasher13;
+use std::collections::BTreeMap;
+use std::hash::Hasher;
+
+/// Ranges that have a repair record, keyed by segment, start offset and first LSN.
+pub(in crate::storage) type Notes = BTreeMap<(u32, u64, Position), Gap>;
+
+/// Searches `segments` for repair records, starting at offset `from` in the first.
+pub(in crate::storage) fn find_notes<D: Disk>(disk: &D, segments: &[SegmentInfo], from: u64) -> Result<Notes, DiskError> {
+    let mut notes = Notes::new();
+    for (index, segment) in segments.iter().enumerate() {
+        let file = disk.open(&segment_path(segment.id), Mode::Read)?;
+        let mut window = Window::new(disk, &file, segment.size);
+        let mut at = if index == 0 { from } else { HEADER_BYTES };
+        while at < segment.size {
+            // Chunks overlap by one repair record so that none is missed at a boundary.
+            let piece = window.get(at, PIECE_BYTES + HEALED_BYTES)?;
+            if piece.is_empty() {
+                break;
+            }
+            if piece.iter().any(|byte| *byte != 0) {
+                for begin in (0..PIECE_BYTES.min(piece.len())).step_by(UNIT) {
+                    if let Some(gap) = read_note(&piece[begin..], segment.salt, at + begin as u64) {
+                        // The last record wins, since the range may have grown.
+                        notes.insert((gap.segment, gap.from, gap.first), gap);
+                    }
+                }
+            }
+            at += PIECE_BYTES as u64;
+        }
+    }
+    Ok(notes)
+}
+
+/// Bytes searched at a time.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// If `bytes` starts with a valid repair record, returns its range. Like a mark, the record is authenticated by the segment's salt.
+fn read_note(bytes: &[u8], salt: u64, offset: u64) -> Option<Gap> {
+    let length = u32::from_le_bytes(bytes.get(4..8)?.try_into().ok()?);
+    let padded = frame::padded(HEALED_BYTES);
+    let likely = bytes.get(FRAME_BYTES - 1) == Some(&kind::HEALED)
+        && length as usize == HEALED_BYTES
+        && bytes.get(HEALED_BYTES - 8..HEALED_BYTES)? == salt.to_le_bytes();
+    if !likely {
+        return None;
+    }
+    let bytes = bytes.get(..padded)?;
+    frame::verify(bytes, salt, offset).ok()?;
+    match Record::read(bytes).ok()? {
+        (_, Record::Healed { gap, .. }) if gap.is_plausible() => Some(gap),
+        _ => None,
+    }
+}
+
+/// A digest of the state that replay must restore: entries, clocks, contexts, hints and fences.
+///
+/// Dots in the partition clock are excluded from contexts, because in-memory contexts are stripped lazily.
+pub(in crate::storage) fn digest(tables: &Tables, fences: &BTreeMap<Actor, Fence>) -> u64 {
+    let mut hasher = SipHasher13::new_with_key(tables.hash_key());
+    let mut text = Vec::new();
+    hasher.write_usize_le(tables.membership.len());
+    for partition in &tables.partitions {
+        let Summary { count, sum } = partition.summary();
+        hasher.write(&count.to_le_bytes());
+        hasher.write(&sum.to_le_bytes());
+        encode_seen(&partition.clock, &mut text);
+        hasher.put(&mut text);
+        for (key, context) in &partition.contexts {
+            let mut context = context.clone();
+            context.subtract(&partition.clock);
+            if !context.is_empty() {
+                hasher.write_usize_le(key.len());
+                hasher.write(key);
+                encode_seen(&context, &mut text);
+                hasher.put(&mut text);
+            }
+        }
+        hasher.write(&[0xff, u8::from(partition.standing == Standing::Complete)]);
+        text.extend(partition.standing.coded());
+        hasher.put(&mut text);
+    }
+    for ((partition, key), hint) in tables.hints.iter() {
+        hasher.write(&partition.0.to_le_bytes());
+        hasher.write_usize_le(key.len());
+        hasher.write(key);
+        hasher.write(&hint.position.0.to_le_bytes());
+        hasher.write(&hint.since_ms.to_le_bytes());
+        text.extend(coded_members(&hint.owed));
+        hasher.put(&mut text);
+    }
+    for (actor, fence) in fences {
+        hasher.write(&actor.0.to_le_bytes());
+        hasher.write(&fence.below.0.to_le_bytes());
+    }
+    hasher.finish()
+}
+
+/// Length-prefixed, platform-independent hashing.
+trait Feed: Hasher {
+    fn write_usize_le(&mut self, value: usize) {
+        self.write(&(value as u64).to_le_bytes());
+    }
+
+    /// Hashes the buffer with its length, then clears it.
+    fn put(&mut self, text: &mut Vec<u8>) {
+        self.write_usize_le(text.len());
+        self.write(text);
+        text.clear();
+    }
+}
+
+impl Feed for SipHasher13 {}

@@ -1,0 +1,276 @@
+//! Salvages the readable records of a corrupt log. An unknown part is lost, so a record is evidence only of its own contents.
+//!
+//! Each key keeps its latest readable record. That may not be the last one written, so only its live dots and explicit context are
+//! used. The partition clock, and the deletions it implies, are discarded (mutants `hole_clock`, `hole_fill`).
+
+use super::scan::RecoveryError;
+use crate::broken::{Rule, is_broken};
+use crate::message::Position;
+use crate::ring::MemberId;
+use crate::storage::checkpoint::reader::surviving_tables;
+use crate::storage::io::disk::{Disk, DiskError, Mode};
+use crate::storage::io::window::Window;
+use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES};
+use crate::storage::log::record::{Malformed, Record};
+use crate::storage::log::segment::{BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, parse_file_name, segment_path};
+use crate::storage::maintenance::compaction::cold;
+use crate::storage::meta::members::Members;
+use crate::storage::store::decoded;
+use crate::storage::store::hints::decoded_members;
+use crate::vclock::{Actor, Entry, Seen, Start, unpack};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// The segment, offset, LSN and remaining targets of a hint's latest record.
+type SurvivingHint = (SegmentInfo, u64, Position, Vec<MemberId>);
+
+/// The state salvaged from a corrupt log.
+#[derive(Default)]
+pub(in crate::storage) struct Survivors {
+    /// Encoded membership changes by index.
+    pub changes: BTreeMap<u32, Vec<u8>>,
+    /// The segment, offset and LSN of each key's latest readable record.
+    pub entries: BTreeMap<(u16, Vec<u8>), (SegmentInfo, u64, Position)>,
+    /// Each key's latest readable hint.
+    pub hints: BTreeMap<(u16, Vec<u8>), SurvivingHint>,
+    /// Each fenced actor's member and lowest accepted generation.
+    pub fences: BTreeMap<Actor, (MemberId, Start)>,
+    /// The members' gossip records.
+    pub members: Members,
+    /// Number of readable records.
+    pub records: u64,
+    /// The partition clocks from before the corruption. Used only by mutants.
+    pub clocks: BTreeMap<u16, Seen>,
+}
+
+impl Survivors {
+    /// Collects all readable records without modifying the disk.
+    ///
+    /// # Errors
+    /// An I/O error, or a readable record from a newer version of henge.
+    pub(in crate::storage) fn find<D: Disk>(disk: &D) -> Result<Survivors, RecoveryError> {
+        let mut survivors = Survivors::default();
+        for segment in cold::find(disk)? {
+            let info = segment.info;
+            cold::read_through(disk, &segment, |at, position, record, _| {
+                survivors.records += 1;
+                survivors.take(record, (info, at), position);
+            })?;
+        }
+        let segments = readable_segments(disk)?;
+        let mut last = Position(0);
+        for (at, (info, first)) in segments.iter().enumerate() {
+            // After a torn tail the log continues in the next segment, and records here from that LSN on were never reported as
+            // durable. A later segment starting at LSN 1 is left over from an interrupted rebuild and is not a successor.
+            let begun = last.max(first.unwrap_or(Position(1))).max(Position(1));
+            let next = segments[at + 1..].iter().find_map(|(_, first)| first.filter(|first| *first > begun));
+            let limit = next.unwrap_or(Position(u64::MAX));
+            last = survivors.scan(disk, *info, (last, limit))?;
+        }
+        surviving_tables(disk, |record| survivors.take_of_image(record));
+        Ok(survivors)
+    }
+
+    /// Merges metadata from the checkpoint that may be missing from the log.
+    fn take_of_image(&mut self, record: &Record<'_>) {
+        match record {
+            Record::Membership { index, change } => drop(self.changes.entry(*index).or_insert_with(|| change.to_vec())),
+            Record::Fence { actor, member, below } => {
+                let (_, known) = self.fences.entry(*actor).or_insert((*member, *below));
+                *known = (*known).max(*below);
+            }
+            Record::Member(note) => self.members.replay_or_tell(note),
+            _ => {}
+        }
+    }
+
+    /// Tries every aligned offset in a segment for records with an LSN between `last` and `limit`, exclusive. Returns the last LSN
+    /// found.
+    fn scan<D: Disk>(
+        &mut self,
+        disk: &D,
+        info: SegmentInfo,
+        (mut last, limit): (Position, Position),
+    ) -> Result<Position, RecoveryError> {
+        let file = disk.open(&segment_path(info.id), Mode::Read)?;
+        let mut window = Window::new(disk, &file, info.size);
+        let mut at = HEADER_BYTES;
+        while at < info.size {
+            let Some(size) = plausible(window.get(at, FRAME_BYTES)?, info.size - at, last, limit) else {
+                at += frame::UNIT as u64;
+                continue;
+            };
+            let bytes = window.get(at, size)?;
+            if bytes.len() < size || frame::verify(bytes, info.salt, at).is_err() {
+                at += frame::UNIT as u64;
+                continue;
+            }
+            match Record::read(bytes) {
+                Ok((position, record)) => {
+                    last = position;
+                    self.records += 1;
+                    self.take(&record, (info, at), position);
+                }
+                Err(unknown @ Malformed::Unknown { .. }) => {
+                    let (file, found) = (segment_path(info.id), unknown.to_string());
+                    return Err(RecoveryError::Newer { file, offset: at, found });
+                }
+                Err(Malformed::Body { .. }) => {}
+            }
+            at += size as u64;
+        }
+        Ok(last)
+    }
+
+    fn take(&mut self, record: &Record<'_>, place: (SegmentInfo, u64), position: Position) {
+        match record {
+            Record::Membership { index, change } => drop(self.changes.insert(*index, change.to_vec())),
+            Record::Entry { partition, key, entry, gone, .. } => {
+                self.remember_clock(*partition, entry, gone);
+                let key = (*partition, key.to_vec());
+                // Compacted records keep their LSNs, so records are not visited in LSN order.
+                if self.entries.get(&key).is_some_and(|(.., known)| *known > position) {
+                    return;
+                }
+                if entry.is_empty() {
+                    self.entries.remove(&key);
+                } else {
+                    self.entries.insert(key, (place.0, place.1, position));
+                }
+            }
+            Record::Hint { partition, owed, key, .. } => {
+                let owed = decoded_members(owed).unwrap_or_default();
+                self.hints.insert((*partition, key.to_vec()), (place.0, place.1, position, owed));
+            }
+            Record::HintPaid { partition, member, position: paid, key, .. } => {
+                let place = (*partition, key.to_vec());
+                if let Some((_, _, known, owed)) = self.hints.get_mut(&place)
+                    && *known == *paid
+                {
+                    owed.retain(|owed| owed.0 != *member);
+                }
+            }
+            Record::PartitionDropped { partition, .. } => {
+                self.entries.retain(|(of, _), (.., known)| of != partition || *known > position);
+            }
+            Record::Fence { actor, member, below } => drop(self.fences.insert(*actor, (*member, *below))),
+            Record::Member(note) => self.members.replay_or_tell(note),
+            Record::Batch(batch) => batch.iter().for_each(|record| self.take(&record, place, position)),
+            Record::Clock { partition, clock, .. } => self.remember_clock(*partition, &[], clock),
+            Record::Standing { .. } | Record::Mark { .. } | Record::Seal { .. } | Record::Healed { .. } | Record::Moved { .. } => {}
+        }
+    }
+
+    fn remember_clock(&mut self, partition: u16, entry: &[u8], seen: &[u8]) {
+        if !is_broken(Rule::HoleClock) && !is_broken(Rule::HoleFill) {
+            return;
+        }
+        let clock = self.clocks.entry(partition).or_default();
+        if let Ok(seen) = decoded(seen) {
+            clock.union_with(&seen);
+        }
+        if let Ok(entry) = unpack(&Bytes::copy_from_slice(entry)) {
+            entry.dots().for_each(|dot| clock.insert(dot));
+        }
+    }
+
+    /// Rereads a key's salvaged entry. `None` if it cannot be decoded.
+    pub(in crate::storage) fn read<D: Disk>(
+        &self,
+        disk: &D,
+        (partition, key): (u16, &[u8]),
+        (info, at): (SegmentInfo, u64),
+    ) -> Result<Option<Entry>, DiskError> {
+        let bytes = read_again(disk, (info, at))?;
+        let Ok((_, record)) = Record::read(&bytes) else { return Ok(None) };
+        let mut packed: &[u8] = &[];
+        entry_of(&record, (partition, key), &mut packed);
+        let Ok(mut entry) = unpack(&Bytes::copy_from_slice(packed)) else { return Ok(None) };
+        if is_broken(Rule::HoleFill)
+            && let Some(clock) = self.clocks.get(&partition)
+        {
+            entry.fill(clock);
+        }
+        Ok(Some(entry))
+    }
+}
+
+/// Rereads a salvaged hint's creation time and packed entry. `None` if it cannot be decoded.
+pub(in crate::storage) fn read_hint<D: Disk>(
+    disk: &D,
+    (partition, key): (u16, &[u8]),
+    place: (SegmentInfo, u64),
+) -> Result<Option<(u64, Bytes)>, DiskError> {
+    let bytes = read_again(disk, place)?;
+    let mut found = None;
+    if let Ok((_, record)) = Record::read(&bytes) {
+        hint_of(&record, (partition, key), &mut found);
+    }
+    Ok(found.map(|(since_ms, packed)| (since_ms, Bytes::copy_from_slice(packed))))
+}
+
+/// A record's bytes; empty if they no longer verify.
+fn read_again<D: Disk>(disk: &D, (info, at): (SegmentInfo, u64)) -> Result<Vec<u8>, DiskError> {
+    let file = disk.open(&segment_path(info.id), Mode::Read)?;
+    let mut head = [0; FRAME_BYTES];
+    disk.read_at(&file, at, &mut head)?;
+    let Ok(size) = frame::size(&head, info.size - at) else { return Ok(Vec::new()) };
+    let mut bytes = vec![0; size];
+    let found = disk.read_at(&file, at, &mut bytes)?;
+    let is_sound = found == size && frame::verify(&bytes, info.salt, at).is_ok();
+    Ok(if is_sound { bytes } else { Vec::new() })
+}
+
+pub(in crate::storage) fn hint_of<'a>(record: &Record<'a>, (partition, key): (u16, &[u8]), found: &mut Option<(u64, &'a [u8])>) {
+    match record {
+        Record::Hint { partition: of, key: its, entry, since_ms, .. } if *of == partition && *its == key => {
+            *found = Some((*since_ms, entry));
+        }
+        Record::Batch(batch) => batch.iter().for_each(|record| hint_of(&record, (partition, key), found)),
+        _ => {}
+    }
+}
+
+/// The packed entry of a key in a record; the last one, if a batch holds several.
+pub(in crate::storage) fn entry_of<'a>(record: &Record<'a>, (partition, key): (u16, &[u8]), found: &mut &'a [u8]) {
+    match record {
+        Record::Entry { partition: of, key: its, entry, .. } if *of == partition && *its == key => *found = entry,
+        Record::Batch(batch) => batch.iter().for_each(|record| entry_of(&record, (partition, key), found)),
+        _ => {}
+    }
+}
+
+/// The size of a candidate record. Requiring an LSN not far ahead of `last` rejects nearly all garbage before the body is read.
+fn plausible(head: &[u8], room: u64, last: Position, limit: Position) -> Option<usize> {
+    let head: &[u8; FRAME_BYTES] = head.try_into().ok()?;
+    let position = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes"));
+    let is_ahead = position > last.0 && position - last.0 <= POSITIONS_AHEAD_MAX && position < limit.0;
+    if is_ahead { frame::size(head, room).ok() } else { None }
+}
+
+/// The most records that one hole is assumed to span.
+const POSITIONS_AHEAD_MAX: u64 = 1 << 32;
+
+/// The segments with a readable header, in order, each with its first LSN if readable.
+fn readable_segments<D: Disk>(disk: &D) -> Result<Vec<(SegmentInfo, Option<Position>)>, RecoveryError> {
+    let mut ids: Vec<u32> = disk.list(LOG_DIR)?.iter().filter_map(|name| parse_file_name(name)).collect();
+    ids.sort_unstable();
+    let mut segments = Vec::new();
+    for id in ids {
+        let path = segment_path(id);
+        let file = disk.open(&path, Mode::Read)?;
+        let mut head = vec![0; HEADER_BYTES as usize + MARK_BYTES];
+        let count = disk.read_at(&file, 0, &mut head)?;
+        head.truncate(count);
+        match decode_header(&head, id) {
+            Ok(info) => {
+                let size = disk.size(&file)?.min(info.size);
+                let first = head.get(HEADER_BYTES as usize..).and_then(|bytes| frame::read_proof(bytes, info.salt, HEADER_BYTES));
+                segments.push((SegmentInfo { size, ..info }, first.map(|(position, _)| position)));
+            }
+            Err(bad @ BadHeader::Version(_)) => return Err(RecoveryError::Newer { file: path, offset: 0, found: bad.to_string() }),
+            Err(BadHeader::Damaged | BadHeader::Misplaced(_)) => {}
+        }
+    }
+    Ok(segments)
+}

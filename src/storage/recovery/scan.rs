@@ -1,0 +1,548 @@
+//! Log recovery: reads the log in order and, at the first bad record, determines whether it was ever durable.
+//!
+//! * **Corruption** (`Rot`): a later mark or seal records it as durable, or a later segment has records (its predecessor was synced
+//!   first). Recovery changes nothing and returns an error with the file and offset.
+//! * **Torn tail**: there is no such proof. The write was interrupted and never reported as durable, so it is discarded. The log
+//!   continues in a *new* segment, whose first record reuses the first discarded LSN. That LSN defines the end of the old segment
+//!   from then on; the torn bytes stay on disk and are ignored.
+//!
+//! Corruption that was repaired online is skipped (see `healed`), but only the exact range in the repair record, and only if replay
+//! reaches that record with the same state that the store had when writing it.
+//!
+//! After a process crash, records in the last segment that no mark proves durable may exist only in the page cache. After a failed
+//! sync their pages may even be marked clean and never reach the disk. Recovery therefore rewrites them unchanged and syncs. A
+//! crash during recovery does not change the result of the next one.
+
+use super::repair_marker::{Notes, find_notes};
+use super::torn_write::{Evidence, search};
+use crate::broken::{Rule, is_broken};
+use crate::message::Position;
+use crate::storage::io::disk::{Disk, DiskError, Mode};
+use crate::storage::io::window::Window;
+use crate::storage::log::corrupt_range::Gap;
+use crate::storage::log::frame::{self, Bad, FRAME_BYTES, MARK_BYTES};
+use crate::storage::log::location::Location;
+use crate::storage::log::record::{Malformed, Record};
+use crate::storage::log::segment::{
+    BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, is_reused, parse_file_name, segment_path,
+};
+use crate::vclock::Start;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The result of log recovery.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Recovered {
+    /// The last LSN.
+    pub last: Position,
+    /// Number of records passed to the visitor.
+    pub records: u64,
+    /// Bytes of all records, marks and seals included.
+    pub bytes: u64,
+    /// Bytes of the torn tail that was dropped; 0 if there was none.
+    pub cut_bytes: u64,
+    /// The generation whose clean-shutdown mark ends the log, if any.
+    pub clean: Option<Start>,
+    /// The newest generation that wrote a mark, if any.
+    pub last_start: Option<Start>,
+    /// The segments, in order.
+    pub segments: Vec<SegmentInfo>,
+    /// The first LSN of each segment that has records.
+    pub firsts: BTreeMap<u32, Position>,
+    /// Trailing segments that were prepared but never written. Excludes recycled segments, for which this cannot be determined.
+    pub unused: Vec<SegmentInfo>,
+    /// Files in the log directory that are not segments. They are left alone.
+    pub strangers: Vec<String>,
+    /// Corrupt ranges that were skipped because they have been repaired.
+    pub gaps: Vec<Gap>,
+}
+
+/// Why a log was not recovered. Nothing was changed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum RecoveryError {
+    /// An I/O error.
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    /// Previously durable data is corrupt.
+    #[error(transparent)]
+    Rot(Box<Rot>),
+    /// A segment's header is corrupt, which makes the whole file unreadable.
+    #[error("{file} is damaged: {found}. {ADVICE}")]
+    Header {
+        /// The file.
+        file: String,
+        /// A description of the corruption.
+        found: String,
+    },
+    /// A segment's file is missing.
+    #[error("{file} is missing, but {named_by}. {ADVICE}")]
+    Missing {
+        /// The file.
+        file: String,
+        /// The evidence that the file should exist.
+        named_by: String,
+    },
+    /// Written by a newer version of henge.
+    #[error("{file} at byte {offset}: {found}; use a newer henge")]
+    Newer {
+        /// The file.
+        file: String,
+        /// The record's byte offset; 0 for the file as a whole.
+        offset: u64,
+        /// The unsupported version, kind or flags.
+        found: String,
+    },
+    /// A record has a valid checksum but cannot be decoded, so it was written incorrectly.
+    #[error("{file} at byte {offset}: {found}, though its checksum is valid: this is a bug in henge. {ADVICE}")]
+    Malformed {
+        /// The file.
+        file: String,
+        /// The record's byte offset.
+        offset: u64,
+        /// The decoding error.
+        found: Malformed,
+    },
+}
+
+/// Corruption of a previously durable log record.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{file} is damaged at byte {offset}: expected record {}, found {found}; {proof}, so this is not a torn write. {ADVICE}", .position.0)]
+pub struct Rot {
+    /// The file.
+    pub file: String,
+    /// The bad record's byte offset.
+    pub offset: u64,
+    /// The expected LSN.
+    pub position: Position,
+    /// A description of the data found instead.
+    pub found: String,
+    /// The evidence that the record was durable.
+    pub proof: String,
+}
+
+const ADVICE: &str = "Nothing was changed. Check the disk; then restore the file from a backup, or run `henge serve \
+     --quarantine` once, with the peer's usual flags: readable data is kept, the damaged log is moved to quarantine/, and the \
+     other owners restore the rest";
+
+/// Facts about the log from the identity and the checkpoint.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(in crate::storage) struct Known {
+    /// The newest segment recorded in the identity, which must exist; 0 for none.
+    pub newest_segment: u32,
+    /// The checkpoint includes all records up to this LSN, so replay can start at the segment containing the next one.
+    pub reflected: Position,
+    /// The log is known to have been durable up to this LSN.
+    pub proven: Position,
+}
+
+/// Reads the log and passes each record except marks and seals to `show`, in order.
+pub(in crate::storage) fn read_log<D: Disk>(
+    disk: &D,
+    known: Known,
+    show: &mut dyn FnMut(Shown<'_>),
+) -> Result<ReadLog, RecoveryError> {
+    let newest_known = known.newest_segment;
+    let (segments, strangers) = find_segments(disk)?;
+    let found = Recovered { strangers, ..Recovered::default() };
+    let mut replay = Replay { disk, show, found, tail: None, notes: None, passed: Vec::new(), healed: BTreeSet::new() };
+    replay.found.segments = segments.iter().map(|found| found.info).collect();
+    if newest_known > 0 && replay.is_missing(newest_known) {
+        let named_by = "it was part of the log at the previous startup".into();
+        return Err(RecoveryError::Missing { file: segment_path(newest_known), named_by });
+    }
+    replay.found.firsts = segments.iter().filter_map(|found| Some((found.info.id, found.first?))).collect();
+    let segments = &segments[begin(&segments, known.reflected)..];
+    if known.reflected > Position(0)
+        && let Some(Found { first: Some(first), .. }) = segments.first()
+    {
+        if first.0 > known.reflected.0 + 1 {
+            let named_by =
+                format!("replay must start at record {}, but the log begins with record {}", known.reflected.0 + 1, first.0);
+            return Err(RecoveryError::Missing { file: LOG_DIR.into(), named_by });
+        }
+        replay.found.last = Position(first.0.saturating_sub(1));
+    }
+    let silent = segments.iter().take_while(|segment| segment.first.is_none()).count();
+    if segments.len() > silent {
+        replay.refuse_proofs(&segments[..silent])?;
+    }
+    for (index, segment) in segments.iter().enumerate() {
+        let Some(first) = segment.first else { continue };
+        let later = &segments[index + 1..];
+        let silent = later.iter().take_while(|later| later.first.is_none()).count();
+        let next = later.get(silent).map(|next| (next.info.id, next.first.expect("the segment is not empty")));
+        replay.segment(segment.info, first, next, &later[..silent])?;
+    }
+    replay.found.cut_bytes = replay.settle(segments)?;
+    replay.refuse_short(known.proven)?;
+    let Replay { found, tail, passed, healed, .. } = replay;
+    Ok(ReadLog { found, tail, passed, healed })
+}
+
+/// A record passed to the recovery visitor.
+pub(in crate::storage) struct Shown<'a> {
+    pub location: Location,
+    pub position: Position,
+    pub record: Record<'a>,
+    /// The raw bytes from which [`Record::read`] decoded `position` and `record`.
+    pub bytes: &'a [u8],
+}
+
+/// A log that has been read to its end and not yet modified.
+pub(in crate::storage) struct ReadLog {
+    found: Recovered,
+    /// The segment that was read last.
+    tail: Option<Tail>,
+    /// Skipped corrupt ranges, each with the error to return if its repair is not confirmed.
+    passed: Vec<(Gap, Rot)>,
+    /// Ranges whose repair records were reached.
+    healed: BTreeSet<Gap>,
+}
+
+impl ReadLog {
+    /// Finishes recovery. `vouched` is true if the replayed state matched the digest in the last repair record.
+    pub(in crate::storage) fn settle<D: Disk>(mut self, disk: &D, vouched: bool) -> Result<Recovered, RecoveryError> {
+        // A skipped range is an error unless replay confirmed its repair.
+        if let Some((_, rot)) = self.passed.iter().find(|(gap, _)| !vouched || !self.healed.contains(gap)) {
+            return Err(RecoveryError::Rot(Box::new(rot.clone())));
+        }
+        self.found.gaps = self.passed.iter().map(|(gap, _)| *gap).collect();
+        if let Some(tail) = self.tail.filter(|_| !is_broken(Rule::TailUnsynced)) {
+            tail.rewrite(disk)?;
+        }
+        Ok(self.found)
+    }
+}
+
+/// A segment file and its first LSN, if the first record is an intact mark or seal.
+struct Found {
+    info: SegmentInfo,
+    first: Option<Position>,
+    /// True if recycled. Stale data then follows its records, so the size of a torn tail is unknown.
+    is_reused: bool,
+}
+
+/// The index of the segment where replay starts: the one containing the record after `reflected`, judging by each segment's first
+/// LSN.
+fn begin(segments: &[Found], reflected: Position) -> usize {
+    let begun = |segment: &Found| segment.first.filter(|first| first.0 > 0);
+    if reflected == Position(0) {
+        return 0;
+    }
+    let ahead = segments.iter().position(|segment| begun(segment).is_some_and(|first| first.0 - 1 > reflected.0));
+    segments[..ahead.unwrap_or(segments.len())].iter().rposition(|segment| begun(segment).is_some()).unwrap_or(0)
+}
+
+/// Reads the header and the first record of every segment, in order.
+fn find_segments<D: Disk>(disk: &D) -> Result<(Vec<Found>, Vec<String>), RecoveryError> {
+    let (mut ids, mut strangers) = (Vec::new(), Vec::new());
+    for name in disk.list(LOG_DIR)? {
+        match parse_file_name(&name) {
+            Some(id) => ids.push(id),
+            None => strangers.push(name),
+        }
+    }
+    ids.sort_unstable();
+    let segments = ids.into_iter().map(|id| find_segment(disk, id)).collect::<Result<_, _>>()?;
+    Ok((segments, strangers))
+}
+
+fn find_segment<D: Disk>(disk: &D, id: u32) -> Result<Found, RecoveryError> {
+    let path = segment_path(id);
+    let file = disk.open(&path, Mode::Read)?;
+    let size = disk.size(&file)?;
+    let mut head = vec![0; HEADER_BYTES as usize + MARK_BYTES];
+    let count = disk.read_at(&file, 0, &mut head)?;
+    head.truncate(count);
+    let info = decode_header(&head, id).map_err(|bad| match bad {
+        BadHeader::Version(_) => RecoveryError::Newer { file: path.clone(), offset: 0, found: bad.to_string() },
+        BadHeader::Damaged | BadHeader::Misplaced(_) => RecoveryError::Header { file: path.clone(), found: bad.to_string() },
+    })?;
+    if size != info.size {
+        let found = format!("it has {size} bytes, but its header specifies {}", info.size);
+        return Err(RecoveryError::Header { file: path, found });
+    }
+    let first = head.get(HEADER_BYTES as usize..).and_then(|bytes| frame::read_proof(bytes, info.salt, HEADER_BYTES));
+    Ok(Found { info, first: first.map(|(position, _)| position), is_reused: is_reused(&head) })
+}
+
+struct Replay<'a, D: Disk> {
+    disk: &'a D,
+    show: &'a mut dyn FnMut(Shown<'_>),
+    found: Recovered,
+    /// The segment that was replayed last.
+    tail: Option<Tail>,
+    /// Repair records located after the first corruption; `None` until corruption is encountered.
+    notes: Option<Notes>,
+    /// Skipped corrupt ranges, each with the error to return if its repair is not confirmed.
+    passed: Vec<(Gap, Rot)>,
+    /// Ranges whose repair records were reached.
+    healed: BTreeSet<Gap>,
+}
+
+/// The last replayed segment and where replay stopped.
+struct Tail {
+    info: SegmentInfo,
+    /// Where its last record ends.
+    end: u64,
+    /// Why there is no valid record at `end`.
+    bad: Bad,
+    /// The offset from which no mark proves the records durable.
+    unproven: u64,
+}
+
+impl Tail {
+    /// Rewrites and syncs the unproven records, which may exist only in the page cache.
+    fn rewrite<D: Disk>(&self, disk: &D) -> Result<(), DiskError> {
+        let file = disk.open(&segment_path(self.info.id), Mode::Write)?;
+        let mut window = Window::new(disk, &file, self.end);
+        let mut at = self.unproven;
+        while at < self.end {
+            let bytes = window.get(at, REWRITE_BYTES)?;
+            disk.write_at(&file, at, bytes)?;
+            at += bytes.len() as u64;
+        }
+        disk.sync(&file)
+    }
+}
+
+impl<D: Disk> Replay<'_, D> {
+    fn is_missing(&self, id: u32) -> bool {
+        self.found.segments.binary_search_by_key(&id, |segment| segment.id).is_err()
+    }
+
+    fn expected(&self) -> Position {
+        Position(self.found.last.0 + 1)
+    }
+
+    /// Replays a segment whose first LSN is `first`. `next` is the ID and first LSN of the next segment with records; `silent` are
+    /// the segments in between, which have no valid first record.
+    fn segment(
+        &mut self,
+        info: SegmentInfo,
+        first: Position,
+        next: Option<(u32, Position)>,
+        silent: &[Found],
+    ) -> Result<(), RecoveryError> {
+        if first != self.expected() {
+            let found = format!("record {}", first.0);
+            let proof = "a segment is started only after all earlier records are durable".into();
+            return Err(self.rot(info.id, HEADER_BYTES, found, proof));
+        }
+        // First LSNs strictly increase, except after an interrupted log rebuild; see `renewal`.
+        if let Some((id, begun_again)) = next.filter(|next| next.1 <= first) {
+            let found = format!("record {}", begun_again.0);
+            let proof = format!("{} begins with record {}", segment_path(info.id), first.0);
+            return Err(self.rot(id, HEADER_BYTES, found, proof));
+        }
+        let path = segment_path(info.id);
+        let file = self.disk.open(&path, Mode::Read)?;
+        let mut window = Window::new(self.disk, &file, info.size);
+        let mut at = HEADER_BYTES;
+        let mut marks = Marks::new(first);
+        let bad = loop {
+            if next.is_some_and(|(_, first)| first == self.expected()) {
+                break Bad::Length(0);
+            }
+            match read_record(&mut window, info, at, self.expected())? {
+                Err(bad) => match self.pass_over(info, at, bad, next)? {
+                    Some(to) => at = to,
+                    None => break bad,
+                },
+                Ok(bytes) => {
+                    let size = bytes.len();
+                    self.record(info, at, bytes, &mut marks)?;
+                    at += size as u64;
+                }
+            }
+        };
+        if let Some((id, first)) = next
+            && first > self.expected()
+        {
+            let written = self.refuse_proofs(silent)?;
+            let proof = format!("{} begins with record {}", segment_path(id), first.0);
+            // If this segment simply ends here, the corruption is in the following segment that was written to.
+            if bad == Bad::Length(0)
+                && let Some((info, _)) = written.iter().find(|(_, written)| written.is_some_and(|written| written > 0))
+            {
+                return Err(self.rot(info.id, HEADER_BYTES, "no mark".into(), proof));
+            }
+            return Err(self.rot(info.id, at, bad.to_string(), proof));
+        }
+        self.tail = Some(Tail { info, end: at, bad, unproven: marks.unproven() });
+        Ok(())
+    }
+
+    fn record(&mut self, info: SegmentInfo, at: u64, bytes: &[u8], marks: &mut Marks) -> Result<(), RecoveryError> {
+        let file = || segment_path(info.id);
+        let (position, record) = Record::read(bytes).map_err(|bad| match bad {
+            Malformed::Unknown { .. } => RecoveryError::Newer { file: file(), offset: at, found: bad.to_string() },
+            Malformed::Body { .. } => RecoveryError::Malformed { file: file(), offset: at, found: bad },
+        })?;
+        self.found.clean = None;
+        match record {
+            Record::Mark { durable, start, clean } => {
+                marks.add(position, at, durable);
+                self.found.last_start = self.found.last_start.max(Some(start));
+                self.found.clean = clean.then_some(start);
+            }
+            Record::Seal { durable, next } => {
+                marks.add(position, at, durable);
+                if self.is_missing(next) {
+                    let named_by = format!("{} continues in it", file());
+                    return Err(RecoveryError::Missing { file: segment_path(next), named_by });
+                }
+            }
+            _ => {
+                if let Record::Healed { gap, .. } = record {
+                    self.healed.insert(gap);
+                }
+                (self.show)(Shown { location: Location::new(info.id, at, bytes.len()), position, record, bytes });
+                self.found.records += 1;
+            }
+        }
+        self.found.last = position;
+        self.found.bytes += bytes.len() as u64;
+        Ok(())
+    }
+
+    /// If the bad record starts a repaired corrupt range, returns the offset at which the log resumes.
+    fn pass_over(
+        &mut self,
+        info: SegmentInfo,
+        at: u64,
+        bad: Bad,
+        next: Option<(u32, Position)>,
+    ) -> Result<Option<u64>, RecoveryError> {
+        let position = self.expected();
+        let proof = match (next, self.search(info, at, position)?.proof) {
+            (Some((id, first)), _) => format!("{} begins with record {}", segment_path(id), first.0),
+            (None, Some(mark)) => format!("the mark at byte {mark} shows that it was durable"),
+            (None, None) => return Ok(None),
+        };
+        if self.notes.is_none() {
+            let from = self.found.segments.partition_point(|segment| segment.id < info.id);
+            self.notes = Some(find_notes(self.disk, &self.found.segments[from..], at)?);
+        }
+        let known = self.notes.as_ref().and_then(|notes| notes.get(&(info.id, at, position)));
+        let Some(gap) = known.copied().filter(|gap| gap.to <= info.size) else { return Ok(None) };
+        let RecoveryError::Rot(rot) = self.rot(info.id, at, bad.to_string(), proof) else { return Ok(None) };
+        self.passed.push((gap, *rot));
+        self.found.last = Position(gap.next.0 - 1);
+        self.found.clean = None;
+        Ok(Some(gap.to))
+    }
+
+    /// Classifies the bytes after the last record. Returns the size of the torn tail, or an error for corruption.
+    fn settle(&mut self, segments: &[Found]) -> Result<u64, RecoveryError> {
+        let mut torn = 0;
+        let position = self.expected();
+        if let Some(Tail { info, end, bad, .. }) = self.tail {
+            let evidence = self.search(info, end, position)?;
+            if let Some(at) = evidence.proof {
+                let proof = format!("the mark at byte {at} shows that it was durable");
+                return Err(self.rot(info.id, end, bad.to_string(), proof));
+            }
+            let is_reused = segments.iter().any(|segment| segment.info.id == info.id && segment.is_reused);
+            torn += if is_reused { 0 } else { evidence.end - end };
+        }
+        let last = self.tail.as_ref().map_or(0, |tail| tail.info.id);
+        let behind = segments.partition_point(|segment| segment.info.id <= last);
+        for (info, written) in self.refuse_proofs(&segments[behind..])? {
+            if written == Some(0) {
+                self.found.unused.push(info);
+            }
+            torn += written.unwrap_or(0);
+        }
+        Ok(torn)
+    }
+
+    /// Fails if the log ends before an LSN known to have been durable.
+    fn refuse_short(&self, proven: Position) -> Result<(), RecoveryError> {
+        if self.found.last >= proven {
+            return Ok(());
+        }
+        let (segment, offset) = self.tail.as_ref().map_or((1, HEADER_BYTES), |tail| (tail.info.id, tail.end));
+        let found = self.tail.as_ref().map_or("nothing".to_string(), |tail| tail.bad.to_string());
+        let proof = format!("the checkpoint was made when the log was durable up to record {}", proven.0);
+        Err(self.rot(segment, offset, found, proof))
+    }
+
+    /// Fails if one of these segments, which have no valid first record, contains proof that the log continued in it. Otherwise
+    /// returns the bytes written to each, where known.
+    fn refuse_proofs(&self, silent: &[Found]) -> Result<Vec<(SegmentInfo, Option<u64>)>, RecoveryError> {
+        let look = |&Found { info, is_reused, .. }: &Found| {
+            let evidence = self.search(info, HEADER_BYTES, self.expected())?;
+            if let Some(at) = evidence.proof {
+                let proof = format!("the mark at byte {at} shows that it was durable");
+                return Err(self.rot(info.id, HEADER_BYTES, "no mark".into(), proof));
+            }
+            Ok((info, (!is_reused).then_some(evidence.end - HEADER_BYTES)))
+        };
+        silent.iter().map(look).collect()
+    }
+
+    fn search(&self, info: SegmentInfo, from: u64, position: Position) -> Result<Evidence, DiskError> {
+        let file = self.disk.open(&segment_path(info.id), Mode::Read)?;
+        search(&mut Window::new(self.disk, &file, info.size), info, from, position)
+    }
+
+    fn rot(&self, id: u32, offset: u64, found: String, proof: String) -> RecoveryError {
+        RecoveryError::Rot(Box::new(Rot { file: segment_path(id), offset, position: self.expected(), found, proof }))
+    }
+}
+
+/// Bytes rewritten at a time.
+const REWRITE_BYTES: usize = 1 << 20;
+
+/// Reads the record at offset `at` and verifies its length, checksum and LSN.
+pub(in crate::storage) fn read_record<'w, D: Disk>(
+    window: &'w mut Window<'_, D>,
+    info: SegmentInfo,
+    at: u64,
+    expected: Position,
+) -> Result<Result<&'w [u8], Bad>, DiskError> {
+    let head = window.get(at, FRAME_BYTES)?;
+    if head.len() < FRAME_BYTES {
+        return Ok(Err(Bad::Length(0)));
+    }
+    let position = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes"));
+    let size = match frame::size(head, info.size - at) {
+        Ok(size) => size,
+        Err(bad) => return Ok(Err(bad)),
+    };
+    let bytes = window.get(at, size)?;
+    if bytes.len() < size {
+        return Ok(Err(Bad::Length(size as u32)));
+    }
+    let checked = frame::verify(bytes, info.salt, at);
+    Ok(checked.and(if position == expected.0 { Ok(bytes) } else { Err(Bad::Position(position)) }))
+}
+
+/// Tracks a segment's marks to find the suffix that none proves durable.
+struct Marks {
+    durable: Position,
+    /// LSN and offset of the marks after `durable`, in order.
+    later: VecDeque<(Position, u64)>,
+    /// Offset of the last mark at or before the first unproven LSN.
+    from: u64,
+}
+
+impl Marks {
+    /// Starts a segment at LSN `first`; all earlier records are durable.
+    fn new(first: Position) -> Marks {
+        Marks { durable: Position(first.0 - 1), later: VecDeque::new(), from: HEADER_BYTES }
+    }
+
+    fn add(&mut self, position: Position, at: u64, durable: Position) {
+        self.durable = self.durable.max(durable);
+        self.later.push_back((position, at));
+        while let Some((_, place)) = self.later.front().copied().filter(|(own, _)| own.0 <= self.durable.0.saturating_add(1)) {
+            self.from = place;
+            self.later.pop_front();
+        }
+    }
+
+    fn unproven(&self) -> u64 {
+        self.from
+    }
+}

@@ -1,0 +1,169 @@
+//! Storage support for anti-entropy: Merkle hashes, key listings, explicit contexts, and merging another owner's partition clock.
+
+use super::{Store, StoreError, coded};
+use crate::limits::LATE_KEYS_MAX;
+use crate::message::Position;
+use crate::ring::PartitionId;
+use crate::storage::log::record::Record;
+use crate::storage::trie::{Children, Nibbles, Summary};
+use crate::vclock::{Dot, Entry, Seen, encode_seen};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use twox_hash::XxHash3_64;
+
+/// Tracks late arrivals during a pull: live dots contained in the remote clock that the pull will merge. The pull must recheck
+/// whether the remote owner still holds them.
+#[derive(Debug)]
+pub(in crate::storage) struct Watch {
+    partition: PartitionId,
+    /// The remote clock minus the local one. Dots already seen locally are never applied again.
+    clock: Seen,
+    late: Late,
+}
+
+/// Keys that received dots during a pull and must be rechecked.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Late {
+    /// The keys; possibly empty.
+    Keys(BTreeSet<Bytes>),
+    /// The tracking limit was exceeded.
+    TooMany,
+}
+
+/// Watches by pull ID.
+pub(in crate::storage) type Watches = BTreeMap<u64, Watch>;
+
+impl Store {
+    /// Merkle hashes of the subtrees one nibble below a prefix.
+    pub fn children(&self, partition: PartitionId, prefix: &Nibbles) -> Children {
+        self.tables.partition(partition).trie().children(prefix)
+    }
+
+    /// The keys below a prefix with the hashes of their states, unless there are more than `count_max`.
+    pub fn list_below(&self, partition: PartitionId, prefix: &Nibbles, count_max: usize) -> Option<Vec<(Vec<u8>, u64)>> {
+        self.tables.partition(partition).trie().list(prefix, count_max)
+    }
+
+    /// The longest prefix that all keys below this one share; none if there is no key.
+    pub fn common_below(&self, partition: PartitionId, prefix: &Nibbles) -> Option<Nibbles> {
+        self.tables.partition(partition).trie().common(prefix)
+    }
+
+    /// Key count and Merkle root hash of a partition.
+    pub fn root(&self, partition: PartitionId) -> Summary {
+        self.tables.partition(partition).summary()
+    }
+
+    /// The hash of a key's live state; 0 if nothing is live.
+    pub fn state_hash(&self, partition: PartitionId, key: &[u8]) -> u64 {
+        self.tables.partition(partition).trie().get(key).map_or(0, |slot| slot.hash)
+    }
+
+    /// A partition's explicit contexts, stripped of the dots in its clock.
+    pub fn explicit_contexts(&mut self, partition: PartitionId) -> &BTreeMap<Bytes, Seen> {
+        let place = self.tables.partition_mut(partition);
+        place.strip_contexts();
+        &place.contexts
+    }
+
+    /// True if a partition exists.
+    pub fn has_partition(&self, partition: PartitionId) -> bool {
+        self.tables.has(partition)
+    }
+
+    /// True if the partition clock and the key's explicit context together contain all of `dots`.
+    pub fn has_seen_of(&self, partition: PartitionId, key: &[u8], dots: &Seen) -> bool {
+        let place = self.tables.partition(partition);
+        if dots.is_subset_of(&place.clock) {
+            return true;
+        }
+        let Some(context) = place.contexts.get(key) else { return false };
+        let mut rest = dots.clone();
+        rest.subtract(&place.clock);
+        rest.is_subset_of(context)
+    }
+
+    /// Reads an entry with its context relative to `beside`: their union is the full causal context. `beside` must be the current
+    /// or an earlier value of this partition's clock.
+    pub fn read_beside(&mut self, partition: PartitionId, key: &[u8], beside: &Seen) -> Result<Entry, StoreError> {
+        let (mut entry, _) = self.read(partition, key)?;
+        entry.fill(self.clock(partition));
+        entry.strip(beside);
+        Ok(entry)
+    }
+
+    /// Merges another owner's clock, after all of that owner's entries have been compared. Dots in it that this store does not hold
+    /// then count as deleted. Appends a record if the clock grows. Returns the LSN that must be durable before the result is relied
+    /// on.
+    pub fn take_clock(&mut self, partition: PartitionId, clock: &Seen) -> Position {
+        if !clock.is_subset_of(self.clock(partition)) {
+            let place = self.tables.partition_mut(partition);
+            place.clock.union_with(clock);
+            place.strip_contexts();
+            let whole = coded(&place.clock);
+            let (position, _) = self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &whole });
+            self.tables.partition_mut(partition).clock_at = position;
+        }
+        self.appended()
+    }
+
+    /// Requests a prompt sync up to this LSN, regardless of sync mode.
+    pub fn want_durable(&mut self, position: Position) {
+        self.sync_wanted = self.sync_wanted.max(position);
+    }
+
+    /// Starts tracking, for a pull, incoming live dots of the partition that `clock` contains.
+    pub fn watch(&mut self, pull: u64, partition: PartitionId, clock: &Seen) {
+        let mut clock = clock.clone();
+        clock.subtract(self.clock(partition));
+        if !clock.is_empty() {
+            self.watches.insert(pull, Watch { partition, clock, late: Late::Keys(BTreeSet::new()) });
+        }
+    }
+
+    /// Stops tracking for a pull.
+    pub fn unwatch(&mut self, pull: u64) {
+        self.watches.remove(&pull);
+    }
+
+    /// The late arrivals that a pull still has to recheck.
+    pub fn late(&self, pull: u64) -> Option<&Late> {
+        self.watches.get(&pull).map(|watch| &watch.late)
+    }
+
+    /// Clears a key's late arrivals once the pull has applied the remote owner's state for it.
+    pub fn settle_late(&mut self, pull: u64, key: &Bytes) {
+        if let Some(Watch { late: Late::Keys(keys), .. }) = self.watches.get_mut(&pull) {
+            keys.remove(key);
+        }
+    }
+
+    /// Clears all late arrivals because the pull is about to compare everything again.
+    pub fn settle_all_late(&mut self, pull: u64) {
+        if let Some(watch) = self.watches.get_mut(&pull) {
+            watch.late = Late::Keys(BTreeSet::new());
+        }
+    }
+
+    /// Reports incoming live dots to the partition's watches.
+    #[cold]
+    pub(in crate::storage) fn note_arrival(&mut self, partition: PartitionId, key: &Bytes, dots: &[Dot]) {
+        for watch in self.watches.values_mut().filter(|watch| watch.partition == partition) {
+            if let Late::Keys(keys) = &mut watch.late
+                && dots.iter().any(|dot| watch.clock.contains(*dot))
+            {
+                keys.insert(Bytes::copy_from_slice(key));
+                if keys.len() > LATE_KEYS_MAX {
+                    watch.late = Late::TooMany;
+                }
+            }
+        }
+    }
+}
+
+/// A nonzero hash of a clock.
+pub fn clock_digest(clock: &Seen) -> u64 {
+    let mut coded = Vec::new();
+    encode_seen(clock, &mut coded);
+    XxHash3_64::oneshot(&coded).max(1)
+}

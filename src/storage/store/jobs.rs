@@ -1,0 +1,275 @@
+//! Scheduling disk jobs, handling their completions, and tracking durability.
+
+use super::Store;
+use crate::broken::{Rule, is_broken};
+use crate::limits::{IDLE_MARK_MS, LAZY_BATCH_BYTES, LAZY_BATCH_MS};
+use crate::message::{Position, SyncMode};
+use crate::ring::PartitionId;
+use crate::storage::job::{DiskDone, DiskJob, ReadError, ReadRecord};
+use crate::storage::log::location::Location;
+use crate::storage::log::record::Record;
+use bytes::Bytes;
+
+/// The outcome of a disk job, as reported to the peer.
+#[derive(Debug)]
+pub enum DiskEvent {
+    /// The durable LSN may have advanced, or a segment is ready.
+    Progress,
+    /// A record read has finished.
+    Record {
+        /// Identifies the read request.
+        ticket: u64,
+        /// On `Ok`, the waiting operation can be retried.
+        result: Result<(), Unread>,
+    },
+    /// An unloaded partition is back in memory.
+    Loaded {
+        /// The partition.
+        partition: PartitionId,
+    },
+    /// The records of these keys are in corrupt ranges of the log and need repair.
+    Damage {
+        /// Partition and key.
+        keys: Vec<(PartitionId, Bytes)>,
+    },
+    /// An unloaded partition cannot be read from its checkpoint file. A restart recovers its keys from elsewhere.
+    Lost {
+        /// The error message.
+        reason: String,
+    },
+    /// The disk has failed, so durability cannot be guaranteed. The peer stops.
+    Failed {
+        /// The error message.
+        reason: String,
+    },
+}
+
+/// A record read error.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Unread {
+    /// True if the data on disk is corrupt, so that retrying is pointless.
+    pub is_damaged: bool,
+    /// The error message.
+    pub reason: String,
+}
+
+impl Store {
+    /// The next log batch to write. Mode `always` syncs every batch and `interval` syncs periodically. A batch that the peer's own
+    /// state depends on is synced in every mode.
+    pub fn take_log_write(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
+        // The batch may need a new segment.
+        self.is_at_rest = false;
+        let due = match self.sync {
+            SyncMode::Always => true,
+            SyncMode::Interval(interval_ms) => monotonic_ms >= self.synced_ms + u64::from(interval_ms),
+            SyncMode::Never => false,
+        };
+        let sync = due || self.sync_wanted > self.log.progress().durable;
+        if !sync && self.is_lazy() && monotonic_ms < self.written_ms + LAZY_BATCH_MS {
+            return None;
+        }
+        let idle = self.sync != SyncMode::Never && monotonic_ms >= self.written_ms + IDLE_MARK_MS;
+        let write = match self.log.take_write(sync) {
+            None if idle => self.log.take_idle_mark(),
+            write => write,
+        }?;
+        self.written_ms = monotonic_ms;
+        if std::mem::take(&mut self.is_fed) {
+            self.fed_ms = monotonic_ms;
+        }
+        if write.sync {
+            self.synced_ms = monotonic_ms;
+        }
+        Some(DiskJob::Write(write))
+    }
+
+    /// True if the pending batch can be delayed: it is small and no ack waits for it.
+    fn is_lazy(&self) -> bool {
+        self.sync != SyncMode::Always && self.log.is_running() && self.log.pending_bytes() < LAZY_BATCH_BYTES
+    }
+
+    /// The next timer deadline for [`Store::take_log_write`] or [`Store::take_background_job`], in monotonic milliseconds.
+    pub fn next_wake(&self) -> Option<u64> {
+        // While partitions are loading, the load's completion wakes compaction instead.
+        let compaction = self.compaction.next_wake(self.quiet_from()).filter(|_| self.log.is_running() && !self.is_loading());
+        let rest = self.next_measuring().into_iter().chain(compaction).chain(self.next_scrub());
+        self.log.next_try().into_iter().chain(self.next_write()).chain(rest).min()
+    }
+
+    /// The next timer deadline for a log write. A write blocked on disk space needs none; it resumes when a segment is ready.
+    fn next_write(&self) -> Option<u64> {
+        if self.log.is_writing() || (self.log.waits_for_segment() && !is_broken(Rule::FullSpins)) {
+            return None;
+        }
+        let progress = self.log.progress();
+        let batch = (self.log.pending_bytes() > 0).then_some(self.written_ms + LAZY_BATCH_MS);
+        let sync = match self.sync {
+            SyncMode::Interval(interval_ms) if progress.durable < self.log.last() => Some(self.synced_ms + u64::from(interval_ms)),
+            SyncMode::Never => None,
+            _ => self.log.needs_idle_mark().then_some(self.written_ms + IDLE_MARK_MS),
+        };
+        batch.into_iter().chain(sync).min()
+    }
+
+    /// Signals that the [`Store::next_wake`] deadline may have passed.
+    pub fn on_wake(&mut self) {
+        self.is_at_rest = false;
+    }
+
+    /// The next job that may run concurrently with all others, such as preparing or scanning a segment, or storing the identity, a
+    /// checkpoint file or a manifest. Called on every step, so after finding nothing it searches again only following a write, a
+    /// job completion or a timer.
+    pub fn take_background_job(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<DiskJob> {
+        if self.is_at_rest {
+            return None;
+        }
+        let job = self.find_background_job(monotonic_ms, wall_ms);
+        self.is_at_rest = job.is_none();
+        job
+    }
+
+    fn find_background_job(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<DiskJob> {
+        if let Some((after, identity)) = self.identity_due
+            && after <= self.log.progress().durable
+        {
+            self.identity_due = None;
+            return Some(DiskJob::StoreIdentity(identity));
+        }
+        if let Some(load) = self.take_load() {
+            return Some(DiskJob::Load(load));
+        }
+        let survey = self.take_survey().map(DiskJob::Survey);
+        let job = survey.or_else(|| self.take_prepare(monotonic_ms, wall_ms)).or_else(|| self.take_checkpoint_job());
+        let job = job.or_else(|| self.take_compaction_job(monotonic_ms)).or_else(|| self.take_measuring(monotonic_ms));
+        job.or_else(|| self.take_scrub(monotonic_ms))
+    }
+
+    /// The job that reads a record that is not in memory.
+    pub fn read_job(&self, ticket: u64, location: Location) -> ReadRecord {
+        match self.compaction.segment(location.segment) {
+            Some(segment) => ReadRecord { ticket, location, segment },
+            None => self.log.read_job(ticket, location),
+        }
+    }
+
+    /// True if the segment has been dropped. A key that still exists then has a new location.
+    fn is_dropped(&self, location: Location) -> bool {
+        self.log.supply.get(location.segment).or(self.compaction.segment(location.segment)).is_none()
+    }
+
+    /// Handles a completed disk job.
+    pub fn on_disk(&mut self, done: DiskDone) -> DiskEvent {
+        self.is_at_rest = false;
+        let failed = |what: &str, error: &dyn std::fmt::Display| DiskEvent::Failed {
+            reason: format!("{what}: {error}. The peer is stopping because the on-disk state is unknown; restart it to recover"),
+        };
+        match done {
+            DiskDone::Written(done) => match self.log.on_write_done(done) {
+                Ok(_) => {
+                    self.settle();
+                    DiskEvent::Progress
+                }
+                Err(error) => failed("the log could not be written", &error),
+            },
+            DiskDone::Prepared(done) => match self.on_prepared(done) {
+                Ok(()) => DiskEvent::Progress,
+                Err(error) => failed("a log segment could not be created", &error),
+            },
+            DiskDone::IdentityStored(Ok(identity)) => {
+                self.identity = identity;
+                DiskEvent::Progress
+            }
+            DiskDone::IdentityStored(Err(error)) => failed("the identity could not be written", &error),
+            DiskDone::ImageStored(result) => match self.on_image_stored(result) {
+                Ok(()) => DiskEvent::Progress,
+                Err(error) => failed("a checkpoint file could not be written", &error),
+            },
+            DiskDone::ManifestStored(result) => match self.on_manifest_stored(result) {
+                Ok(()) => DiskEvent::Progress,
+                Err(error) => failed("the manifest of the checkpoint could not be written", &error),
+            },
+            DiskDone::Loaded(done) => match self.on_loaded(done) {
+                Ok(partition) => DiskEvent::Loaded { partition },
+                Err(error) => DiskEvent::Lost { reason: format!("the keys of a partition could not be loaded: {error}") },
+            },
+            DiskDone::Surveyed(done) if self.mending.scrub.is_under_way => {
+                self.on_segment_scrubbed(done);
+                DiskEvent::Progress
+            }
+            DiskDone::Scrubbed(done) => {
+                self.on_file_scrubbed(done);
+                DiskEvent::Progress
+            }
+            DiskDone::Surveyed(done) => DiskEvent::Damage { keys: self.on_surveyed(done) },
+            DiskDone::Gathered(done) => DiskEvent::Damage { keys: self.on_gathered(done) },
+            DiskDone::Copied(result) => match self.on_copied(result) {
+                Ok(keys) => DiskEvent::Damage { keys },
+                Err(error) => failed("records could not be copied", &error),
+            },
+            DiskDone::Dropped(result) => match self.on_dropped(result) {
+                Ok(()) => DiskEvent::Progress,
+                Err(error) => failed("an obsolete segment could not be deleted", &error),
+            },
+            DiskDone::RoomMeasured(free) => {
+                self.on_room_measured(free);
+                DiskEvent::Progress
+            }
+            // The waiting operation retries and finds the new location.
+            DiskDone::Read(read) if read.result.is_err() && self.is_dropped(read.location) => {
+                DiskEvent::Record { ticket: read.ticket, result: Ok(()) }
+            }
+            DiskDone::Read(read) => {
+                let unread =
+                    |error: ReadError| Unread { is_damaged: matches!(error, ReadError::Damaged { .. }), reason: error.to_string() };
+                let senseless = |reason| Unread { is_damaged: false, reason };
+                let result = read.result.map_err(unread).and_then(|bytes| self.warm(read.location, &bytes).map_err(senseless));
+                DiskEvent::Record { ticket: read.ticket, result }
+            }
+        }
+    }
+
+    fn warm(&mut self, location: Location, bytes: &[u8]) -> Result<(), String> {
+        match Record::read(bytes).map_err(|error| error.to_string())? {
+            (_, Record::Entry { entry, .. } | Record::Hint { entry, .. }) => {
+                self.cache.insert(location, entry);
+                Ok(())
+            }
+            (position, _) => Err(format!("record {} at {location:?} holds no entry", position.0)),
+        }
+    }
+
+    /// The LSN of the last appended record.
+    pub fn appended(&self) -> Position {
+        self.log.last()
+    }
+
+    /// The LSN up to which the log is durable.
+    pub fn durable(&self) -> Position {
+        self.log.progress().durable
+    }
+
+    /// The LSN that an ack depending on `position` must wait for: `position` in mode `always`, otherwise 0.
+    pub fn promise(&self, position: Position) -> Position {
+        if self.sync == SyncMode::Always && !is_broken(Rule::AckEarly) { position } else { Position(0) }
+    }
+
+    /// Log bytes queued or being written.
+    pub fn pending_bytes(&self) -> usize {
+        self.log.pending_bytes()
+    }
+
+    /// Bytes of all segments on the disk.
+    pub fn log_bytes(&self) -> u64 {
+        self.log.supply.bytes() + self.compaction.bytes()
+    }
+
+    /// Begins a clean shutdown: appends stop, and the log ends with a clean mark carrying this generation.
+    pub fn stop(&mut self) {
+        self.log.stop();
+    }
+
+    /// True once the clean-shutdown mark is durable.
+    pub fn is_stopped(&self) -> bool {
+        self.log.is_stopped()
+    }
+}

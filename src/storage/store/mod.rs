@@ -1,0 +1,641 @@
+//! The store: an in-memory index over a log. This is the write path, which applies entries and returns the LSNs that acks must wait
+//! for. See [`read`] for the read path.
+
+pub(super) mod exchange;
+pub(super) mod hints;
+pub(super) mod jobs;
+pub(super) mod open;
+pub(super) mod read;
+
+use crate::broken::{Rule, is_broken};
+use crate::limits::RECORD_BYTES_MAX;
+use crate::message::{Position, SyncMode};
+use crate::ring::{Change, MemberId, PartitionId};
+use crate::storage::cache::Cache;
+use crate::storage::cache::alloc::{ONE_PIECE_BYTES_MAX, in_one_piece};
+use crate::storage::cache::budget::Budget;
+use crate::storage::checkpoint::schedule::Checkpoints;
+use crate::storage::index::Tables;
+use crate::storage::index::expiry::has_expired;
+use crate::storage::index::partition::Partition;
+use crate::storage::log::location::Location;
+use crate::storage::log::record::{Record, RetryRecord};
+use crate::storage::log::writer::{Appended, Log};
+use crate::storage::maintenance::compaction::Compaction;
+use crate::storage::maintenance::repair::Mending;
+use crate::storage::maintenance::space::Room;
+use crate::storage::maintenance::unload::Unloading;
+use crate::storage::meta::completeness::Fence;
+use crate::storage::meta::identity::Identity;
+use crate::storage::meta::members::Members;
+use crate::storage::trie::{Place, Summary};
+use crate::vclock::{
+    Actor, Dot, Entry, Kind, PackError, Plain, Seen, Start, Timestamp, Version, WithoutContext, decode_seen, encode_seen, pack,
+    pack_plain, plain_with_context, unpack, without_context,
+};
+use bytes::Bytes;
+use exchange::Watches;
+use read::Whereabouts;
+use std::collections::{BTreeMap, VecDeque};
+
+/// A peer's open store. It performs no I/O itself and issues disk jobs instead.
+#[derive(Debug)]
+pub struct Store {
+    pub(super) identity: Identity,
+    pub(super) sync: SyncMode,
+    pub(super) log: Log,
+    pub(super) tables: Tables,
+    pub(super) cache: Cache,
+    pub(super) budget: Budget,
+    pub(super) retries: Vec<RetryNote>,
+    /// Location and LSN of each record that is not yet durable, oldest first. Tracked only in mode `always`, since acks do not wait
+    /// in other modes (see [`Store::promise`]).
+    unsettled: VecDeque<((u32, u32), Position)>,
+    /// Keys whose deletion is not yet durable. Like `unsettled`, tracked only in mode `always`.
+    pub(super) removed: BTreeMap<(PartitionId, Bytes), Position>,
+    /// The log must be synced up to this LSN regardless of sync mode.
+    pub(super) sync_wanted: Position,
+    /// When the last log write was issued, in monotonic milliseconds. `synced_ms` is the same for syncs.
+    pub(super) written_ms: u64,
+    /// Like `written_ms`, but ignoring compaction's own records. `is_fed` is set if any other record has been appended since.
+    pub(super) fed_ms: u64,
+    pub(super) is_fed: bool,
+    pub(super) synced_ms: u64,
+    /// Late-arrival tracking for running pulls.
+    pub(super) watches: Watches,
+    /// An identity to store once the log is durable up to this LSN.
+    pub(super) identity_due: Option<(Position, Identity)>,
+    /// The generations whose messages are rejected, by actor.
+    pub(super) fences: BTreeMap<Actor, Fence>,
+    /// The members' persisted gossip records.
+    pub(super) members: Members,
+    /// Corruption repair state.
+    pub(super) mending: Mending,
+    /// Checkpoints, which bound log replay at startup.
+    pub(super) checkpoints: Checkpoints,
+    /// Reclaims the space of superseded records.
+    pub(super) compaction: Compaction,
+    /// Evicts idle partitions from memory and reloads them.
+    pub(super) unloading: Unloading,
+    /// Disk space state.
+    pub(super) room: Room,
+    /// Scratch buffer for packing entries, reused to avoid an allocation per write.
+    packed: Vec<u8>,
+    /// True if the last search found no background job and nothing has since happened that could create one.
+    pub(super) is_at_rest: bool,
+}
+
+/// A dedup record for a client's write. The coordinator's local replica logs it with the entry.
+#[derive(Clone, PartialEq, Debug)]
+pub struct RetryNote {
+    /// The client's session.
+    pub session: u64,
+    /// The request number within the session.
+    pub number: u64,
+    /// The request digest, which a retry must match.
+    pub digest: u64,
+    /// When the write began, in Unix milliseconds.
+    pub wall_ms: u64,
+    /// The first of its dots.
+    pub first: Dot,
+    /// The number of consecutive dots issued.
+    pub count: u32,
+    /// The dots it superseded, as seen by the coordinator.
+    pub covered: Seen,
+}
+
+impl RetryNote {
+    /// Converts to the log form. `covered` is the encoding of `self.covered`.
+    pub(super) fn record<'a>(&self, covered: &'a [u8]) -> RetryRecord<'a> {
+        RetryRecord {
+            session: self.session,
+            number: self.number,
+            digest: self.digest,
+            wall_ms: self.wall_ms,
+            first_counter: self.first.counter,
+            count: self.count,
+            covered,
+        }
+    }
+}
+
+/// A key's state after a write.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Held {
+    /// No live version.
+    Absent,
+    /// Only the incoming version, at the root path.
+    Plain(Dot),
+    /// The full merged entry.
+    Entry(Box<Entry>),
+}
+
+/// One key in a listing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Listed {
+    /// The key.
+    pub key: Vec<u8>,
+    /// The hash of its live state.
+    pub hash: u64,
+    /// When its last version expires, in Unix milliseconds; 0 for never.
+    pub hidden_ms: u64,
+}
+
+/// The result of applying an entry.
+#[derive(Debug)]
+pub struct Taken {
+    /// The LSN that must be durable before the write is acknowledged.
+    pub position: Position,
+    /// The key's resulting state.
+    pub held: Held,
+    /// The latest timestamp among the arriving versions.
+    pub newest: Timestamp,
+}
+
+/// The state of a key that a plain value is about to replace.
+#[derive(Debug)]
+pub struct PlainHeld {
+    /// The dot of its only version; `None` if the key is absent.
+    pub dot: Option<Dot>,
+    found: Option<Place>,
+}
+
+/// Why an operation on a key cannot complete immediately.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum StoreError {
+    /// The record is only on disk. Read it, then retry.
+    Cold(Location),
+    /// The stored record or incoming entry is undecodable or too large. Contains the error message.
+    Unreadable(String),
+    /// Hint storage is full.
+    HintsFull,
+}
+
+impl Store {
+    pub(super) fn new(
+        identity: Identity,
+        sync: SyncMode,
+        log: Log,
+        cache_bytes: usize,
+        (tables, checkpoints, compaction): (Tables, Checkpoints, Compaction),
+    ) -> Store {
+        let mut store = Store {
+            identity,
+            sync,
+            log,
+            tables,
+            cache: Cache::new(cache_bytes),
+            budget: Budget::unbounded(cache_bytes),
+            retries: Vec::new(),
+            unsettled: VecDeque::new(),
+            removed: BTreeMap::new(),
+            sync_wanted: Position(0),
+            written_ms: 0,
+            fed_ms: 0,
+            is_fed: false,
+            synced_ms: 0,
+            watches: Default::default(),
+            identity_due: None,
+            fences: BTreeMap::new(),
+            members: Members::default(),
+            mending: Default::default(),
+            checkpoints,
+            compaction,
+            unloading: Unloading::default(),
+            room: Default::default(),
+            packed: Vec::new(),
+            is_at_rest: false,
+        };
+        store.share_out();
+        store.pace_checkpoints();
+        store
+    }
+
+    /// The member that this store belongs to.
+    pub fn member(&self) -> MemberId {
+        self.identity.member
+    }
+
+    /// The actor under which it writes.
+    pub fn actor(&self) -> Actor {
+        self.identity.actor
+    }
+
+    /// The current generation.
+    pub fn start(&self) -> Start {
+        self.identity.start
+    }
+
+    /// The previous generations recorded in the data directory, newest first.
+    pub fn past_starts(&self) -> impl Iterator<Item = Start> {
+        self.identity.past.into_iter().take_while(|start| start.0 > 0)
+    }
+
+    /// The newest generation of `actor` that appears in any partition clock.
+    pub fn newest_start_of(&self, actor: Actor) -> Option<Start> {
+        let last = |clock: &Seen| clock.intervals(actor).last().map(|interval| Dot { actor, counter: interval.last }.start());
+        self.tables.partitions.iter().filter_map(|partition| last(&partition.clock)).max()
+    }
+
+    /// The log's sync mode.
+    pub fn sync_mode(&self) -> SyncMode {
+        self.sync
+    }
+
+    /// The membership list; empty until the cluster is formed.
+    pub fn membership(&self) -> &[Change] {
+        &self.tables.membership
+    }
+
+    /// Moves the recovered dedup records, oldest first, out of the store for the coordinator.
+    pub fn take_retries(&mut self) -> Vec<RetryNote> {
+        std::mem::take(&mut self.retries)
+    }
+
+    /// Logs the first membership change, which takes effect once the returned LSN is durable. Panics if there already is one.
+    pub fn append_membership(&mut self, change: &Change) -> Position {
+        assert!(self.tables.membership.is_empty(), "a peer is formed once");
+        let bytes = rmp_serde::to_vec(change).expect("a change is plain data");
+        let (position, _) = self.append(&Record::Membership { index: 0, change: &bytes });
+        self.sync_wanted = position;
+        let Change::Formed { cluster, .. } = change;
+        self.identity_due = Some((position, Identity { cluster: Some(*cluster), ..self.identity }));
+        self.tables.take_membership(change.clone());
+        position
+    }
+
+    /// Every dot that has been seen in a partition.
+    pub fn clock(&self, partition: PartitionId) -> &Seen {
+        &self.tables.partition(partition).clock
+    }
+
+    /// A partition's live key count and Merkle root hash. Equal contents give equal results.
+    pub fn summary(&self, partition: PartitionId) -> (u64, u64) {
+        let Summary { count, sum } = self.tables.partition(partition).summary();
+        (count, sum)
+    }
+
+    /// The LSN of a partition's last record. Its contents are durable once that LSN is.
+    pub fn changed_at(&self, partition: PartitionId) -> Position {
+        self.checkpoints.last(usize::from(partition.0) + 1)
+    }
+
+    /// True if this generation can issue `count` more dots in the partition.
+    #[inline]
+    pub fn can_mint(&self, partition: PartitionId, count: u32) -> bool {
+        if is_broken(Rule::DotsWrap) {
+            return true;
+        }
+        count <= self.tables.partition(partition).dots_left()
+    }
+
+    /// Dots that this generation can still issue in its most written partition.
+    pub(crate) fn dots_left(&self) -> u32 {
+        self.tables.partitions.iter().map(|partition| partition.dots_left()).min().unwrap_or(u32::MAX)
+    }
+
+    /// Skips dots until at most `left` remain in each partition.
+    pub(crate) fn skip_dots(&mut self, left: u32) {
+        self.tables.partitions.iter_mut().for_each(|partition| partition.skip_dots(left));
+    }
+
+    /// Issues a run of dots for a write of this store and returns the first. Requires [`Store::can_mint`].
+    pub fn mint(&mut self, partition: PartitionId, count: u32) -> Dot {
+        self.tables.mint(partition, self.identity.actor, self.identity.start, count)
+    }
+
+    /// The last of its own dots that this replica may not have seen: the one before this generation began, or before the partition
+    /// was last reset.
+    pub fn began_behind(&self, partition: PartitionId) -> Dot {
+        self.tables.partition(partition).began_behind(self.identity.actor, self.identity.start)
+    }
+
+    /// Applies an entry from any source, such as a coordinator or a repair. Only locally coordinated plain puts bypass this,
+    /// through [`Store::put_plain`].
+    ///
+    /// The common case, a plain version for an absent key or superseding a single plain version, neither reads a record nor builds
+    /// an `Entry`.
+    pub fn take(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        incoming: &Bytes,
+        retry: Option<&RetryNote>,
+    ) -> Result<Taken, StoreError> {
+        match self.take_plain(partition, (key, Whereabouts::default()), incoming, retry) {
+            Some(taken) => Ok(taken),
+            None => self.take_entry(partition, key, incoming, retry),
+        }
+    }
+
+    /// The fast path of `take`. Does nothing and returns `None` if it does not apply. `found` is a lookup hint.
+    pub fn take_plain(
+        &mut self,
+        partition: PartitionId,
+        (key, found): (&Bytes, Whereabouts),
+        incoming: &Bytes,
+        retry: Option<&RetryNote>,
+    ) -> Option<Taken> {
+        let held = self.plain_held(partition, key, found)?;
+        let clock = self.clock(partition);
+        let (mut is_known, mut is_covered) = (true, held.dot.is_none() || is_broken(Rule::PlainOverwrites));
+        let plain = plain_with_context(incoming, |interval| {
+            is_known &= clock.covers(&interval);
+            is_covered |= held.dot.is_some_and(|dot| interval.contains(dot));
+        })?;
+        let is_new = !clock.contains(plain.dot) || is_broken(Rule::PlainAgain);
+        if !(is_new && is_known && is_covered && self.tables.can_name(plain.dot)) {
+            return None;
+        }
+        let position = self.write_plain(partition, (key, &held), (incoming, &plain), retry);
+        Some(Taken { position, held: Held::Plain(plain.dot), newest: plain.time })
+    }
+
+    /// Logs and indexes a plain entry that supersedes `held`. Its author must have an alias.
+    fn write_plain(
+        &mut self,
+        partition: PartitionId,
+        (key, held): (&Bytes, &PlainHeld),
+        (packed, plain): (&Bytes, &Plain),
+        retry: Option<&RetryNote>,
+    ) -> Position {
+        let bare = without_context(packed, plain);
+        let (position, location) = match retry {
+            None => self.append_plain(partition, key, bare),
+            retry => self.append_entry(partition, key, &bare.pieces().concat(), &Seen::new(), retry),
+        };
+        let value = &packed[plain.value.clone()];
+        let old = self
+            .tables
+            .index_plain(partition, (key, held.found.as_ref()), plain, value, location)
+            .expect("the author has an alias");
+        self.tables.partition_mut(partition).clock.insert(plain.dot);
+        if !self.watches.is_empty() {
+            self.note_arrival(partition, key, &[plain.dot]);
+        }
+        self.let_go(old);
+        position
+    }
+
+    /// The key's state if it qualifies for the fast path: absent or a single plain version, with no explicit context. `found` is a
+    /// lookup hint.
+    pub fn plain_held(&self, partition: PartitionId, key: &Bytes, found: Whereabouts) -> Option<PlainHeld> {
+        let place = self.tables.partition(partition);
+        if !place.contexts.is_empty() && place.contexts.contains_key(key) {
+            return None;
+        }
+        let Some((slot, found)) = self.slot_at(partition, key, found) else { return Some(PlainHeld { dot: None, found: None }) };
+        // After data loss, a surviving dot may be missing from the clock. A context equal to the clock would then not supersede it.
+        let dot = self.tables.dot_of(slot).filter(|dot| place.clock.contains(*dot))?;
+        Some(PlainHeld { dot: Some(dot), found })
+    }
+
+    /// True if local puts can use the fast path: the local author has an alias or can be assigned one.
+    pub fn can_put_plain(&mut self) -> bool {
+        self.tables.can_name(Dot { actor: self.identity.actor, counter: self.identity.start.base() })
+    }
+
+    /// Writes a locally coordinated value with a new dot and the partition clock as its context. Returns the dot, the packed entry
+    /// to replicate, and the LSN that must be durable before the ack. Sets the dot in `retry`. Requires [`Store::can_put_plain`],
+    /// and `held` fresh from [`Store::plain_held`].
+    pub fn put_plain(
+        &mut self,
+        partition: PartitionId,
+        (key, held): (&Bytes, &PlainHeld),
+        (kind, value): (Kind, &[u8]),
+        time: Timestamp,
+        mut retry: Option<&mut RetryNote>,
+    ) -> (Dot, Bytes, Position) {
+        let dot = self.mint(partition, 1);
+        if let Some(retry) = &mut retry {
+            retry.first = dot;
+        }
+        let mut packed = std::mem::take(&mut self.packed);
+        let plain = pack_plain((dot, time), kind, value, self.clock(partition), &mut packed);
+        let entry = match packed.len() {
+            0..=ONE_PIECE_BYTES_MAX => in_one_piece(&packed),
+            _ => std::mem::take(&mut packed).into(),
+        };
+        self.packed = packed;
+        let position = self.write_plain(partition, (key, held), (&entry, &plain), retry.as_deref());
+        (dot, entry, position)
+    }
+
+    fn take_entry(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        incoming: &Bytes,
+        retry: Option<&RetryNote>,
+    ) -> Result<Taken, StoreError> {
+        let malformed = |error: PackError| StoreError::Unreadable(format!("cannot decode the incoming entry: {error}"));
+        let incoming = unpack(incoming).map_err(malformed)?;
+        let newest = incoming.versions().iter().map(|version| version.time).max().unwrap_or_default();
+        let (before, position) = self.read(partition, key)?;
+        let bytes = |entry: &Entry| {
+            entry.versions().iter().map(|version| version.value.len() + version.path.as_bytes().len() + 64).sum::<usize>()
+        };
+        if bytes(&before) + bytes(&incoming) > RECORD_BYTES_MAX / 2 {
+            let message = "the merged entry exceeds the log record size limit: resolve the key's siblings";
+            return Err(StoreError::Unreadable(message.to_string()));
+        }
+        if !self.watches.is_empty() {
+            // Report only new dots; a known dot was reported on first arrival or is superseded. Otherwise two pulls could exchange
+            // the same dots forever.
+            let clock = self.clock(partition);
+            let new: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot)).collect();
+            self.note_arrival(partition, key, &new);
+        }
+        let mut entry = before.clone();
+        let claimed = is_broken(Rule::AddContext).then(|| incoming.context().clone());
+        let clock = &mut self.tables.partition_mut(partition).clock;
+        let gone: Seen = entry.take(incoming, clock).into_iter().collect();
+        claimed.into_iter().for_each(|claimed| clock.union_with(&claimed));
+        let unchanged = gone.is_empty() && entry.versions() == before.versions() && entry.context() == before.context();
+        let position = if unchanged && retry.is_none() { position } else { self.put(partition, key, &entry, &gone, retry) };
+        Ok(Taken { position, held: held(entry), newest })
+    }
+
+    /// Up to `limit` keys with a version that expired at or before `by_ms` (Unix milliseconds).
+    pub fn expired(&self, by_ms: u64, limit: usize) -> Vec<(PartitionId, Bytes)> {
+        let due = self.tables.due().take_while(|due| due.0 <= by_ms).take(limit);
+        due.map(|(_, partition, key)| (*partition, key.clone())).collect()
+    }
+
+    /// The entry after `cursor` in the expiry index, which is ordered by expiry time, partition and key.
+    pub(crate) fn expiry_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
+        self.tables.due_after(cursor)
+    }
+
+    /// When the next version expires, in Unix milliseconds.
+    pub fn next_expiry(&self) -> Option<u64> {
+        self.tables.due().next().map(|due| due.0)
+    }
+
+    /// Drops a key's versions that expired at or before `by_ms`. Causal history is preserved: their dots stay in the clock and the
+    /// key's context is unchanged.
+    pub fn expire(&mut self, partition: PartitionId, key: &Bytes, by_ms: u64) -> Result<(), StoreError> {
+        if self.tables.partition(partition).expiries.get(key).is_none_or(|expiry| expiry.first_ms > by_ms) {
+            return Ok(());
+        }
+        // A plain version's dot is in its slot, so it needs no disk read.
+        let (entry, _) = self.read_dots(partition, key)?;
+        let is_plain = matches!(self.tables.glance(partition, key), Some((_, Some(_))));
+        let is_gone = |version: &&Version| is_plain || has_expired(&entry, version, by_ms) || is_broken(Rule::ExpireAll);
+        let gone: Seen = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
+        let (mut kept, context) = entry.into_parts();
+        kept.retain(|version| !gone.contains(version.dot));
+        self.put(partition, key, &Entry::new(kept, context), &gone, None);
+        Ok(())
+    }
+
+    /// Logs a key's state and updates the index.
+    pub(super) fn put(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        entry: &Entry,
+        gone: &Seen,
+        retry: Option<&RetryNote>,
+    ) -> Position {
+        let packed = if entry.is_empty() { Bytes::new() } else { pack(entry) };
+        let (position, location) = self.append_entry(partition, key, &packed, gone, retry);
+        let old = self.tables.index(partition, key, entry, location);
+        self.let_go(old);
+        if entry.versions().is_empty() && self.sync == SyncMode::Always {
+            self.removed.insert((partition, Bytes::copy_from_slice(key)), position);
+        }
+        position
+    }
+
+    fn append_entry(
+        &mut self,
+        partition: PartitionId,
+        key: &[u8],
+        entry: &[u8],
+        gone: &Seen,
+        retry: Option<&RetryNote>,
+    ) -> (Position, Location) {
+        let gone = coded(gone);
+        let covered = retry.map(|retry| coded(&retry.covered)).unwrap_or_default();
+        let retry = retry.map(|retry| retry.record(&covered));
+        if let Some(retry) = &retry {
+            self.checkpoints.retries.push(partition, retry);
+        }
+        self.append(&Record::Entry { partition: partition.0, epoch: 0, key, entry, gone: &gone, retry })
+    }
+
+    /// Logs a plain entry without `gone` or `retry`.
+    #[inline]
+    fn append_plain(&mut self, partition: PartitionId, key: &[u8], entry: WithoutContext<'_>) -> (Position, Location) {
+        let appended = self.log.append_entry(partition.0, key, entry.pieces()).expect(BOUNDED);
+        self.is_fed = true;
+        self.checkpoints.note_part(usize::from(partition.0) + 1, appended.position);
+        self.on_appended(appended)
+    }
+
+    pub(super) fn append(&mut self, record: &Record<'_>) -> (Position, Location) {
+        let appended = self.log.append(record).expect(BOUNDED);
+        self.is_fed |= !matches!(record, Record::Moved { .. });
+        self.checkpoints.note(record, appended.position);
+        self.on_appended(appended)
+    }
+
+    #[inline]
+    fn on_appended(&mut self, appended: Appended) -> (Position, Location) {
+        self.is_at_rest = false;
+        if self.sync == SyncMode::Always {
+            self.unsettled.push_back((place(appended.location), appended.position));
+        }
+        (appended.position, appended.location)
+    }
+
+    /// Evicts a superseded record from the cache.
+    pub(super) fn let_go(&mut self, old: Option<Location>) {
+        if let Some(old) = old {
+            self.cache.remove(old);
+        }
+    }
+
+    pub(super) fn forget_removed(&mut self, partition: PartitionId) {
+        self.removed.retain(|(of, _), _| *of != partition);
+    }
+
+    /// The LSN of a record that is not yet durable; otherwise 0.
+    pub(super) fn position_of(&self, location: Location) -> Position {
+        // Most records are older than every unsynced one.
+        if self.unsettled.front().is_none_or(|oldest| place(location) < oldest.0) {
+            return Position(0);
+        }
+        match self.unsettled.binary_search_by_key(&place(location), |record| record.0) {
+            Ok(at) => self.unsettled[at].1,
+            Err(_) => Position(0),
+        }
+    }
+
+    /// Stops tracking records that have become durable.
+    pub(super) fn settle(&mut self) {
+        let durable = self.durable();
+        while self.unsettled.front().is_some_and(|record| record.1 <= durable) {
+            self.unsettled.pop_front();
+        }
+        self.removed.retain(|_, position| *position > durable);
+    }
+
+    /// Approximate memory used to track records that are not yet durable.
+    pub(super) fn unsettled_bytes(&self) -> usize {
+        const REMOVED_BYTES: usize = 128;
+        self.unsettled.capacity() * size_of::<((u32, u32), Position)>() + self.removed.len() * REMOVED_BYTES
+    }
+
+    /// Live keys.
+    pub fn keys(&self) -> u64 {
+        self.tables.partitions.iter().map(|partition| partition.summary().count).sum()
+    }
+
+    /// Keys with at least one version that has an expiry time.
+    pub fn expiring_keys(&self) -> u64 {
+        self.tables.partitions.iter().map(|partition| partition.expiries.len() as u64).sum()
+    }
+
+    /// Keys with an explicit context.
+    pub fn contexts(&self) -> u64 {
+        self.tables.partitions.iter().map(|partition| partition.contexts.len() as u64).sum()
+    }
+
+    /// Bytes of memory taken by the tries.
+    pub fn trie_bytes(&self) -> usize {
+        self.tables.partitions.iter().map(|partition| partition.trie_bytes()).sum()
+    }
+
+    /// Removes from all explicit contexts the dots that the partition clocks now contain.
+    pub fn strip_contexts(&mut self) {
+        self.tables.partitions.iter_mut().for_each(Partition::strip_contexts);
+    }
+}
+
+const BOUNDED: &str = "the record size was checked on input";
+
+fn held(entry: Entry) -> Held {
+    match entry.versions() {
+        [] => Held::Absent,
+        _ => Held::Entry(Box::new(entry)),
+    }
+}
+
+fn place(location: Location) -> (u32, u32) {
+    (location.segment, location.offset)
+}
+
+pub(super) fn coded(seen: &Seen) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    if !seen.is_empty() {
+        encode_seen(seen, &mut bytes);
+    }
+    bytes
+}
+
+/// Inverse of [`coded`].
+pub(super) fn decoded(mut bytes: &[u8]) -> Result<Seen, PackError> {
+    if bytes.is_empty() { Ok(Seen::new()) } else { decode_seen(&mut bytes) }
+}

@@ -1,0 +1,203 @@
+//! Opening a store: the log is replayed into tries and clocks.
+
+use super::{RetryNote, Store, coded};
+use crate::broken::{Rule, is_broken};
+use crate::limits::{
+    CHECKPOINT_BYTES_MIN, COMPACTION_BYTES_MIN, COMPACTION_PIECE_BYTES, HINT_BYTES_MAX, HINTS_MAX, LOG_PENDING_BYTES_FULL,
+    RETRY_MEMORY_MS, SCRUB_PAUSE_MS_MAX, UNLOAD_AFTER_MS, UNLOAD_BYTES_MIN,
+};
+use crate::message::{Position, SyncMode};
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::checkpoint::reader::sweep;
+use crate::storage::checkpoint::schedule::Checkpoints;
+use crate::storage::index::Tables;
+use crate::storage::io::disk::Disk;
+use crate::storage::log::segment::is_cold;
+use crate::storage::maintenance::compaction::{ColdSegment, Compaction, cold};
+use crate::storage::maintenance::repair::Mending;
+use crate::storage::recovery::open_log::{OpenError, OpenOptions, begin, complete};
+use crate::storage::recovery::rebuild::quarantine;
+use crate::storage::recovery::replay::{Replayed, replay_log};
+use crate::storage::recovery::scan::RecoveryError;
+use std::collections::BTreeSet;
+
+/// Options for opening a store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StoreOptions {
+    /// The log's sync mode.
+    pub sync: SyncMode,
+    /// Size limit of the record cache.
+    pub cache_bytes: usize,
+    /// Options for opening the log.
+    pub log: OpenOptions,
+}
+
+/// Limits normally reached only when disk or memory is full or many peers are down. Tests and the simulator lower them to reach
+/// those cases.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StoreBounds {
+    /// Maximum total size of hint records.
+    pub hint_bytes_max: u64,
+    /// Maximum number of hinted keys.
+    pub hints_max: usize,
+    /// Bytes that may be queued on a full disk before writes from other peers are rejected.
+    pub waiting_bytes_full: usize,
+    /// Minimum log bytes per full checkpoint round.
+    pub checkpoint_bytes_min: u64,
+    /// Garbage tolerated regardless of live size. More is tolerated under write load.
+    pub compaction_bytes_min: u64,
+    /// Bytes that compaction scans at a time.
+    pub compaction_piece_bytes: usize,
+    /// The longest pause between two scrub slices.
+    pub scrub_pause_ms_max: u64,
+    /// Idle time after which a partition is unloaded.
+    pub unload_after_ms: u64,
+    /// Partitions using less memory than this are never unloaded.
+    pub unload_bytes_min: usize,
+    /// Memory limit for the whole process.
+    pub memory_bytes: usize,
+}
+
+impl Default for StoreBounds {
+    fn default() -> StoreBounds {
+        StoreBounds {
+            hint_bytes_max: HINT_BYTES_MAX,
+            hints_max: HINTS_MAX,
+            waiting_bytes_full: LOG_PENDING_BYTES_FULL,
+            checkpoint_bytes_min: CHECKPOINT_BYTES_MIN,
+            compaction_bytes_min: COMPACTION_BYTES_MIN,
+            compaction_piece_bytes: COMPACTION_PIECE_BYTES,
+            scrub_pause_ms_max: SCRUB_PAUSE_MS_MAX,
+            unload_after_ms: UNLOAD_AFTER_MS,
+            unload_bytes_min: UNLOAD_BYTES_MIN,
+            memory_bytes: usize::MAX,
+        }
+    }
+}
+
+/// A summary of recovery at startup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Found {
+    /// Records replayed.
+    pub records: u64,
+    /// Bytes discarded from a torn tail.
+    pub cut_bytes: u64,
+    /// True if the previous shutdown was clean.
+    pub was_clean: bool,
+    /// True if a checkpoint was loaded and only later records were replayed.
+    pub has_images: bool,
+    /// True if part of the checkpoint was rejected. Only corruption causes this, never a crash.
+    pub is_checkpoint_hurt: bool,
+    /// Partitions reset to incomplete because their checkpoint files are corrupt and the start of the log is gone.
+    pub lost_partitions: usize,
+}
+
+/// Why a store could not be opened. Nothing on disk has changed except the generation.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum StoreOpenError {
+    /// The log could not be opened.
+    #[error(transparent)]
+    Log(#[from] OpenError),
+    /// A record has a valid checksum but invalid contents.
+    #[error(
+        "{0}; it may have been written by a newer version of henge: use that version, or move the data directory aside and start \
+         the peer empty"
+    )]
+    Senseless(String),
+    /// The identity has a cluster ID, but the log has no membership record.
+    #[error(
+        "NODE.0 and NODE.1 name a cluster that is not recorded in the log: the log is not this peer's, or has lost its \
+         beginning. Restore the correct log/, or move the data directory aside and replace the member: `henge serve --replace \
+         {0} --from ADDR`"
+    )]
+    ForeignLog(MemberId),
+}
+
+impl Store {
+    /// Opens a store: starts a new generation and replays the log. Blocks.
+    pub fn open<D: Disk>(disk: &D, options: &StoreOptions) -> Result<(Store, Found), StoreOpenError> {
+        let begun = begin(disk, &options.log)?;
+        let Replayed { mut replay, recovered, manifest, wear, is_checkpoint_hurt } =
+            replay_log(disk, &begun.identity).map_err(OpenError::from)?;
+        let opened = complete(disk, &options.log, begun, recovered)?;
+        if let Some(reason) = replay.senseless {
+            return Err(StoreOpenError::Senseless(reason));
+        }
+        if opened.identity.cluster.is_some() && replay.tables.is_none() {
+            return Err(StoreOpenError::ForeignLog(opened.identity.member));
+        }
+        let identity = opened.identity;
+        quarantine(disk, identity.start, &wear.files).map_err(OpenError::from)?;
+        let next = sweep(disk, manifest.as_ref(), !wear.manifest).map_err(OpenError::from)?;
+        let tables = replay.tables.unwrap_or_default();
+        let has_images = manifest.is_some();
+        let images = manifest.map(|manifest| wear.usable_images(manifest)).unwrap_or_default();
+        // Use a different random stream from the one that opening the log derives from this seed.
+        let seed = options.log.seed.rotate_left(32) ^ u64::from_le_bytes(*b"HENGECHK");
+        let checkpoints = Checkpoints::new(images, replay.lags, (next, opened.recovered.bytes, seed));
+        let compaction = Compaction::new(cold_segments(disk, &tables).map_err(OpenError::from)?, !seed);
+        let mut store = Store::new(identity, options.sync, opened.log, options.cache_bytes, (tables, checkpoints, compaction));
+        replay.retries.retain(|(partition, _)| !replay.lost.contains_key(partition));
+        store.remember(replay.retries, options.log.wall_ms);
+        store.fences = replay.fences;
+        store.members = replay.members;
+        let noted = if opened.recovered.gaps.is_empty() { Position(0) } else { opened.recovered.last };
+        store.mending = Mending::new(replay.healed, noted);
+        if !opened.recovered.gaps.is_empty() {
+            let gaps = opened.recovered.gaps.len();
+            tracing::warn!(gaps, "skipped corrupt log regions whose live records were already rewritten");
+        }
+        if is_broken(Rule::SkipSeen) && !opened.stopped_cleanly {
+            store.skip_seen();
+        }
+        store.strip_contexts();
+        if is_broken(Rule::NoStart) {
+            store.tables.partitions.iter_mut().for_each(|partition| partition.go_on(identity.actor, identity.start));
+        }
+        if wear.tables {
+            store.checkpoints.renew(0, Position(store.appended().0 + 1));
+        }
+        let lost_partitions = replay.lost.len();
+        for (partition, remains) in replay.lost {
+            store.checkpoints.renew(usize::from(partition.0) + 1, Position(store.appended().0 + 1));
+            store.begin_with(partition, remains);
+        }
+        store.note_fullness(false);
+        let (records, cut_bytes) = (opened.recovered.records, opened.recovered.cut_bytes);
+        let was_clean = opened.stopped_cleanly;
+        Ok((store, Found { records, cut_bytes, was_clean, has_images, is_checkpoint_hurt, lost_partitions }))
+    }
+
+    /// Restores the dedup records that have not expired.
+    fn remember(&mut self, retries: Vec<(PartitionId, RetryNote)>, wall_ms: u64) {
+        for (partition, mut note) in retries {
+            if note.wall_ms.saturating_add(RETRY_MEMORY_MS) > wall_ms {
+                // The actor cannot be inferred from the entry's dots, since other actors may use the same counter.
+                note.first.actor = self.identity.actor;
+                let covered = coded(&note.covered);
+                self.checkpoints.retries.push(partition, &note.record(&covered));
+                self.retries.push(note);
+            }
+        }
+    }
+
+    /// Overrides the default limits.
+    pub fn set_bounds(&mut self, bounds: StoreBounds) {
+        self.tables.hints.set_bounds(bounds.hint_bytes_max, bounds.hints_max);
+        self.room.waiting_bytes_max = bounds.waiting_bytes_full;
+        self.set_checkpoint_bytes_min(bounds.checkpoint_bytes_min);
+        self.compaction.set_bounds(bounds.compaction_bytes_min, bounds.compaction_piece_bytes);
+        self.mending.scrub.set_pause_ms_max(bounds.scrub_pause_ms_max);
+        self.unloading.set_bounds(bounds.unload_after_ms, bounds.unload_bytes_min);
+        self.set_memory(bounds.memory_bytes);
+    }
+}
+
+/// The store's cold segments, including referenced ones whose files are missing. Reads from those report corruption.
+fn cold_segments<D: Disk>(disk: &D, tables: &Tables) -> Result<Vec<ColdSegment>, RecoveryError> {
+    let mut found = cold::find(disk)?;
+    let is_missing = |id: &u32| is_cold(*id) && found.iter().all(|segment| segment.info.id != *id);
+    let missing: BTreeSet<u32> = tables.segments().filter(is_missing).collect();
+    found.extend(missing.into_iter().map(ColdSegment::missing));
+    Ok(found)
+}

@@ -1,0 +1,225 @@
+//! The store's read path: entries, dots and key listings, and the LSNs that reads depend on.
+
+use super::{Listed, Store, StoreError};
+use crate::broken::{Rule, is_broken};
+use crate::fetch::{fetch, fetch_bytes};
+use crate::limits::{INPUTS_PER_TURN_MAX, SCAN_PAGE_KEYS_MAX};
+use crate::message::{Position, ScanAsk};
+use crate::ring::PartitionId;
+use crate::storage::index::{PLAIN, location_of};
+use crate::storage::log::location::Location;
+use crate::storage::log::record::Record;
+use crate::storage::trie::{Place, Scan, Slot, Trie, Walk, go_together};
+use crate::vclock::{Dot, Entry, Kind, PackError, Path, Plain, Timestamp, Version, plain, unpack};
+use bytes::{Buf, Bytes};
+use smallvec::SmallVec;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+
+/// A lookup hint for a key. Safe to use even when stale; it speeds up access until a key is added to or removed from the partition.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Whereabouts {
+    /// The partition of the key, if it has been looked up.
+    pub partition: Option<PartitionId>,
+    place: Option<Place>,
+}
+
+/// A key that is looked up.
+#[derive(Clone, Copy)]
+struct Sought<'a> {
+    partition: Option<PartitionId>,
+    trie: &'a Trie,
+    key: &'a [u8],
+    /// Whether the value will be read too.
+    is_read: bool,
+}
+
+impl Store {
+    /// Prefetches a batch of keys, and the values of those flagged, into the CPU cache. Returns one lookup hint per item: an empty
+    /// one for `None`, and only the partition for an empty key.
+    pub fn look_ahead<'a>(&'a self, of: impl Iterator<Item = Option<(PartitionId, &'a [u8], bool)>>) -> Vec<Whereabouts> {
+        let nowhere = Sought { partition: None, trie: const { &Trie::new() }, key: &[], is_read: false };
+        let sought = |(partition, key, is_read): (PartitionId, &'a [u8], bool)| {
+            let trie = if key.is_empty() { nowhere.trie } else { self.tables.partition(partition).at_hand() };
+            Sought { partition: Some(partition), trie, key, is_read }
+        };
+        let mut keys: SmallVec<[Sought<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
+        keys.extend(of.map(|key| key.map_or(nowhere, sought)));
+        keys.iter().for_each(|key| key.trie.fetch());
+        // Fill in place; `collect` would cost an extra move.
+        let mut walks: SmallVec<[Walk<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
+        walks.extend(keys.iter().map(|Sought { trie, key, .. }| trie.walk_to(key)));
+        go_together(&mut walks);
+        let mut locations: SmallVec<[(Location, bool); INPUTS_PER_TURN_MAX]> = SmallVec::new();
+        let mut found = Vec::with_capacity(walks.len());
+        for (walk, Sought { partition, is_read, .. }) in walks.iter().zip(&keys) {
+            let end = walk.end();
+            found.push(Whereabouts { partition: *partition, place: end.and_then(|(_, place)| place) });
+            if let Some((slot, _)) = end {
+                let location = location_of(slot);
+                self.cache.fetch(location);
+                locations.push((location, *is_read));
+            }
+        }
+        for (location, is_read) in &locations {
+            match is_read {
+                true => self.in_memory(*location).into_iter().for_each(fetch_bytes),
+                // A write will touch the cached entry to evict it.
+                false => self.cache.peek(*location).and_then(<[u8]>::first).into_iter().for_each(fetch),
+            }
+        }
+        found
+    }
+
+    /// A key's slot and, if available, its position in the trie. Uses the lookup hint `found` if still valid.
+    #[inline]
+    pub(in crate::storage) fn slot_at(
+        &self,
+        partition: PartitionId,
+        key: &[u8],
+        found: Whereabouts,
+    ) -> Option<(Slot, Option<Place>)> {
+        let trie = self.tables.partition(partition).trie();
+        match found.place.and_then(|place| Some((trie.at(&place)?, Some(place)))) {
+            Some(known) => Some(known),
+            None => trie.look_up(key),
+        }
+    }
+
+    /// Fast path for a key with a single plain version. Returns its metadata, its value, and the LSN that must be durable before
+    /// responding. `None` for any other key or an uncached record; fall back to [`Store::read`].
+    pub fn read_plain(&mut self, partition: PartitionId, key: &[u8], found: Whereabouts) -> Option<(Plain, Bytes, Position)> {
+        let (slot, _) = self.slot_at(partition, key, found)?;
+        let location = location_of(Some(slot).filter(|slot| slot.flags & PLAIN != 0)?);
+        let mut value = self.packed_at(location).ok()?;
+        let plain = plain(&value)?;
+        value.advance(plain.value.start);
+        Some((plain, value, self.relied_on(partition, location)))
+    }
+
+    /// A record's bytes from the record cache or the log tail cache.
+    fn in_memory(&self, location: Location) -> Option<&[u8]> {
+        let recent = || self.log.recent.at(location).map(|rest| &rest[..rest.len().min(location.bytes_max())]);
+        self.cache.peek(location).or_else(recent)
+    }
+
+    /// A key's entry and the LSN that must be durable before responding. The context is explicit, not filled from the clock.
+    pub fn read(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Position), StoreError> {
+        self.read_with_hash(partition, key).map(|(entry, position, _)| (entry, position))
+    }
+
+    /// Like `read`, but also returns the hash of the live state (`vclock::leaf_hash`), or 0 if the key is absent.
+    pub fn read_with_hash(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Position, u64), StoreError> {
+        let Some(slot) = self.tables.partition(partition).trie().get(key) else {
+            let (entry, position) = self.absent(partition, key);
+            return Ok((entry, position, 0));
+        };
+        let location = location_of(slot);
+        let packed = self.packed_at(location)?;
+        let undecodable = |error: PackError| {
+            StoreError::Unreadable(format!("the record at {location:?} has a valid checksum but cannot be decoded: {error}"))
+        };
+        let (versions, _) = unpack(&packed).map_err(undecodable)?.into_parts();
+        Ok((Entry::new(versions, self.tables.context(partition, key)), self.relied_on(partition, location), slot.hash))
+    }
+
+    /// Like `read`, but omits the value where that avoids reading the record.
+    pub fn read_dots(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Position), StoreError> {
+        match self.tables.glance(partition, key) {
+            None => Ok(self.absent(partition, key)),
+            Some((_, None)) => self.read(partition, key),
+            Some((location, Some(dot))) => {
+                Ok((Entry::new([bare(dot)], self.tables.context(partition, key)), self.relied_on(partition, location)))
+            }
+        }
+    }
+
+    /// Serves a digest read. If the key is live and its state has this hash, returns the LSN that must be durable before
+    /// responding.
+    pub fn agrees(&self, partition: PartitionId, key: &[u8], hash: u64) -> Option<Position> {
+        if hash == 0 {
+            return None;
+        }
+        let slot = self.tables.partition(partition).trie().get(key).filter(|slot| slot.hash == hash)?;
+        Some(self.relied_on(partition, location_of(slot)))
+    }
+
+    /// Lists up to `limit` keys with `prefix` after `after`, in order across `partitions`, and whether more follow. Includes
+    /// expired keys that have not been dropped yet.
+    pub fn list(&self, partitions: &[u16], prefix: &[u8], after: &[u8], limit: usize) -> (Vec<Listed>, bool) {
+        self.list_while(partitions, prefix, after, |listed| listed.len() < limit)
+    }
+
+    /// Like [`Store::list`], but expired keys do not count towards `limit`, up to a full page. Otherwise a scan with a small limit
+    /// would need a round trip for every few expired keys.
+    pub(crate) fn scan_page(&self, ask: &ScanAsk, wall_ms: u64) -> (Vec<Listed>, bool) {
+        let mut visible = 0;
+        self.list_while(&ask.partitions, &ask.prefix, &ask.after, |listed| {
+            visible += u32::from(listed.last().is_some_and(|last| last.hidden_ms == 0 || last.hidden_ms > wall_ms));
+            visible < ask.limit.max(1) && listed.len() < SCAN_PAGE_KEYS_MAX
+        })
+    }
+
+    /// Merges the partitions' keys in order. `wants_more` is called once before each key, with the keys so far.
+    fn list_while(
+        &self,
+        partitions: &[u16],
+        prefix: &[u8],
+        after: &[u8],
+        mut wants_more: impl FnMut(&[Listed]) -> bool,
+    ) -> (Vec<Listed>, bool) {
+        let after = (!after.is_empty()).then_some(after);
+        let partitions = partitions.iter().map(|partition| PartitionId(*partition)).filter(|partition| self.tables.has(*partition));
+        let places: Vec<_> = partitions.map(|partition| self.tables.partition(partition)).collect();
+        let mut scans: Vec<_> = places.iter().map(|place| place.trie().scan(prefix, after)).collect();
+        // A min-heap of each partition's next key.
+        let next = |scan: &mut Scan<'_>, at| scan.next_key().map(|(key, slot)| Reverse((key.to_vec(), at, slot.hash)));
+        let mut heads: BinaryHeap<_> = scans.iter_mut().enumerate().filter_map(|(at, scan)| next(scan, at)).collect();
+        let mut listed = Vec::new();
+        while wants_more(&listed)
+            && let Some(mut head) = heads.peek_mut()
+        {
+            let at = head.0.1;
+            let Reverse((key, _, hash)) = match next(&mut scans[at], at) {
+                Some(behind) => std::mem::replace(&mut *head, behind),
+                None => PeekMut::pop(head),
+            };
+            let expiries = &places[at].expiries;
+            let hidden_ms = if expiries.is_empty() { 0 } else { expiries.get(key.as_slice()).map_or(0, |expiry| expiry.hidden_ms) };
+            listed.push(Listed { key, hash, hidden_ms });
+        }
+        (listed, !heads.is_empty())
+    }
+
+    fn absent(&self, partition: PartitionId, key: &[u8]) -> (Entry, Position) {
+        let position = match self.removed.is_empty() || is_broken(Rule::AbsentEarly) {
+            true => None,
+            false => self.removed.get(&(partition, Bytes::copy_from_slice(key))).copied(),
+        };
+        let position = position.unwrap_or_default().max(self.tables.partition(partition).clock_at);
+        (Entry::new(Vec::new(), self.tables.context(partition, key)), position)
+    }
+
+    /// The LSN at which both a key's record and the clock that completes its context are durable.
+    fn relied_on(&self, partition: PartitionId, location: Location) -> Position {
+        self.position_of(location).max(self.tables.partition(partition).clock_at)
+    }
+
+    pub(in crate::storage) fn packed_at(&mut self, location: Location) -> Result<Bytes, StoreError> {
+        if let Some(packed) = self.cache.get(location) {
+            return Ok(packed);
+        }
+        let Some(bytes) = self.log.peek(location) else {
+            return Err(StoreError::Cold(location));
+        };
+        match Record::read(bytes) {
+            Ok((_, Record::Entry { entry, .. } | Record::Hint { entry, .. })) => Ok(self.cache.insert(location, entry)),
+            _ => Err(StoreError::Unreadable(format!("the record at {location:?} holds no entry"))),
+        }
+    }
+}
+
+fn bare(dot: Dot) -> Version {
+    Version { dot, path: Path::ROOT, kind: Kind::Bytes, value: Bytes::new(), time: Timestamp::default(), expiry_ms: 0 }
+}

@@ -1,0 +1,330 @@
+//! Test harness: a store on an in-memory disk with a synchronous driver, and generated steps that exercise its operations.
+
+use super::memory_disk::MemoryDisk;
+use crate::message::{MemberRecord, SyncMode};
+use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
+use crate::storage::{
+    DiskDone, DiskJob, Found, Location, OpenFiles, OpenOptions, RetryNote, Store, StoreBounds, StoreError, StoreOptions, execute,
+};
+use crate::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Start, Timestamp, Version, pack};
+use bytes::Bytes;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
+use std::fmt::Write;
+
+pub const OTHER: MemberId = MemberId(77);
+pub const THIRD: MemberId = MemberId(78);
+pub const WALL_MS: u64 = 1_700_000_000_000;
+
+/// A store with its disk.
+pub struct Machine {
+    pub disk: MemoryDisk,
+    pub files: OpenFiles<MemoryDisk>,
+    /// Background jobs issued but not yet executed.
+    under_way: Vec<DiskJob>,
+    /// Maximum number of outstanding background jobs.
+    pub side_by_side: usize,
+    pub store: Store,
+    pub ms: u64,
+    seed: u64,
+    bounds: StoreBounds,
+}
+
+fn bounds() -> StoreBounds {
+    StoreBounds { checkpoint_bytes_min: 3_000, ..StoreBounds::default() }
+}
+
+pub fn open(disk: &MemoryDisk, seed: u64) -> (Store, Found) {
+    let log = OpenOptions { segment_bytes_min: 8 << 10, segment_bytes_max: 16 << 10, ..OpenOptions::new(WALL_MS, seed) };
+    let (mut store, found) =
+        Store::open(disk, &StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }).expect("the store opens");
+    store.set_bounds(bounds());
+    (store, found)
+}
+
+pub fn copy(disk: &MemoryDisk) -> MemoryDisk {
+    let copy = MemoryDisk::default();
+    copy.restore(&disk.clone_files());
+    copy
+}
+
+impl Machine {
+    pub fn new(seed: u64) -> Machine {
+        let (mut machine, _) = Machine::on(MemoryDisk::default(), seed);
+        let founder = |member, name: &str| Founder {
+            member,
+            name: name.into(),
+            address: format!("{name}:1"),
+            zone: String::new(),
+            weight: 1,
+        };
+        let change = Change::Formed {
+            cluster: ClusterId(5),
+            secret: *b"sixteen byte key",
+            partitions: 4,
+            replicas: 3,
+            placement_rule: 1,
+            founders: vec![founder(machine.store.member(), "one"), founder(OTHER, "other"), founder(THIRD, "third")],
+        };
+        machine.store.append_membership(&change);
+        machine.settle();
+        machine
+    }
+
+    /// Sets the garbage threshold for compaction, and makes compaction work in small pieces.
+    pub fn compact_from(&mut self, bytes: u64) {
+        (self.bounds.compaction_bytes_min, self.bounds.compaction_piece_bytes) = (bytes, 1_000);
+        self.store.set_bounds(self.bounds);
+    }
+
+    /// Sets the log bytes per checkpoint round.
+    pub fn checkpoint_from(&mut self, bytes: u64) {
+        self.bounds.checkpoint_bytes_min = bytes;
+        self.store.set_bounds(self.bounds);
+    }
+
+    /// Enables unloading of partitions after one idle second.
+    pub fn unload(&mut self) {
+        (self.bounds.unload_after_ms, self.bounds.unload_bytes_min) = (1_000, 1);
+        self.store.set_bounds(self.bounds);
+    }
+
+    /// Idles for a while and returns the number of unloaded partitions.
+    pub fn rest(&mut self) -> usize {
+        for _ in 0..20 {
+            self.settle();
+            self.ms += 1_000;
+            self.store.unload_unused(self.ms, true);
+        }
+        self.store.tables.partitions.iter().filter(|partition| !partition.is_loaded()).count()
+    }
+
+    /// Loads all partitions.
+    pub fn load(&mut self) {
+        while !self.store.ensure_all_loaded() {
+            self.work(1);
+        }
+    }
+
+    /// Advances the clock.
+    pub fn sleep(&mut self, ms: u64) {
+        self.ms += ms;
+        self.store.on_wake();
+    }
+
+    /// Opens a store on the given disk.
+    pub fn on(disk: MemoryDisk, seed: u64) -> (Machine, Found) {
+        let (store, found) = open(&disk, seed);
+        (
+            Machine {
+                disk,
+                files: OpenFiles::default(),
+                under_way: Vec::new(),
+                side_by_side: 1,
+                store,
+                ms: 0,
+                seed,
+                bounds: bounds(),
+            },
+            found,
+        )
+    }
+
+    /// Flushes the log without running background jobs.
+    pub fn write(&mut self) {
+        while let Some(job) = self.store.take_log_write(self.ms) {
+            self.store.on_disk(execute(&self.disk, &mut self.files, job));
+        }
+    }
+
+    /// Runs up to `jobs` disk jobs.
+    pub fn work(&mut self, jobs: usize) {
+        for _ in 0..jobs {
+            self.ms += 1_000;
+            let more = self.side_by_side - self.under_way.len();
+            self.under_way.extend(std::iter::from_fn(|| self.store.take_background_job(self.ms, 0)).take(more));
+            let job = match self.store.take_log_write(self.ms) {
+                Some(write) => write,
+                None if self.under_way.is_empty() => return,
+                // Complete jobs out of order, in an aperiodic pattern that cannot starve the oldest.
+                None => self.under_way.remove((self.ms / 1_000).count_ones() as usize % 2 % self.under_way.len()),
+            };
+            self.store.on_disk(execute(&self.disk, &mut self.files, job));
+        }
+    }
+
+    pub fn settle(&mut self) {
+        self.work(usize::MAX);
+    }
+
+    fn warm(&mut self, location: Location) {
+        let job = DiskJob::Read(self.store.read_job(0, location));
+        let done = execute(&self.disk, &mut self.files, job);
+        assert!(matches!(&done, DiskDone::Read(read) if read.result.is_ok()), "{done:?}");
+        self.store.on_disk(done);
+    }
+
+    /// Runs `act`, reading uncached records and retrying as needed.
+    pub fn again<T>(&mut self, mut act: impl FnMut(&mut Store) -> Result<T, StoreError>) -> Option<T> {
+        loop {
+            match act(&mut self.store) {
+                Ok(done) => return Some(done),
+                Err(StoreError::Cold(location)) => self.warm(location),
+                Err(_) => return None,
+            }
+        }
+    }
+
+    pub fn restart(&mut self) -> Found {
+        self.seed += 1;
+        self.files = OpenFiles::default();
+        self.under_way.clear();
+        let (store, found) = open(&self.disk, self.seed);
+        self.store = store;
+        self.store.set_bounds(self.bounds);
+        found
+    }
+
+    pub fn step(&mut self, (kind, key, number): (u8, u8, u16)) {
+        self.load();
+        let partition = PartitionId(u16::from(key % 3));
+        let name = match key % 7 {
+            0 => vec![b'k'; 150 + usize::from(key)],
+            1 => Vec::new(),
+            _ => format!("user:{}", key % 23).into_bytes(),
+        };
+        let key = Bytes::from(name);
+        let time = Timestamp(WALL_MS << 16 | u64::from(number));
+        let version = |dot, path: &str, expiry_ms| Version {
+            dot,
+            path: Path::parse(path).expect("a path"),
+            kind: if path.is_empty() { Kind::Bytes } else { Kind::Scalar },
+            value: Bytes::from(format!("\"{number} {}\"", "x".repeat(usize::from(number % 300)))),
+            time,
+            expiry_ms,
+        };
+        let foreign =
+            Dot { actor: Actor(u64::from(number % 5) + 1), counter: Start(2 + u32::from(number % 3)).base() | u64::from(number) };
+        match kind {
+            0..6 => {
+                let dot = if kind < 4 { self.store.mint(partition, 1) } else { foreign };
+                let context = if number.is_multiple_of(2) { self.store.clock(partition).clone() } else { Seen::new() };
+                let expiry_ms = if number.is_multiple_of(5) { WALL_MS + u64::from(number) } else { 0 };
+                let entry = pack(&Entry::new(vec![version(dot, "", expiry_ms)], context.clone()));
+                let retry = RetryNote {
+                    session: u64::from(kind),
+                    number: u64::from(number),
+                    digest: 7,
+                    wall_ms: WALL_MS,
+                    first: dot,
+                    count: 1,
+                    covered: context,
+                };
+                self.again(|store| store.take(partition, &key, &entry, (kind < 3).then_some(&retry)));
+            }
+            6 => {
+                // A context dot that is not in the partition clock.
+                let unseen: Seen = [Dot { counter: foreign.counter + 70_000, ..foreign }].into_iter().collect();
+                let dot = self.store.mint(partition, 2);
+                let second = Dot { counter: dot.counter + 1, ..dot };
+                let entry = pack(&Entry::new(vec![version(dot, "a.b", 0), version(second, "a.c", 0)], unseen));
+                self.again(|store| store.take(partition, &key, &entry, None));
+            }
+            7 => {
+                let removal = pack(&Entry::new(Vec::new(), self.store.clock(partition).clone()));
+                self.again(|store| store.take(partition, &key, &removal, None));
+            }
+            8 => {
+                let entry = pack(&Entry::new(vec![version(foreign, "", 0)], Seen::new()));
+                let owed: &[MemberId] = if number.is_multiple_of(2) { &[OTHER] } else { &[OTHER, THIRD] };
+                self.again(|store| store.take_hint(partition, &key, &entry, owed, WALL_MS));
+            }
+            9 => {
+                if let Some(hint) = self.store.next_hint_for(OTHER, crate::message::Position(0)) {
+                    self.store.pay_hint(hint.partition, &hint.key, OTHER, hint.position);
+                }
+            }
+            10 => drop(self.store.raise_fence(Actor(u64::from(number % 4)), OTHER, Start(u32::from(number)))),
+            11 => drop(
+                self.store.take_clock(partition, &[Dot { counter: foreign.counter + 90_000, ..foreign }].into_iter().collect()),
+            ),
+            12 => match number % 4 {
+                0 => drop(self.store.begin_anew(partition)),
+                _ => drop(self.store.note_compared(partition, Some((OTHER, number.is_multiple_of(2))), &[OTHER, THIRD])),
+            },
+            13 => {
+                let record = MemberRecord {
+                    member: if number.is_multiple_of(2) { OTHER } else { THIRD },
+                    actor: Actor(9),
+                    ended: Vec::new(),
+                    start: Start(u32::from(number)),
+                    nonce: 5,
+                    incarnation: 1,
+                    name: "other".into(),
+                    address: format!("10.0.0.{number}:1"),
+                    incomplete: 0,
+                };
+                self.store.remember_member(&record);
+            }
+            14 => drop(self.again(|store| store.expire(partition, &key, WALL_MS + u64::from(number)))),
+            15 => self.store.strip_contexts(),
+            _ => self.work(usize::from(number % 4)),
+        }
+    }
+}
+
+/// A dump of the store's state that does not depend on which parts were loaded from a checkpoint.
+pub fn state(store: &Store) -> String {
+    let mut text = format!("{:?}\n", store.tables.membership);
+    for (index, place) in store.tables.partitions.iter().enumerate() {
+        place.trie().check().expect("the trie is sound");
+        let contexts: Vec<_> = place
+            .contexts
+            .iter()
+            .filter_map(|(key, context)| {
+                let mut context = context.clone();
+                context.subtract(&place.clock);
+                (!context.is_empty()).then_some((key, context))
+            })
+            .collect();
+        writeln!(text, "{index}: {:?} {:?} {contexts:?} {:?}", place.clock, place.standing, place.expiries)
+            .expect("it is a string");
+        for (key, slot) in place.trie().scan(&[], None) {
+            let glance = store.tables.glance(PartitionId(index as u16), &key);
+            writeln!(text, "  {key:?} {:x} {glance:?}", slot.hash).expect("it is a string");
+        }
+    }
+    let hints: Vec<_> = store.tables.hints.iter().collect();
+    let due: Vec<_> = store.tables.due().collect();
+    let members: Vec<_> = store.members.iter().collect();
+    let fences: Vec<_> = store.fences.iter().map(|(actor, fence)| (actor, fence.member, fence.below)).collect();
+    let debts: Vec<_> = store.debts().collect();
+    writeln!(text, "{hints:?} {debts:?} {due:?} {members:?} {fences:?}").expect("it is a string");
+    let retries: Vec<_> = store.checkpoints.retries.coded().collect();
+    writeln!(text, "{retries:?} {:?} {}", store.mending.healed(), store.digest()).expect("it is a string");
+    text
+}
+
+pub fn law<S: Strategy>(cases: u32, strategy: &S, test: impl Fn(S::Value) -> Result<(), TestCaseError>) {
+    let config = Config { cases, failure_persistence: None, max_shrink_iters: 2_000, ..Config::default() };
+    let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
+    if let Err(failure) = runner.run(strategy, test) {
+        panic!("{failure}");
+    }
+}
+
+pub fn steps(count: usize) -> impl Strategy<Value = Vec<(u8, u8, u16)>> {
+    vec((0..24u8, any::<u8>(), 0..2_000u16), count / 2..count)
+}
+
+/// A store with a complete checkpoint and further records after it.
+pub fn with_images() -> Machine {
+    let mut machine = Machine::new(3);
+    for number in 0..400u16 {
+        machine.step(((number % 16) as u8, (number * 7 % 256) as u8, number));
+        machine.work(2);
+    }
+    machine.settle();
+    machine
+}
