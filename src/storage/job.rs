@@ -297,7 +297,7 @@ fn write_zeros<D: Disk>(disk: &D, file: &D::File, range: Range<u64>) -> Result<(
 /// Reads a small record from the page cache without blocking, which is faster than a thread handoff. Returns `None` if the record
 /// is large or not cached, or on any error; [`execute`] reports the error.
 pub fn read_at_once<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadRecord) -> Option<DiskDone> {
-    if read.location.bytes_max() > AT_ONCE_BYTES_MAX {
+    if read.location.bytes_max() > INLINE_READ_BYTES_MAX {
         return None;
     }
     let bytes = read_record(disk, files, read, D::read_in_memory).ok()?;
@@ -313,7 +313,7 @@ pub fn begin_read<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadRecord
 }
 
 /// The largest record read inline. Copying more would stall other requests.
-const AT_ONCE_BYTES_MAX: usize = 64 << 10;
+const INLINE_READ_BYTES_MAX: usize = 64 << 10;
 
 fn read_record<D: Disk>(
     disk: &D,

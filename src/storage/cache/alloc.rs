@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 /// Larger data is allocated separately from its refcount.
-pub(in crate::storage) const ONE_PIECE_BYTES_MAX: usize = 1_008;
+pub(in crate::storage) const SINGLE_ALLOC_BYTES_MAX: usize = 1_008;
 
 /// Copies `bytes`. Up to about 1 KiB, data and refcount share an allocation: a reader increments the refcount first and would
 /// otherwise take two cache misses.
-pub(in crate::storage) fn in_one_piece(bytes: &[u8]) -> Bytes {
+pub(in crate::storage) fn shared_copy(bytes: &[u8]) -> Bytes {
     fn piece<const N: usize>(bytes: &[u8]) -> Bytes {
         let mut piece = [0; N];
         piece[..bytes.len()].copy_from_slice(bytes);
@@ -28,7 +28,7 @@ pub(in crate::storage) fn in_one_piece(bytes: &[u8]) -> Bytes {
         8 => piece::<496>(bytes),
         9..=10 => piece::<624>(bytes),
         11..=12 => piece::<752>(bytes),
-        13..=16 => piece::<ONE_PIECE_BYTES_MAX>(bytes),
+        13..=16 => piece::<SINGLE_ALLOC_BYTES_MAX>(bytes),
         _ => Bytes::copy_from_slice(bytes),
     }
 }
@@ -41,7 +41,7 @@ mod tests {
     fn the_copy_equals_the_input_at_every_length() {
         let bytes: Vec<u8> = (0..2_000u32).map(|n| (n * 7 + n / 256) as u8).collect();
         for length in 0..bytes.len() {
-            assert_eq!(in_one_piece(&bytes[..length]), bytes[..length]);
+            assert_eq!(shared_copy(&bytes[..length]), bytes[..length]);
         }
     }
 }

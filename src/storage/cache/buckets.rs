@@ -1,4 +1,4 @@
-//! Hash table of cached entries, keyed by log location (`place`).
+//! Hash table of cached entries, keyed by log location (`key`).
 
 use crate::fetch::fetch;
 use bytes::Bytes;
@@ -28,26 +28,26 @@ impl Buckets {
         self.places.len()
     }
 
-    /// Prefetches the first bucket that a lookup of `place` will probe.
+    /// Prefetches the first bucket that a lookup of `key` will probe.
     #[inline]
-    pub fn fetch(&self, place: u64) {
+    pub fn fetch(&self, key: u64) {
         if self.count > 0 {
-            let home = self.home(place);
+            let home = self.home(key);
             fetch(&self.places[home]);
             fetch(&self.entries[home]);
         }
     }
 
-    /// The index of the bucket holding `place`.
+    /// The index of the bucket holding `key`.
     #[inline]
-    pub fn find(&self, place: u64) -> Option<usize> {
+    pub fn find(&self, key: u64) -> Option<usize> {
         if self.count == 0 {
             return None;
         }
-        let mut at = self.home(place);
+        let mut at = self.home(key);
         // Terminates because at least one bucket is always empty.
         while self.places[at] != 0 {
-            if self.places[at] & !MARK == place {
+            if self.places[at] & !MARK == key {
                 return Some(at);
             }
             at = self.behind(at);
@@ -60,7 +60,7 @@ impl Buckets {
     pub fn get(&self, bucket: usize) -> Option<(u64, &Bytes)> {
         match self.places[bucket] {
             0 => None,
-            place => Some((place & !MARK, &self.entries[bucket])),
+            key => Some((key & !MARK, &self.entries[bucket])),
         }
     }
 
@@ -77,22 +77,22 @@ impl Buckets {
         had_one
     }
 
-    /// Inserts an entry with its reference bit clear. `place` must not be present.
-    pub fn insert(&mut self, place: u64, entry: Bytes) {
-        assert!(place != 0 && place & MARK == 0, "invalid record location {place:#x}");
+    /// Inserts an entry with its reference bit clear. `key` must not be present.
+    pub fn insert(&mut self, key: u64, entry: Bytes) {
+        assert!(key != 0 && key & MARK == 0, "invalid record location {key:#x}");
         if 4 * (self.count + 1) > 3 * self.buckets() {
             self.resize((2 * self.buckets()).max(BUCKETS_MIN));
         }
-        self.put(place, entry);
+        self.put(key, entry);
         self.count += 1;
     }
 
-    fn put(&mut self, place: u64, entry: Bytes) {
-        let mut at = self.home(place & !MARK);
+    fn put(&mut self, key: u64, entry: Bytes) {
+        let mut at = self.home(key & !MARK);
         while self.places[at] != 0 {
             at = self.behind(at);
         }
-        (self.places[at], self.entries[at]) = (place, entry);
+        (self.places[at], self.entries[at]) = (key, entry);
     }
 
     /// Removes an entry. Displaced entries shift back, so the bucket may be occupied afterwards.
@@ -125,7 +125,7 @@ impl Buckets {
     fn resize(&mut self, buckets: usize) {
         let places = std::mem::replace(&mut self.places, vec![0; buckets]);
         let entries = std::mem::replace(&mut self.entries, vec![Bytes::new(); buckets]);
-        places.into_iter().zip(entries).filter(|(place, _)| *place != 0).for_each(|(place, entry)| self.put(place, entry));
+        places.into_iter().zip(entries).filter(|(key, _)| *key != 0).for_each(|(key, entry)| self.put(key, entry));
     }
 
     #[inline]
@@ -134,16 +134,16 @@ impl Buckets {
     }
 
     #[inline]
-    fn home(&self, place: u64) -> usize {
-        spread(place) as usize & (self.buckets() - 1)
+    fn home(&self, key: u64) -> usize {
+        hash(key) as usize & (self.buckets() - 1)
     }
 }
 
 /// Fibonacci hashing, with the upper half XORed into the low bits that index the table. Clients cannot choose locations, so a
 /// stronger hash is unnecessary.
 #[inline]
-pub(in crate::storage) fn spread(place: u64) -> u64 {
-    let mixed = place.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+pub(in crate::storage) fn hash(key: u64) -> u64 {
+    let mixed = key.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed ^ (mixed >> 32)
 }
 
@@ -161,24 +161,24 @@ mod tests {
         for round in 0..200_000u64 {
             // Alternate between growing and draining.
             let grows = round / 20_000 % 2 == 0;
-            let place = rng.random_range(1..4_000u64) << 32 | rng.random_range(0..2);
-            match buckets.find(place) {
+            let key = rng.random_range(1..4_000u64) << 32 | rng.random_range(0..2);
+            match buckets.find(key) {
                 Some(bucket) if !grows || rng.random_bool(0.2) => {
-                    let (marked, entry) = map.remove(&place).expect("it is there");
+                    let (marked, entry) = map.remove(&key).expect("it is there");
                     assert_eq!(buckets.unmark(bucket), marked);
                     assert_eq!(buckets.remove(bucket), entry);
                 }
                 Some(bucket) => {
-                    assert_eq!(buckets.get(bucket), Some((place, &map[&place].1)));
+                    assert_eq!(buckets.get(bucket), Some((key, &map[&key].1)));
                     buckets.mark(bucket);
-                    map.get_mut(&place).expect("it is there").0 = true;
+                    map.get_mut(&key).expect("it is there").0 = true;
                 }
                 None if grows => {
                     let entry = Bytes::copy_from_slice(&round.to_le_bytes());
-                    buckets.insert(place, entry.clone());
-                    assert!(map.insert(place, (false, entry)).is_none());
+                    buckets.insert(key, entry.clone());
+                    assert!(map.insert(key, (false, entry)).is_none());
                 }
-                None => assert!(!map.contains_key(&place)),
+                None => assert!(!map.contains_key(&key)),
             }
             assert_eq!(buckets.len(), map.len());
             if rng.random_bool(0.001) {
@@ -189,6 +189,6 @@ mod tests {
         let mut left: Vec<u64> = (0..buckets.buckets()).filter_map(|bucket| Some(buckets.get(bucket)?.0)).collect();
         left.sort_unstable();
         assert!(left.iter().eq(map.keys()));
-        map.keys().for_each(|place| assert!(buckets.find(*place).is_some()));
+        map.keys().for_each(|key| assert!(buckets.find(*key).is_some()));
     }
 }

@@ -23,7 +23,7 @@ pub(in crate::storage) struct Budget {
     /// Cache limit that keeps the process's resident size within the budget.
     cache_bytes_fit: usize,
     /// The value of `Log::appended_bytes` at which the next accounting pass is due.
-    weigh_at: u64,
+    accounting_at: u64,
     /// Memory of the largest partition.
     largest_partition: usize,
 }
@@ -41,24 +41,32 @@ pub struct Memory {
 
 impl Budget {
     pub fn unbounded(cache_bytes_max: usize) -> Budget {
-        Budget { bytes_max: usize::MAX, cache_bytes_max, held: 0, cache_bytes_fit: usize::MAX, weigh_at: 0, largest_partition: 0 }
+        Budget {
+            bytes_max: usize::MAX,
+            cache_bytes_max,
+            held: 0,
+            cache_bytes_fit: usize::MAX,
+            accounting_at: 0,
+            largest_partition: 0,
+        }
     }
 
     /// Limit for non-evictable and cached memory combined.
-    fn room(&self) -> usize {
+    fn usable_bytes(&self) -> usize {
         self.bytes_max - self.bytes_max / UNCOUNTED_SHARE
     }
 
     fn cache_bytes(&self) -> usize {
-        self.room().saturating_sub(self.held).min(self.cache_bytes_max).min(self.cache_bytes_fit)
+        self.usable_bytes().saturating_sub(self.held).min(self.cache_bytes_max).min(self.cache_bytes_fit)
     }
 
     fn is_short(&self) -> bool {
-        self.held > self.room() - self.bytes_max / REPAIR_SHARE || self.largest_partition > PARTITION_BYTES_MAX
+        self.held > self.usable_bytes() - self.bytes_max / REPAIR_SHARE || self.largest_partition > PARTITION_BYTES_MAX
     }
 
-    fn is_used_up(&self) -> bool {
-        self.held > self.room() || self.largest_partition > PARTITION_BYTES_MAX.saturating_add(PARTITION_BYTES_MAX / REPAIR_SHARE)
+    fn is_exhausted(&self) -> bool {
+        self.held > self.usable_bytes()
+            || self.largest_partition > PARTITION_BYTES_MAX.saturating_add(PARTITION_BYTES_MAX / REPAIR_SHARE)
     }
 }
 
@@ -67,50 +75,50 @@ const UNCOUNTED_SHARE: usize = 8;
 /// Resident size is kept 1/n below the budget, because it is sampled only once a second.
 const FREE_SHARE: usize = 16;
 /// 1/n of the cache memory goes to the log tail cache.
-const RECENT_SHARE: usize = 4;
+const TAIL_SHARE: usize = 4;
 /// Limit for the log tail cache. All writes cycle through its buffers, so a smaller one stays in the CPU cache better.
-const RECENT_BYTES_MAX: usize = 64 << 20;
+const TAIL_BYTES_MAX: usize = 64 << 20;
 /// Up to 1/n of the budget may be queued for the disk.
 const PENDING_SHARE: usize = 8;
 /// 1/n of the budget is headroom for data from other peers once clients' new keys are rejected.
 const REPAIR_SHARE: usize = 16;
 /// Accounting reruns at the latest when the log has grown by 1/n of the budget; a key takes about as much memory as its record.
-const WEIGHED_SHARE: usize = 512;
+const ACCOUNTING_SHARE: usize = 512;
 
 impl Store {
     /// Sets the memory limit for the whole process.
     pub(in crate::storage) fn set_memory(&mut self, bytes_max: usize) {
         self.budget.bytes_max = bytes_max;
-        self.budget.weigh_at = 0;
+        self.budget.accounting_at = 0;
     }
 
     /// True if the log has grown enough that another memory accounting pass is due.
     pub fn is_to_be_weighed(&self) -> bool {
-        self.log.appended_bytes() >= self.budget.weigh_at
+        self.log.appended_bytes() >= self.budget.accounting_at
     }
 
     /// Recomputes memory usage and gives the remainder to the cache. `beside` is the process's usage outside the store, in bytes.
     pub fn weigh(&mut self, beside: usize) {
-        let sizes = self.tables.partitions.iter().map(Partition::bytes);
+        let sizes = self.index.partitions.iter().map(Partition::bytes);
         let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
         self.budget.largest_partition = largest;
-        let tables = partitions + self.tables.expiry_bytes() + self.tables.hints.memory_bytes();
-        let waiting = self.log.buffer_bytes() + self.unsettled_bytes();
-        self.budget.held = tables + waiting + self.checkpoints.retries.bytes() + beside;
-        self.budget.weigh_at = self.log.appended_bytes() + (self.budget.bytes_max / WEIGHED_SHARE) as u64;
-        self.share_out();
+        let index = partitions + self.index.expiry_bytes() + self.index.hints.memory_bytes();
+        let waiting = self.log.buffer_bytes() + self.unsynced_bytes();
+        self.budget.held = index + waiting + self.checkpoints.retries.bytes() + beside;
+        self.budget.accounting_at = self.log.appended_bytes() + (self.budget.bytes_max / ACCOUNTING_SHARE) as u64;
+        self.resize_caches();
     }
 
     /// Divides the available memory between the record cache and the log tail cache.
-    pub(in crate::storage) fn share_out(&mut self) {
+    pub(in crate::storage) fn resize_caches(&mut self) {
         let bytes = self.budget.cache_bytes();
-        let recent = (bytes / RECENT_SHARE).min(RECENT_BYTES_MAX);
-        self.log.recent.set_bytes_max(recent);
-        self.cache.set_bytes_max(bytes - recent);
+        let tail = (bytes / TAIL_SHARE).min(TAIL_BYTES_MAX);
+        self.log.tail.set_bytes_max(tail);
+        self.cache.set_bytes_max(bytes - tail);
     }
 
     fn cached_bytes(&self) -> usize {
-        self.cache.bytes() + self.log.recent.bytes()
+        self.cache.bytes() + self.log.tail.bytes()
     }
 
     /// Resizes the cache given the process's resident size in bytes. Any excess over tracked usage is allocator fragmentation,
@@ -119,7 +127,7 @@ impl Store {
     pub fn fit_cache(&mut self, resident: usize) {
         let most = self.budget.bytes_max - self.budget.bytes_max / FREE_SHARE;
         self.budget.cache_bytes_fit = self.cached_bytes().saturating_add(most).saturating_sub(resident);
-        self.share_out();
+        self.resize_caches();
     }
 
     /// Memory usage at the last accounting pass.
@@ -144,19 +152,19 @@ impl Store {
 
     /// True if new keys must be rejected from every source.
     pub fn is_out_of_memory(&self) -> bool {
-        self.budget.is_used_up()
+        self.budget.is_exhausted()
     }
 
     /// True if the key has a value or a hint here, so that overwriting it needs no more memory. Also true if its partition is
     /// unloaded.
     pub fn knows(&self, partition: PartitionId, key: &bytes::Bytes) -> bool {
-        self.tables.partition(partition).loaded().is_none_or(|trie| trie.get(key).is_some())
-            || self.tables.hints.get(&(partition, key.clone())).is_some()
+        self.index.partition(partition).loaded().is_none_or(|trie| trie.get(key).is_some())
+            || self.index.hints.get(&(partition, key.clone())).is_some()
     }
 
     /// True if any version of the key has an expiry time.
     pub fn expires(&self, partition: PartitionId, key: &[u8]) -> bool {
-        self.tables.partition(partition).expiries.contains_key(key)
+        self.index.partition(partition).expiries.contains_key(key)
     }
 }
 
@@ -168,8 +176,8 @@ mod tests {
     fn an_oversized_partition_stops_new_keys_before_its_trie_overflows() {
         let with = |largest_partition| Budget { largest_partition, ..Budget::unbounded(0) };
         assert!(!with(PARTITION_BYTES_MAX).is_short());
-        assert!(with(PARTITION_BYTES_MAX + 1).is_short() && !with(PARTITION_BYTES_MAX + 1).is_used_up());
-        assert!(with(7 << 30).is_used_up());
+        assert!(with(PARTITION_BYTES_MAX + 1).is_short() && !with(PARTITION_BYTES_MAX + 1).is_exhausted());
+        assert!(with(7 << 30).is_exhausted());
     }
 
     #[test]
@@ -177,7 +185,7 @@ mod tests {
         let held = |held| Budget { bytes_max: 1_600, cache_bytes_max: 500, held, ..Budget::unbounded(0) };
         assert_eq!([0, 900, 1_000, 1_400, 1_500].map(|bytes| held(bytes).cache_bytes()), [500, 500, 400, 0, 0]);
         assert_eq!([1_300, 1_301, 1_400, 1_401].map(|bytes| held(bytes).is_short()), [false, true, true, true]);
-        assert_eq!([1_300, 1_301, 1_400, 1_401].map(|bytes| held(bytes).is_used_up()), [false, false, false, true]);
+        assert_eq!([1_300, 1_301, 1_400, 1_401].map(|bytes| held(bytes).is_exhausted()), [false, false, false, true]);
         assert!(!Budget { held: 1 << 40, ..Budget::unbounded(500) }.is_short());
     }
 }

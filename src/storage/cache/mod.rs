@@ -5,8 +5,8 @@ mod buckets;
 pub(super) mod budget;
 
 use crate::storage::log::location::Location;
-use alloc::in_one_piece;
-use buckets::{Buckets, spread};
+use alloc::shared_copy;
+use buckets::{Buckets, hash};
 use bytes::Bytes;
 
 /// A cache of packed entries, bounded in bytes.
@@ -18,7 +18,7 @@ use bytes::Bytes;
 /// The table is sharded because a resize moves every entry and holds both allocations meanwhile.
 #[derive(Debug)]
 pub(super) struct Cache {
-    tables: Vec<Buckets>,
+    shards: Vec<Buckets>,
     /// The next shard and bucket to sweep.
     hand: (usize, usize),
     /// Number of entries.
@@ -33,14 +33,14 @@ pub(super) struct Cache {
 const OVERHEAD_BYTES: usize = 128;
 
 /// Number of shards.
-const TABLES: usize = 256;
+const SHARDS: usize = 256;
 /// Shards with at most this many buckets are not shrunk.
 const BUCKETS_KEPT: usize = 16;
 
 impl Cache {
     pub fn new(bytes_max: usize) -> Cache {
-        let tables = (0..TABLES).map(|_| Buckets::default()).collect();
-        Cache { tables, hand: (0, 0), count: 0, newest: 0, bytes: 0, bytes_max }
+        let shards = (0..SHARDS).map(|_| Buckets::default()).collect();
+        Cache { shards, hand: (0, 0), count: 0, newest: 0, bytes: 0, bytes_max }
     }
 
     /// Approximate memory usage.
@@ -55,42 +55,42 @@ impl Cache {
     }
 
     pub fn get(&mut self, location: Location) -> Option<Bytes> {
-        let place = place_of(location);
-        let table = &mut self.tables[table_of(place)];
-        let bucket = table.find(place)?;
-        table.mark(bucket);
-        table.get(bucket).map(|(_, entry)| entry.clone())
+        let key = key_of(location);
+        let shard = &mut self.shards[shard_of(key)];
+        let bucket = shard.find(key)?;
+        shard.mark(bucket);
+        shard.get(bucket).map(|(_, entry)| entry.clone())
     }
 
     /// Prefetches the bucket that [`Cache::peek`] will probe.
     #[inline]
     pub fn fetch(&self, location: Location) {
-        let place = place_of(location);
-        self.tables[table_of(place)].fetch(place);
+        let key = key_of(location);
+        self.shards[shard_of(key)].fetch(key);
     }
 
     /// Like `get`, but does not set the reference bit.
     #[inline(always)]
     pub fn peek(&self, location: Location) -> Option<&[u8]> {
-        let place = place_of(location);
-        let table = &self.tables[table_of(place)];
-        table.get(table.find(place)?).map(|(_, entry)| &entry[..])
+        let key = key_of(location);
+        let shard = &self.shards[shard_of(key)];
+        shard.get(shard.find(key)?).map(|(_, entry)| &entry[..])
     }
 
     /// Caches a copy of the entry and returns that copy.
     pub fn insert(&mut self, location: Location, entry: &[u8]) -> Bytes {
-        let entry = in_one_piece(entry);
-        self.keep(location, entry.clone());
+        let entry = shared_copy(entry);
+        self.insert_shared(location, entry.clone());
         entry
     }
 
-    fn keep(&mut self, location: Location, entry: Bytes) {
+    fn insert_shared(&mut self, location: Location, entry: Bytes) {
         self.remove(location);
-        let place = place_of(location);
+        let key = key_of(location);
         self.bytes += entry.len() + OVERHEAD_BYTES;
         self.count += 1;
-        self.newest = place;
-        self.tables[table_of(place)].insert(place, entry);
+        self.newest = key;
+        self.shards[shard_of(key)].insert(key, entry);
         self.shrink();
     }
 
@@ -98,18 +98,18 @@ impl Cache {
         // Never evict the newest entry, however large: the request waiting for it would otherwise reread it forever.
         while self.bytes > self.bytes_max && self.count > 1 {
             let (at, bucket) = self.hand;
-            let table = &mut self.tables[at];
-            if bucket >= table.buckets() {
-                if table.buckets() > BUCKETS_KEPT.max(8 * table.len()) {
-                    table.shrink();
+            let shard = &mut self.shards[at];
+            if bucket >= shard.buckets() {
+                if shard.buckets() > BUCKETS_KEPT.max(8 * shard.len()) {
+                    shard.shrink();
                 }
-                self.hand = ((at + 1) % TABLES, 0);
+                self.hand = ((at + 1) % SHARDS, 0);
                 continue;
             }
-            match table.get(bucket).map(|(place, _)| place) {
-                Some(place) if place != self.newest && !table.unmark(bucket) => {
+            match shard.get(bucket).map(|(key, _)| key) {
+                Some(key) if key != self.newest && !shard.unmark(bucket) => {
                     // The hand stays, since another entry may shift into this bucket.
-                    self.bytes -= table.remove(bucket).len() + OVERHEAD_BYTES;
+                    self.bytes -= shard.remove(bucket).len() + OVERHEAD_BYTES;
                     self.count -= 1;
                 }
                 _ => self.hand.1 += 1,
@@ -120,27 +120,27 @@ impl Cache {
     /// Rekeys an entry whose record has moved.
     pub fn rename(&mut self, from: Location, to: Location) {
         if let Some(entry) = self.remove(from) {
-            self.keep(to, entry);
+            self.insert_shared(to, entry);
         }
     }
 
     pub fn remove(&mut self, location: Location) -> Option<Bytes> {
-        let place = place_of(location);
-        let table = &mut self.tables[table_of(place)];
-        let entry = table.remove(table.find(place)?);
+        let key = key_of(location);
+        let shard = &mut self.shards[shard_of(key)];
+        let entry = shard.remove(shard.find(key)?);
         self.bytes -= entry.len() + OVERHEAD_BYTES;
         self.count -= 1;
         Some(entry)
     }
 }
 
-fn place_of(location: Location) -> u64 {
+fn key_of(location: Location) -> u64 {
     u64::from(location.segment) << 32 | u64::from(location.offset)
 }
 
 /// Selects the shard using hash bits that the bucket index does not use.
-fn table_of(place: u64) -> usize {
-    (spread(place) >> 40) as usize % TABLES
+fn shard_of(key: u64) -> usize {
+    (hash(key) >> 40) as usize % SHARDS
 }
 
 #[cfg(test)]
@@ -166,8 +166,8 @@ mod tests {
         (0..10_000).for_each(|n| drop(cache.insert(at(n), &[])));
         cache.set_bytes_max(0);
         assert_eq!((cache.count, cache.bytes), (1, OVERHEAD_BYTES));
-        let buckets: usize = cache.tables.iter().map(Buckets::buckets).sum();
-        assert!(buckets <= (TABLES + 1) * BUCKETS_KEPT, "{buckets}");
+        let buckets: usize = cache.shards.iter().map(Buckets::buckets).sum();
+        assert!(buckets <= (SHARDS + 1) * BUCKETS_KEPT, "{buckets}");
         assert!(cache.get(at(9_999)).is_some(), "the newest stays");
     }
 

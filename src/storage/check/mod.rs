@@ -10,7 +10,7 @@ pub use segments::CheckedSegment;
 
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::images;
-use crate::storage::index::Tables;
+use crate::storage::index::Index;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::log::frame;
 use crate::storage::log::location::Location;
@@ -25,7 +25,7 @@ use crate::storage::recovery::rebuild::REFUSED_FILE;
 use crate::storage::recovery::replay::{Replayed, replay_log};
 use crate::storage::recovery::salvage::{entry_of, hint_of};
 use crate::storage::recovery::scan::RecoveryError;
-use read_only::Untouched;
+use read_only::ReadOnlyDisk;
 use std::collections::BTreeMap;
 
 /// The result of checking a data directory.
@@ -101,7 +101,7 @@ pub enum CheckError {
 /// Verifies a whole data directory, blocking until done. No other process may be using it.
 pub fn check<D: Disk>(disk: &D) -> Result<Checked, CheckError> {
     let identity = load_identity(disk)?.ok_or(CheckError::NoStore)?;
-    let disk = &Untouched { disk, first_segment: identity.first_segment };
+    let disk = &ReadOnlyDisk { disk, first_segment: identity.first_segment };
     let mut checked = Checked::of(identity);
     for (slot, is_whole) in slots(disk)? {
         if is_whole == Some(false) {
@@ -164,14 +164,14 @@ impl Checked {
 
     /// Checks the recovered state and every record it references.
     fn look_at<D: Disk>(&mut self, disk: &D, replayed: &Replayed, cold: &[ColdSegment]) -> Result<(), DiskError> {
-        let Replayed { replay, recovered, manifest, wear, .. } = replayed;
-        if let Some(reason) = &replay.senseless {
+        let Replayed { replay, recovered, manifest, corruption, .. } = replayed;
+        if let Some(reason) = &replay.invalid {
             self.find("log", format!("startup would fail: {reason}"), true);
         }
-        if self.identity.cluster.is_some() && replay.tables.is_none() {
+        if self.identity.cluster.is_some() && replay.index.is_none() {
             self.find("log", "startup would fail: NODE.0 and NODE.1 name a cluster that is not recorded in the log", true);
         }
-        for partition in wear.partitions.iter().filter(|_| manifest.is_some()) {
+        for partition in corruption.partitions.iter().filter(|_| manifest.is_some()) {
             let what = format!(
                 "the checkpoint file of partition {} is corrupt and the log no longer has its full history: startup rebuilds it \
                  from the remaining log, and the other owners restore the rest",
@@ -186,12 +186,12 @@ impl Checked {
             was_clean: recovered.clean.is_some(),
             ..Holds::default()
         };
-        if let Some(tables) = &replay.tables {
-            holds.members = tables.founders();
-            holds.partitions = tables.partitions.len();
-            holds.incomplete = tables.partitions.iter().filter(|place| place.standing != Standing::Complete).count();
+        if let Some(index) = &replay.index {
+            holds.members = index.founders();
+            holds.partitions = index.partitions.len();
+            holds.incomplete = index.partitions.iter().filter(|place| place.standing != Standing::Complete).count();
             let segments = recovered.segments.iter().copied().chain(cold.iter().map(|segment| segment.info));
-            self.read_records(disk, (tables, segments.collect()), &mut holds)?;
+            self.read_records(disk, (index, segments.collect()), &mut holds)?;
         }
         self.holds = Some(holds);
         Ok(())
@@ -200,20 +200,20 @@ impl Checked {
     fn read_records<D: Disk>(
         &mut self,
         disk: &D,
-        (tables, segments): (&Tables, Vec<SegmentInfo>),
+        (index, segments): (&Index, Vec<SegmentInfo>),
         holds: &mut Holds,
     ) -> Result<(), DiskError> {
         let mut records = Records { disk, segments, files: BTreeMap::new() };
-        for partition in (0..tables.partitions.len()).map(|partition| PartitionId(partition as u16)) {
+        for partition in (0..index.partitions.len()).map(|partition| PartitionId(partition as u16)) {
             let mut places: Vec<(Location, Vec<u8>, bool)> = Vec::new();
-            let mut scan = tables.partition(partition).trie().scan(&[], None);
+            let mut scan = index.partition(partition).trie().scan(&[], None);
             let mut key = Vec::new();
             while let Some(slot) = scan.next_into(&mut key) {
                 let location = Location { segment: slot.segment, offset: slot.offset, class: slot.class };
                 places.push((location, key.clone(), false));
             }
             holds.keys += places.len() as u64;
-            let hints = tables.hints.of(partition).map(|(key, hint)| (hint.location, key.to_vec(), true));
+            let hints = index.hints.of(partition).map(|(key, hint)| (hint.location, key.to_vec(), true));
             places.extend(hints.inspect(|_| holds.hints += 1));
             places.sort_unstable();
             for (location, key, is_hint) in places {

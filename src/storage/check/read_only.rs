@@ -5,12 +5,12 @@ use crate::storage::log::segment::{COLD_DIR, LOG_DIR, parse_file_name};
 
 /// Wraps a disk and discards all writes. Missing directories list as empty. Segments below `first_segment` are hidden, because the
 /// next startup would move them aside.
-pub(super) struct Untouched<'a, D> {
+pub(super) struct ReadOnlyDisk<'a, D> {
     pub disk: &'a D,
     pub first_segment: u32,
 }
 
-impl<D: Disk> Disk for Untouched<'_, D> {
+impl<D: Disk> Disk for ReadOnlyDisk<'_, D> {
     type File = D::File;
 
     fn make_dir(&self, _: &str) -> Result<(), DiskError> {

@@ -2,21 +2,21 @@
 
 use super::*;
 use crate::storage::meta::identity::store_identity;
-use crate::storage::testing::harness::{Machine, copy, with_images};
+use crate::storage::testing::harness::{Harness, copy, with_checkpoint};
 use crate::storage::testing::memory_disk::MemoryDisk;
 
 /// An idle store with data, hints and a checkpoint.
-fn used() -> Machine {
-    let mut machine = with_images();
+fn used() -> Harness {
+    let mut harness = with_checkpoint();
     for number in 2_000..2_040u16 {
-        machine.step((3, (number % 256) as u8, number));
-        machine.step((8, (number % 256) as u8, number));
+        harness.step((3, (number % 256) as u8, number));
+        harness.step((8, (number % 256) as u8, number));
     }
-    machine.settle();
+    harness.settle();
     // Write the second identity slot, as a restart would.
-    let identity = load_identity(&machine.disk).expect("it can be read").expect("it is there");
-    store_identity(&machine.disk, identity).expect("it is stored");
-    machine
+    let identity = load_identity(&harness.disk).expect("it can be read").expect("it is there");
+    store_identity(&harness.disk, identity).expect("it is stored");
+    harness
 }
 
 fn checked(disk: &MemoryDisk) -> Checked {
@@ -32,24 +32,24 @@ fn holds(checked: &Checked) -> &Holds {
 
 #[test]
 fn intact_directory_matches_the_store_and_has_no_findings() {
-    let machine = used();
-    let sound = checked(&machine.disk);
+    let harness = used();
+    let sound = checked(&harness.disk);
     assert_eq!((&sound.findings[..], &sound.notes[..]), (&[][..], &[][..]));
     let holds = holds(&sound);
-    assert_eq!((holds.keys, holds.hints), (machine.store.keys(), machine.store.hints() as u64));
+    assert_eq!((holds.keys, holds.hints), (harness.store.keys(), harness.store.hints() as u64));
     assert_eq!((holds.members, holds.partitions, holds.has_images, holds.torn_bytes), (3, 4, true, 0));
     assert!(holds.keys > 10 && holds.hints > 0 && holds.bytes > 1_000, "{holds:?}");
     let last = sound.segments.iter().filter_map(|segment| segment.positions).next_back();
-    assert_eq!(last.map(|(_, last)| last), Some(machine.store.appended().0));
+    assert_eq!(last.map(|(_, last)| last), Some(harness.store.appended().0));
     assert!(sound.images.len() >= 5 && sound.images.iter().all(|(_, bytes, bad)| *bytes > 0 && bad.is_none()));
 }
 
 #[test]
 fn bit_flips_are_reported_with_the_file_name() {
-    let machine = used();
-    let sound = checked(&machine.disk);
+    let harness = used();
+    let sound = checked(&harness.disk);
     let (mut flips, mut torn) = (0, 0);
-    for (path, bytes) in machine.disk.clone_files() {
+    for (path, bytes) in harness.disk.clone_files() {
         // The header's two copies, and the records.
         let used: &[(usize, usize)] = match sound.segments.iter().find(|segment| segment.file == path) {
             Some(segment) if segment.positions.is_some() => &[(0, 64), (2_048, 2_112), (4_096, segment.end as usize)],
@@ -60,7 +60,7 @@ fn bit_flips_are_reported_with_the_file_name() {
             None => &[(0, bytes.len())],
         };
         for at in used.iter().flat_map(|(from, to)| (*from..*to).step_by(37)) {
-            let disk = copy(&machine.disk);
+            let disk = copy(&harness.disk);
             disk.flip(&path, at);
             let found = checked(&disk);
             flips += 1;
@@ -79,12 +79,12 @@ fn bit_flips_are_reported_with_the_file_name() {
 
 #[test]
 fn corruption_before_the_checkpoint_is_reported_with_affected_keys() {
-    let machine = used();
-    let disk = copy(&machine.disk);
+    let harness = used();
+    let disk = copy(&harness.disk);
     // The oldest live record.
     let keys = (0..3)
-        .flat_map(|partition| machine.store.list(&[partition], b"user:", &[], 100).0.into_iter().map(move |key| (partition, key)));
-    let locations = keys.filter_map(|(partition, listed)| Some(machine.store.lost(PartitionId(partition), &listed.key)?.location));
+        .flat_map(|partition| harness.store.list(&[partition], b"user:", &[], 100).0.into_iter().map(move |key| (partition, key)));
+    let locations = keys.filter_map(|(partition, listed)| Some(harness.store.lost(PartitionId(partition), &listed.key)?.location));
     let location = locations.min().expect("there is a key");
     let path = segment_path(location.segment);
     disk.flip(&path, location.byte() as usize + 20);
@@ -99,8 +99,8 @@ fn corruption_before_the_checkpoint_is_reported_with_affected_keys() {
 
 #[test]
 fn repair_allows_startup_and_deletes_nothing() {
-    let machine = used();
-    let disk = copy(&machine.disk);
+    let harness = used();
+    let disk = copy(&harness.disk);
     let (path, bytes) = disk.files("log/").remove(0);
     disk.forget("checkpoint/");
     for at in (5_000..bytes.len()).step_by(500) {

@@ -7,16 +7,16 @@ use bytes::{Buf, BufMut, BytesMut};
 use std::collections::VecDeque;
 use std::iter;
 
-/// Recent dedup entries, oldest first: as many as the coordinator keeps, plus up to one page (`Sheet`). Every write adds an entry,
+/// Recent dedup entries, oldest first: as many as the coordinator keeps, plus up to one page (`Page`). Every write adds an entry,
 /// so pages are used to avoid per-entry allocation and to evict entries without visiting them.
 #[derive(Debug, Default)]
-pub(in crate::storage) struct RetryLog {
-    sheets: VecDeque<Sheet>,
+pub(in crate::storage) struct DedupLog {
+    pages: VecDeque<Page>,
     count: usize,
 }
 
 #[derive(Debug)]
-struct Sheet {
+struct Page {
     count: usize,
     /// Time of the newest entry (Unix milliseconds).
     wall_ms: u64,
@@ -25,15 +25,15 @@ struct Sheet {
 }
 
 /// Initial capacity of a page.
-const SHEET_BYTES: usize = 32 << 10;
+const PAGE_BYTES: usize = 32 << 10;
 /// A page with less free space than this is full. Most rows are far smaller; a larger one grows its page.
 const ROW_BYTES: usize = 256;
 /// Partition and length.
 const HEAD_BYTES: usize = size_of::<u16>() + size_of::<u32>();
 
-impl Sheet {
-    fn new(wall_ms: u64) -> Sheet {
-        Sheet { count: 0, wall_ms, written: BytesMut::with_capacity(SHEET_BYTES) }
+impl Page {
+    fn new(wall_ms: u64) -> Page {
+        Page { count: 0, wall_ms, written: BytesMut::with_capacity(PAGE_BYTES) }
     }
 
     fn is_full(&self) -> bool {
@@ -61,46 +61,46 @@ impl Sheet {
     }
 }
 
-impl RetryLog {
+impl DedupLog {
     /// Appends an entry and evicts the pages that recovery would ignore.
     pub(in crate::storage) fn push(&mut self, partition: PartitionId, retry: &RetryRecord<'_>) {
-        if self.sheets.back().is_none_or(Sheet::is_full) {
-            self.sheets.push_back(Sheet::new(retry.wall_ms));
+        if self.pages.back().is_none_or(Page::is_full) {
+            self.pages.push_back(Page::new(retry.wall_ms));
         }
         let record = Record::Entry { partition: partition.0, epoch: 0, key: &[], entry: &[], gone: &[], retry: Some(*retry) };
-        if let Some(sheet) = self.sheets.back_mut() {
-            sheet.push(partition, |out| record.put(out, 0));
-            sheet.wall_ms = retry.wall_ms;
+        if let Some(page) = self.pages.back_mut() {
+            page.push(partition, |out| record.put(out, 0));
+            page.wall_ms = retry.wall_ms;
         }
         self.count += 1;
-        let is_needless = |sheet: &Sheet, count: usize| {
-            count - sheet.count >= RETRY_MEMORY_MAX || sheet.wall_ms.saturating_add(RETRY_MEMORY_MS) < retry.wall_ms
+        let is_needless = |page: &Page, count: usize| {
+            count - page.count >= RETRY_MEMORY_MAX || page.wall_ms.saturating_add(RETRY_MEMORY_MS) < retry.wall_ms
         };
-        while let Some(oldest) = self.sheets.pop_front_if(|sheet| is_needless(sheet, self.count)) {
+        while let Some(oldest) = self.pages.pop_front_if(|page| is_needless(page, self.count)) {
             self.count -= oldest.count;
         }
     }
 
     /// Removes a partition's entries.
     pub(in crate::storage) fn forget(&mut self, partition: PartitionId) {
-        for sheet in &mut self.sheets {
-            let mut kept = Sheet::new(sheet.wall_ms);
-            for (of, row) in sheet.rows().filter(|(of, _)| *of != partition) {
+        for page in &mut self.pages {
+            let mut kept = Page::new(page.wall_ms);
+            for (of, row) in page.rows().filter(|(of, _)| *of != partition) {
                 kept.push(of, |out| out.put_slice(row));
             }
-            self.count -= sheet.count - kept.count;
-            *sheet = kept;
+            self.count -= page.count - kept.count;
+            *page = kept;
         }
     }
 
     /// Approximate memory use in bytes.
     pub(in crate::storage) fn bytes(&self) -> usize {
-        self.sheets.len() * SHEET_BYTES
+        self.pages.len() * PAGE_BYTES
     }
 
     /// The encoded entries, each a record kind and body.
     pub(in crate::storage) fn coded(&self) -> impl Iterator<Item = &[u8]> {
-        self.sheets.iter().flat_map(Sheet::rows).map(|(_, row)| row)
+        self.pages.iter().flat_map(Page::rows).map(|(_, row)| row)
     }
 }
 
@@ -108,14 +108,14 @@ impl RetryLog {
 mod tests {
     use super::*;
 
-    fn push(log: &mut RetryLog, number: u64, wall_ms: u64) {
+    fn push(log: &mut DedupLog, number: u64, wall_ms: u64) {
         let partition = PartitionId((number % 3) as u16);
         let retry = RetryRecord { session: 7, number, digest: 8, wall_ms, first_counter: 9, count: 1, covered: b"covered" };
         log.push(partition, &retry);
     }
 
     /// The request numbers of the retained entries.
-    fn numbers(log: &RetryLog) -> Vec<u64> {
+    fn numbers(log: &DedupLog) -> Vec<u64> {
         let number = |coded: &[u8]| match Record::decode(coded[0], &coded[1..]) {
             Ok(Record::Entry { retry: Some(retry), .. }) => retry.number,
             other => panic!("{other:?}"),
@@ -125,17 +125,17 @@ mod tests {
 
     #[test]
     fn retains_at_most_one_page_beyond_the_dedup_limit() {
-        let mut log = RetryLog::default();
+        let mut log = DedupLog::default();
         let all = 2 * RETRY_MEMORY_MAX as u64;
         (0..all).for_each(|number| push(&mut log, number, 1));
         let kept = numbers(&log);
-        assert!(kept.len() >= RETRY_MEMORY_MAX && kept.len() < RETRY_MEMORY_MAX + SHEET_BYTES, "{}", kept.len());
+        assert!(kept.len() >= RETRY_MEMORY_MAX && kept.len() < RETRY_MEMORY_MAX + PAGE_BYTES, "{}", kept.len());
         assert_eq!(kept, (all - kept.len() as u64..all).collect::<Vec<_>>());
     }
 
     #[test]
     fn evicts_expired_entries_and_dropped_partitions() {
-        let mut log = RetryLog::default();
+        let mut log = DedupLog::default();
         (0..3_000).for_each(|number| push(&mut log, number, 1));
         log.forget(PartitionId(1));
         assert_eq!(numbers(&log), (0..3_000).filter(|number| number % 3 != 1).collect::<Vec<_>>());

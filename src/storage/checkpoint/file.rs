@@ -236,7 +236,7 @@ pub(in crate::storage) fn read_blocks<D: Disk>(
         if head.len() < FRAME_BYTES {
             return Err(damaged("it is truncated"));
         }
-        let bad = |bad: frame::Bad| damaged(format!("{bad} at byte {at}"));
+        let bad = |bad: frame::BadFrame| damaged(format!("{bad} at byte {at}"));
         let count = frame::size(head, size - at).map_err(bad)?;
         let bytes = window.get(at, count)?;
         if bytes.len() < count {

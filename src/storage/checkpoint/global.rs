@@ -5,7 +5,7 @@
 //! gaps     per repaired range: segment u32 · from u64 · to u64 · first u64 · next u64
 //! ```
 
-use super::dedup::RetryLog;
+use super::dedup::DedupLog;
 use super::file::{BadFile, Header, Writer, block, damaged};
 use crate::message::Position;
 use crate::ring::Change;
@@ -24,7 +24,7 @@ pub(in crate::storage) struct TablesView<'a> {
     pub fences: &'a BTreeMap<Actor, Fence>,
     pub members: &'a Members,
     pub healed: &'a BTreeSet<Gap>,
-    pub retries: &'a RetryLog,
+    pub retries: &'a DedupLog,
 }
 
 /// Encodes a snapshot of the store-wide state.

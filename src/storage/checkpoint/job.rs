@@ -1,7 +1,7 @@
 //! Disk jobs that write checkpoint files and the manifest.
 
 use super::manifest::{image_path, spare_path};
-use super::{IMAGE_DIR, MANIFEST_PATHS};
+use super::{CHECKPOINT_DIR, MANIFEST_PATHS};
 use crate::broken::{Rule, is_broken};
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::log::segment::TMP_DIR;
@@ -64,10 +64,10 @@ pub(in crate::storage) fn store_manifest<D: Disk>(disk: &D, job: &StoreManifest)
         set_aside(disk, &job.needless)?;
     }
     // Make the new files' directory entries durable before listing them.
-    disk.sync_dir(IMAGE_DIR)?;
+    disk.sync_dir(CHECKPOINT_DIR)?;
     for path in MANIFEST_PATHS {
         store(disk, (&temporary(path), path), &job.bytes, true)?;
-        disk.sync_dir(IMAGE_DIR)?;
+        disk.sync_dir(CHECKPOINT_DIR)?;
     }
     set_aside(disk, &job.needless)
 }
@@ -80,7 +80,7 @@ fn store<D: Disk>(disk: &D, (written, path): (&str, &str), bytes: &[u8], is_sync
 
 /// The path of a file that is being written or awaits reuse. Startup clears this directory.
 fn temporary(path: &str) -> String {
-    path.replacen(IMAGE_DIR, TMP_DIR, 1)
+    path.replacen(CHECKPOINT_DIR, TMP_DIR, 1)
 }
 
 fn set_aside<D: Disk>(disk: &D, images: &[u64]) -> Result<(), DiskError> {

@@ -11,7 +11,7 @@
 //! anything is removed.
 
 use super::file::{BadFile, FileKind, Header, Writer, block, damaged, read_file};
-use super::{IMAGE_DIR, MANIFEST_PATHS};
+use super::{CHECKPOINT_DIR, MANIFEST_PATHS};
 use crate::message::Position;
 use crate::storage::io::disk::{Disk, Mode, Reason};
 use crate::storage::io::varint::{Reader, put_varint};
@@ -29,7 +29,7 @@ pub(in crate::storage) enum Part {
 
 /// A manifest entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(in crate::storage) struct Named {
+pub(in crate::storage) struct ManifestEntry {
     /// The file number; 0 if the part has no state and so no file.
     pub number: u64,
     /// The size of its file in bytes.
@@ -46,7 +46,7 @@ pub(in crate::storage) struct Manifest {
     /// Its header.
     pub header: Header,
     /// The entry for each part.
-    pub images: BTreeMap<Part, Named>,
+    pub images: BTreeMap<Part, ManifestEntry>,
 }
 
 impl Manifest {
@@ -126,24 +126,24 @@ impl Copies {
     }
 }
 
-fn take_row(reader: &mut Reader<'_>) -> Option<(Part, Named)> {
+fn take_row(reader: &mut Reader<'_>) -> Option<(Part, ManifestEntry)> {
     let part = match reader.varint()?.checked_sub(1) {
         None => Part::Tables,
         Some(partition) => Part::Partition(u16::try_from(partition).ok()?),
     };
     let (number, bytes) = (reader.u64()?, reader.varint()?);
     let (position, reflects) = (Position(reader.varint()?), Position(reader.varint()?));
-    (position <= reflects).then_some((part, Named { number, bytes, position, reflects }))
+    (position <= reflects).then_some((part, ManifestEntry { number, bytes, position, reflects }))
 }
 
 /// The path of a checkpoint file.
 pub(in crate::storage) fn image_path(number: u64) -> String {
-    format!("{IMAGE_DIR}/{number:016x}.img")
+    format!("{CHECKPOINT_DIR}/{number:016x}.img")
 }
 
 /// The path of the spare copy of the store-wide tables, which omits the dedup table.
 pub(in crate::storage) fn spare_path(number: u64) -> String {
-    format!("{IMAGE_DIR}/{number:016x}.spare")
+    format!("{CHECKPOINT_DIR}/{number:016x}.spare")
 }
 
 /// Parses the file number from the name of a checkpoint file or spare.

@@ -48,12 +48,12 @@ pub use file::BlockPlace;
 pub(super) use file::{BadFile, read_blocks};
 pub use job::{StoreImage, StoreManifest};
 pub(super) use job::{store_image, store_manifest};
-pub(super) use manifest::{Manifest, Named};
-pub(super) use partition::PartitionInMaking;
+pub(super) use manifest::{Manifest, ManifestEntry};
+pub(super) use partition::PartitionDecoder;
 pub(super) use reader::images;
 #[cfg(test)]
 pub(super) use {
-    dedup::RetryLog,
+    dedup::DedupLog,
     file::{FileKind, HEADER_BYTES, Header},
     global::{TablesView, encode_tables},
     manifest::{Part, image_path},
@@ -61,6 +61,6 @@ pub(super) use {
 };
 
 /// The directory of the checkpoint files and the manifest.
-pub(super) const IMAGE_DIR: &str = "checkpoint";
+pub(super) const CHECKPOINT_DIR: &str = "checkpoint";
 /// The two copies of the manifest.
 const MANIFEST_PATHS: [&str; 2] = ["checkpoint/MANIFEST.0", "checkpoint/MANIFEST.1"];

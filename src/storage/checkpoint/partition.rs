@@ -16,46 +16,46 @@
 use super::file::{BadFile, Header, Writer, block, damaged};
 use crate::message::Position;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::index::aliases::Authors;
+use crate::storage::index::aliases::AuthorAliases;
 use crate::storage::index::expiry::Expiry;
 use crate::storage::index::hints::{Hint, Place};
 use crate::storage::index::partition::Partition;
 use crate::storage::index::usage::Usage;
-use crate::storage::index::{PLAIN, Tables, location_of};
+use crate::storage::index::{Index, PLAIN, location_of};
 use crate::storage::io::varint::{Reader, put_slice, put_varint};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::COMPARED_BYTES;
 use crate::storage::meta::completeness::Standing;
-use crate::storage::store::coded;
-use crate::storage::store::hints::{coded_members, decoded_members};
-use crate::storage::trie::{Slot, Trie, TrieInMaking};
+use crate::storage::store::encode_dots;
+use crate::storage::store::hints::{decode_targets, encode_targets};
+use crate::storage::trie::{Slot, Trie, TrieDecoder};
 use crate::vclock::{Actor, Seen, Start, decode_seen};
 use bytes::{BufMut, Bytes, BytesMut};
 
 type Author = (Actor, Start);
 
 /// Encodes a snapshot of a partition.
-pub(in crate::storage) fn encode_partition(header: &Header, tables: &Tables, partition: PartitionId) -> Bytes {
-    let place = tables.partition(partition);
+pub(in crate::storage) fn encode_partition(header: &Header, index: &Index, partition: PartitionId) -> Bytes {
+    let place = index.partition(partition);
     let mut writer = Writer::new(header);
     writer.block(block::FACTS, |out| {
         out.put_u32_le(place.trie().root_bits());
         out.put_u8(u8::from(place.standing != Standing::Complete));
         put_slice(out, &place.standing.coded());
-        put_slice(out, &coded(&place.clock));
-        put_authors(out, tables.authors.all());
+        put_slice(out, &encode_dots(&place.clock));
+        put_authors(out, index.authors.all());
     });
     writer.rows(block::CHUNKS, 0..place.trie().chunks(), |out, chunk| place.trie().put_chunk(chunk, out));
     writer.rows(block::CONTEXTS, place.contexts.iter(), |out, (key, context)| {
         put_slice(out, key);
-        put_slice(out, &coded(context));
+        put_slice(out, &encode_dots(context));
     });
     writer.rows(block::EXPIRIES, place.expiries.iter(), |out, (key, expiry)| {
         put_slice(out, key);
         put_varint(out, expiry.first_ms);
         put_varint(out, expiry.hidden_ms);
     });
-    writer.rows(block::HINTS, tables.hints.of(partition), |out, (key, hint)| put_hint(out, key, hint));
+    writer.rows(block::HINTS, index.hints.of(partition), |out, (key, hint)| put_hint(out, key, hint));
     writer.finish()
 }
 
@@ -73,7 +73,7 @@ fn put_hint(out: &mut BytesMut, key: &[u8], hint: &Hint) {
     put_varint(out, hint.position.0);
     put_varint(out, hint.since_ms);
     put_varint(out, hint.bytes);
-    put_slice(out, &coded_members(&hint.owed));
+    put_slice(out, &encode_targets(&hint.owed));
     put_authors(out, &hint.authors);
     put_slice(out, &hint.dots);
 }
@@ -85,25 +85,25 @@ fn put_location(out: &mut BytesMut, location: Location) {
 }
 
 /// Builds a partition from its checkpoint file.
-pub(in crate::storage) struct PartitionInMaking {
+pub(in crate::storage) struct PartitionDecoder {
     partition: PartitionId,
     root: Option<u32>,
     /// The file's author list, with a flag for those that a slot references.
     authors: Vec<(Author, bool)>,
     usage: Usage,
-    trie: TrieInMaking,
+    trie: TrieDecoder,
     rest: Partition,
     hints: Vec<(Place, Hint)>,
 }
 
-impl PartitionInMaking {
-    pub(in crate::storage) fn new(partition: PartitionId) -> PartitionInMaking {
-        PartitionInMaking {
+impl PartitionDecoder {
+    pub(in crate::storage) fn new(partition: PartitionId) -> PartitionDecoder {
+        PartitionDecoder {
             partition,
             root: None,
             authors: Vec::new(),
             usage: Usage::default(),
-            trie: TrieInMaking::new(),
+            trie: TrieDecoder::new(),
             rest: Partition::default(),
             hints: Vec::new(),
         }
@@ -164,7 +164,7 @@ impl PartitionInMaking {
         let key = Bytes::copy_from_slice(reader.slice()?);
         let location = Location { segment: reader.u32()?, offset: reader.u32()?, class: reader.u8()? };
         let (position, since_ms, bytes) = (Position(reader.varint()?), reader.varint()?, reader.varint()?);
-        let owed: Vec<MemberId> = decoded_members(reader.slice()?)?;
+        let owed: Vec<MemberId> = decode_targets(reader.slice()?)?;
         let authors = take_authors(reader)?;
         let dots: Box<[u8]> = reader.slice()?.into();
         let mut coded = &*dots;
@@ -201,7 +201,7 @@ impl PartitionInMaking {
     }
 
     /// Takes the trie, remapping author aliases to those in `known`. Requires a successful `check`.
-    pub(in crate::storage) fn take_keys(&mut self, known: &mut Authors) -> Trie {
+    pub(in crate::storage) fn take_keys(&mut self, known: &mut AuthorAliases) -> Trie {
         let mut alias = |(author, is_needed): &(Author, bool)| is_needed.then(|| known.alias_of(*author)).flatten();
         let aliases: Vec<Option<u16>> = self.authors.iter().map(&mut alias).collect();
         let is_same = |(at, (_, is_needed)): (usize, &(Author, bool))| !is_needed || aliases[at].map(usize::from) == Some(at);
@@ -213,20 +213,20 @@ impl PartitionInMaking {
                 _ => Slot { author: 0, count: 0, flags: slot.flags & !PLAIN, ..slot },
             });
         }
-        std::mem::replace(&mut self.trie, TrieInMaking::new()).finish()
+        std::mem::replace(&mut self.trie, TrieDecoder::new()).finish()
     }
 
     /// Installs the partition in the index, where it must exist and be empty. Requires a successful `check`.
-    pub(in crate::storage) fn finish(mut self, tables: &mut Tables) -> Result<(), BadFile> {
-        let trie = self.take_keys(&mut tables.authors);
+    pub(in crate::storage) fn finish(mut self, index: &mut Index) -> Result<(), BadFile> {
+        let trie = self.take_keys(&mut index.authors);
         if let Some(key) = self.rest.expiries.keys().find(|key| trie.get(key).is_none()) {
             return Err(damaged(format!("expiry for nonexistent key {key:?}")));
         }
         self.rest.replace_trie(trie);
-        tables.usage.absorb(self.usage);
-        tables.put_partition(self.partition, self.rest);
+        index.usage.absorb(self.usage);
+        index.put_partition(self.partition, self.rest);
         for (place, hint) in self.hints {
-            tables.hints.set(&place, hint, std::iter::empty());
+            index.hints.set(&place, hint, std::iter::empty());
         }
         Ok(())
     }

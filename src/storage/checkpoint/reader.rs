@@ -3,9 +3,9 @@
 use super::file::{BadFile, FileKind, Header, damaged, read_file};
 use super::global::take_block;
 use super::job::{StoreManifest, store_manifest};
-use super::manifest::{Copies, Manifest, Named, Part, image_path, parse_image_name, spare_path};
-use super::partition::PartitionInMaking;
-use super::{IMAGE_DIR, MANIFEST_PATHS};
+use super::manifest::{Copies, Manifest, ManifestEntry, Part, image_path, parse_image_name, spare_path};
+use super::partition::PartitionDecoder;
+use super::{CHECKPOINT_DIR, MANIFEST_PATHS};
 use crate::message::Position;
 use crate::ring::PartitionId;
 use crate::storage::io::disk::{Call, Disk, DiskError, Mode, Reason};
@@ -24,12 +24,12 @@ pub(in crate::storage) struct Loaded {
     /// The manifest that was used.
     pub manifest: Manifest,
     /// Files to rewrite or quarantine.
-    pub wear: Wear,
+    pub corruption: Corruption,
 }
 
 /// Corruption in a checkpoint that is still usable.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(in crate::storage) struct Wear {
+pub(in crate::storage) struct Corruption {
     /// The manifest's two copies differ.
     pub manifest: bool,
     /// The store-wide tables were read from their spare copy.
@@ -40,18 +40,18 @@ pub(in crate::storage) struct Wear {
     pub files: Vec<String>,
 }
 
-impl Wear {
+impl Corruption {
     /// The manifest's entries indexed by part, with those of unreadable partitions cleared.
-    pub(in crate::storage) fn usable_images(&self, manifest: Manifest) -> Vec<Named> {
+    pub(in crate::storage) fn usable_images(&self, manifest: Manifest) -> Vec<ManifestEntry> {
         let is_lost =
             |part: &Part| matches!(part, Part::Partition(partition) if self.partitions.contains(&PartitionId(*partition)));
-        manifest.images.into_iter().map(|(part, named)| if is_lost(&part) { Named::default() } else { named }).collect()
+        manifest.images.into_iter().map(|(part, named)| if is_lost(&part) { ManifestEntry::default() } else { named }).collect()
     }
 }
 
 /// The result of loading a checkpoint.
 #[derive(Default)]
-pub(in crate::storage) struct Found {
+pub(in crate::storage) struct LoadOutcome {
     /// The LSN up to which the manifest proves that the WAL was durable.
     pub proven: Position,
     /// `None` if the checkpoint is missing or unusable.
@@ -64,26 +64,26 @@ pub(in crate::storage) struct Found {
 ///
 /// # Errors
 /// A file was written by a newer version of henge, or opening it failed with an I/O error, which is no evidence of corruption.
-pub(in crate::storage) fn load<D: Disk>(disk: &D, identity: &Identity) -> Result<Found, RecoveryError> {
+pub(in crate::storage) fn load<D: Disk>(disk: &D, identity: &Identity) -> Result<LoadOutcome, RecoveryError> {
     let copies = Copies::read(disk);
     let mut refused = Vec::new();
     for (path, bad) in copies.bad {
-        tell(&path, bad, "using the other copy of the manifest if it is intact")?;
+        report(&path, bad, "using the other copy of the manifest if it is intact")?;
         refused.push(path);
     }
     // A manifest with a different actor belongs to an abandoned WAL.
     let Some(manifest) = copies.manifest.filter(|manifest| manifest.header.actor == identity.actor) else {
-        return Ok(Found { refused, ..Found::default() });
+        return Ok(LoadOutcome { refused, ..LoadOutcome::default() });
     };
     let proven = manifest.proven();
-    let wear = Wear { manifest: !copies.are_same, files: refused.clone(), ..Wear::default() };
-    match Loaded::read(disk, manifest, wear) {
-        Ok(Some(loaded)) => Ok(Found { proven, loaded: Some(Box::new(loaded)), refused: Vec::new() }),
-        Ok(None) => Ok(Found { proven, loaded: None, refused }),
+    let corruption = Corruption { manifest: !copies.are_same, files: refused.clone(), ..Corruption::default() };
+    match Loaded::read(disk, manifest, corruption) {
+        Ok(Some(loaded)) => Ok(LoadOutcome { proven, loaded: Some(Box::new(loaded)), refused: Vec::new() }),
+        Ok(None) => Ok(LoadOutcome { proven, loaded: None, refused }),
         Err((path, bad)) => {
-            tell(&path, bad, "replaying the whole log and rebuilding the checkpoint")?;
+            report(&path, bad, "replaying the whole log and rebuilding the checkpoint")?;
             refused.push(path);
-            Ok(Found { proven, loaded: None, refused })
+            Ok(LoadOutcome { proven, loaded: None, refused })
         }
     }
 }
@@ -121,7 +121,7 @@ pub(in crate::storage) fn images<D: Disk>(disk: &D, actor: Actor) -> Result<Vec<
 }
 
 /// Salvages membership and fences from the checkpoint when the WAL is corrupt. Passes every readable record to `take`.
-pub(in crate::storage) fn surviving_tables<D: Disk>(disk: &D, mut take: impl FnMut(&Record<'_>)) {
+pub(in crate::storage) fn salvage_tables<D: Disk>(disk: &D, mut take: impl FnMut(&Record<'_>)) {
     let Some(manifest) = Copies::read(disk).manifest else { return };
     let tables = manifest.images.get(&Part::Tables).copied().unwrap_or_default();
     let mut take_it = |_: &Header, kind: u8, body: &[u8]| {
@@ -140,10 +140,10 @@ pub(in crate::storage) fn surviving_tables<D: Disk>(disk: &D, mut take: impl FnM
 }
 
 /// Logs a corrupt file and the consequence. Returns errors other than corruption.
-fn tell(path: &str, bad: BadFile, consequence: &str) -> Result<(), RecoveryError> {
+fn report(path: &str, bad: BadFile, consequence: &str) -> Result<(), RecoveryError> {
     match bad {
         BadFile::Version(_) => Err(RecoveryError::Newer { file: path.to_string(), offset: 0, found: bad.to_string() }),
-        BadFile::Disk(error) if !is_of_file(&error) => Err(error.into()),
+        BadFile::Disk(error) if !is_corruption(&error) => Err(error.into()),
         BadFile::Damaged(_) | BadFile::Disk(_) => {
             tracing::warn!("{path} cannot be used ({bad}): {consequence}");
             Ok(())
@@ -152,12 +152,12 @@ fn tell(path: &str, bad: BadFile, consequence: &str) -> Result<(), RecoveryError
 }
 
 /// True if the file is missing or partly unreadable, which is treated as corruption.
-fn is_of_file(error: &DiskError) -> bool {
+fn is_corruption(error: &DiskError) -> bool {
     error.reason == Reason::NotFound || error.call == Call::Read
 }
 
 /// Retries once after an I/O error: discarding a checkpoint file is too costly a response to a transient failure.
-fn with_patience<T>(mut read: impl FnMut() -> Result<T, (String, BadFile)>) -> Result<T, (String, BadFile)> {
+fn retry_once<T>(mut read: impl FnMut() -> Result<T, (String, BadFile)>) -> Result<T, (String, BadFile)> {
     match read() {
         Err((_, BadFile::Disk(error))) if error.reason != Reason::NotFound => read(),
         done => done,
@@ -167,13 +167,13 @@ fn with_patience<T>(mut read: impl FnMut() -> Result<T, (String, BadFile)>) -> R
 impl Loaded {
     /// Loads the manifest's files. Returns `None` if they would save no replay, and an error with the path if an essential file is
     /// unusable.
-    fn read<D: Disk>(disk: &D, manifest: Manifest, mut wear: Wear) -> Result<Option<Loaded>, (String, BadFile)> {
+    fn read<D: Disk>(disk: &D, manifest: Manifest, mut corruption: Corruption) -> Result<Option<Loaded>, (String, BadFile)> {
         let tables = manifest.images.get(&Part::Tables).copied().unwrap_or_default();
         if manifest.from() == Position(0) || tables.number == 0 {
             return Ok(None);
         }
-        let take = |replay: &mut Replay, header: &Header, kind: u8, body: &[u8]| take_of_tables(replay, header, (kind, body));
-        let whole = with_patience(|| {
+        let take = |replay: &mut Replay, header: &Header, kind: u8, body: &[u8]| apply_tables_block(replay, header, (kind, body));
+        let whole = retry_once(|| {
             let mut replay = Replay::default();
             read_image(disk, manifest.header.actor, (Part::Tables, tables), |header, kind, body| {
                 take(&mut replay, header, kind, body)
@@ -186,13 +186,13 @@ impl Loaded {
                 tracing::warn!("{path} cannot be used ({bad}): rebuilding it from redundant data");
                 let mut replay = Replay::default();
                 read_spare(disk, manifest.header.actor, tables, |header, kind, body| take(&mut replay, header, kind, body))?;
-                wear.tables = true;
-                wear.files.push(path);
+                corruption.tables = true;
+                corruption.files.push(path);
                 replay
             }
             Err(newer) => return Err(newer),
         };
-        let partitions = replay.tables.as_ref().map_or(0, |tables| tables.partitions.len());
+        let partitions = replay.index.as_ref().map_or(0, |index| index.partitions.len());
         if manifest.images.len() != partitions + 1
             || (0..partitions).any(|at| !manifest.images.contains_key(&Part::Partition(at as u16)))
         {
@@ -200,21 +200,22 @@ impl Loaded {
         }
         replay.reflects = manifest.images.values().map(|named| named.reflects).collect();
         let actor = manifest.header.actor;
-        let read =
-            |(partition, named): (PartitionId, Named)| (partition, named.number, read_partition(disk, actor, (partition, named)));
+        let read = |(partition, named): (PartitionId, ManifestEntry)| {
+            (partition, named.number, read_partition(disk, actor, (partition, named)))
+        };
         let mut refused = None;
-        let mut put = |(partition, number, read): (PartitionId, u64, Result<PartitionInMaking, (String, BadFile)>)| {
-            let tables = replay.tables.as_mut().expect("there are partitions");
-            match read.and_then(|making| making.finish(tables).map_err(|bad| (image_path(number), bad))) {
+        let mut put = |(partition, number, read): (PartitionId, u64, Result<PartitionDecoder, (String, BadFile)>)| {
+            let index = replay.index.as_mut().expect("there are partitions");
+            match read.and_then(|decoder| decoder.finish(index).map_err(|bad| (image_path(number), bad))) {
                 Ok(()) => {}
-                Err((path, bad @ BadFile::Damaged(_))) => lose(&mut replay, &mut wear, (partition, path, bad)),
-                Err((path, BadFile::Disk(error))) if is_of_file(&error) => {
-                    lose(&mut replay, &mut wear, (partition, path, error.into()));
+                Err((path, bad @ BadFile::Damaged(_))) => lose(&mut replay, &mut corruption, (partition, path, bad)),
+                Err((path, BadFile::Disk(error))) if is_corruption(&error) => {
+                    lose(&mut replay, &mut corruption, (partition, path, error.into()));
                 }
                 Err(other) => refused = refused.take().or(Some(other)),
             }
         };
-        let images: Vec<(PartitionId, Named)> = manifest
+        let images: Vec<(PartitionId, ManifestEntry)> = manifest
             .images
             .iter()
             .filter_map(|(part, named)| match part {
@@ -233,22 +234,24 @@ impl Loaded {
         if let Some(refused) = refused {
             return Err(refused);
         }
-        Ok(Some(Loaded { replay, manifest, wear }))
+        Ok(Some(Loaded { replay, manifest, corruption }))
     }
 }
 
 /// Records that a partition's checkpoint file is unreadable.
-fn lose(replay: &mut Replay, wear: &mut Wear, (partition, path, bad): (PartitionId, String, BadFile)) {
+fn lose(replay: &mut Replay, corruption: &mut Corruption, (partition, path, bad): (PartitionId, String, BadFile)) {
     tracing::warn!(partition = partition.0, "checkpoint file {path} cannot be used ({bad})");
     replay.lose(partition);
-    wear.partitions.push(partition);
-    wear.files.push(path);
+    corruption.partitions.push(partition);
+    corruption.files.push(path);
 }
 
-fn take_of_tables(replay: &mut Replay, header: &Header, block: (u8, &[u8])) -> Result<(), BadFile> {
+fn apply_tables_block(replay: &mut Replay, header: &Header, block: (u8, &[u8])) -> Result<(), BadFile> {
     let mut healed = BTreeSet::new();
     take_block(block, &mut healed, |record| match record {
-        Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) => replay.take_of_image(header.position, record),
+        Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) => {
+            replay.apply_from_checkpoint(header.position, record)
+        }
         Record::Entry { partition, retry: Some(retry), key: [], entry: [], .. } => replay.on_retry(PartitionId(*partition), retry),
         _ => Err("it contains a record of an unexpected kind".to_string()),
     })?;
@@ -260,20 +263,20 @@ fn take_of_tables(replay: &mut Replay, header: &Header, block: (u8, &[u8])) -> R
 pub(in crate::storage) fn read_partition<D: Disk>(
     disk: &D,
     actor: Actor,
-    (partition, named): (PartitionId, Named),
-) -> Result<PartitionInMaking, (String, BadFile)> {
-    with_patience(|| {
-        let mut making = PartitionInMaking::new(partition);
-        read_image(disk, actor, (Part::Partition(partition.0), named), |_, kind, body| making.take(kind, body))?;
-        making.check().map_err(|bad| (image_path(named.number), bad))?;
-        Ok(making)
+    (partition, named): (PartitionId, ManifestEntry),
+) -> Result<PartitionDecoder, (String, BadFile)> {
+    retry_once(|| {
+        let mut decoder = PartitionDecoder::new(partition);
+        read_image(disk, actor, (Part::Partition(partition.0), named), |_, kind, body| decoder.take(kind, body))?;
+        decoder.check().map_err(|bad| (image_path(named.number), bad))?;
+        Ok(decoder)
     })
 }
 
 fn read_image<D: Disk>(
     disk: &D,
     actor: Actor,
-    (part, named): (Part, Named),
+    (part, named): (Part, ManifestEntry),
     take: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<(), (String, BadFile)> {
     let kind = match part {
@@ -287,7 +290,7 @@ fn read_image<D: Disk>(
 fn read_spare<D: Disk>(
     disk: &D,
     actor: Actor,
-    tables: Named,
+    tables: ManifestEntry,
     take: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<(), (String, BadFile)> {
     read_named(disk, spare_path(tables.number), (actor, FileKind::Tables, tables, None), take)
@@ -296,7 +299,7 @@ fn read_spare<D: Disk>(
 fn read_named<D: Disk>(
     disk: &D,
     path: String,
-    (actor, kind, named, size): (Actor, FileKind, Named, Option<u64>),
+    (actor, kind, named, size): (Actor, FileKind, ManifestEntry, Option<u64>),
     take: impl FnMut(&Header, u8, &[u8]) -> Result<(), BadFile>,
 ) -> Result<(), (String, BadFile)> {
     let check = || -> Result<(), BadFile> {
@@ -327,15 +330,15 @@ pub(in crate::storage) fn sweep<D: Disk>(disk: &D, manifest: Option<&Manifest>, 
         Some(_) => {}
         None => {
             MANIFEST_PATHS.iter().try_for_each(|path| remove(disk, path))?;
-            disk.sync_dir(IMAGE_DIR)?;
+            disk.sync_dir(CHECKPOINT_DIR)?;
         }
     }
-    for name in disk.list(IMAGE_DIR)? {
+    for name in disk.list(CHECKPOINT_DIR)? {
         // Skip manifests and foreign files.
         let Some(number) = parse_image_name(&name) else { continue };
         newest = newest.max(number);
         if !named.contains(&number) {
-            remove(disk, &format!("{IMAGE_DIR}/{name}"))?;
+            remove(disk, &format!("{CHECKPOINT_DIR}/{name}"))?;
         }
     }
     Ok(newest + 1)

@@ -1,11 +1,11 @@
 //! Schedules checkpoint writes in a running store.
 
 use super::MANIFEST_PATHS;
-use super::dedup::RetryLog;
+use super::dedup::DedupLog;
 use super::file::{FileKind, Header};
 use super::global::{TablesView, encode_tables};
 use super::job::{StoreImage, StoreManifest};
-use super::manifest::{Manifest, Named, Part, image_path, spare_path};
+use super::manifest::{Manifest, ManifestEntry, Part, image_path, spare_path};
 use super::partition::encode_partition;
 use crate::broken::{Rule, is_broken};
 use crate::limits::{
@@ -48,9 +48,9 @@ pub(in crate::storage) fn parts_of(record: &Record<'_>, each: &mut impl FnMut(us
 
 /// Per part, the first LSN missing from its checkpoint file; `None` if the part is clean.
 #[derive(Clone, Debug, Default)]
-pub(in crate::storage) struct Lags(Vec<Option<Position>>);
+pub(in crate::storage) struct DirtyParts(Vec<Option<Position>>);
 
-impl Lags {
+impl DirtyParts {
     /// Marks a part dirty as of `position`, unless it already is.
     #[inline]
     pub(in crate::storage) fn note(&mut self, part: usize, position: Position) {
@@ -75,51 +75,51 @@ impl Lags {
 
 /// A new checkpoint file that is not in the manifest yet.
 #[derive(Clone, Copy, Debug)]
-struct Fresh {
-    named: Named,
+struct PendingFile {
+    named: ManifestEntry,
     /// The first LSN missing from the file.
-    lacks: Option<Position>,
+    dirty_from: Option<Position>,
 }
 
 /// The state of the checkpoint writer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     /// Idle until the WAL has grown enough.
-    Resting,
+    Idle,
     /// Writing a batch of files; the fields are its remaining budget.
-    Making { bytes: u64, images: usize },
+    Encoding { bytes: u64, images: usize },
     /// A file write is in flight.
     Storing { part: usize, bytes: u64, images: usize },
     /// Waiting for the WAL to be durable up to the LSN that the new files reflect.
     Waiting { until: Position },
     /// The manifest write is in flight.
-    Naming,
+    WritingManifest,
 }
 
 /// The checkpoints of a store.
 #[derive(Debug)]
 pub(in crate::storage) struct Checkpoints {
     /// The files in the durable manifest, indexed by part.
-    named: Vec<Named>,
+    named: Vec<ManifestEntry>,
     /// The first LSN missing from each of those files.
-    lags: Lags,
+    lags: DirtyParts,
     /// Each part's last LSN in this generation.
     last: Vec<Position>,
-    fresh: BTreeMap<usize, Fresh>,
+    pending: BTreeMap<usize, PendingFile>,
     stage: Stage,
     /// Round-robin cursor over the parts.
-    turn: usize,
+    cursor: usize,
     /// The number of the next file.
     next: u64,
     /// Files replaced before any manifest listed them.
-    needless: Vec<u64>,
+    superseded: Vec<u64>,
     /// Obsolete files available for reuse. New files overwrite them, which bounds the list to one batch.
-    aside: Vec<u64>,
+    reusable: Vec<u64>,
     /// WAL bytes not yet matched by checkpoint work.
-    owed: u64,
+    backlog: u64,
     /// Bytes by which the last batch exceeded its budget; delays the next batch.
-    ahead: u64,
-    /// The WAL's appended byte count when `owed` was last updated.
+    overshoot: u64,
+    /// The WAL's appended byte count when `backlog` was last updated.
     counted: u64,
     /// WAL bytes per round over all parts.
     round_bytes: u64,
@@ -127,35 +127,39 @@ pub(in crate::storage) struct Checkpoints {
     /// Total size of the files in the manifest.
     image_bytes: u64,
     /// Checkpoint bytes written since startup.
-    made_bytes: u64,
+    written_bytes: u64,
     /// The minimum reflected LSN of the durable manifest, and of the manifest in flight.
     reflected: (Position, Position),
-    pub(in crate::storage) retries: RetryLog,
+    pub(in crate::storage) retries: DedupLog,
     random: ChaCha8Rng,
 }
 
 impl Checkpoints {
     /// Creates the state after recovery, which loaded `images` and replayed `read_bytes` of WAL.
-    pub(in crate::storage) fn new(images: Vec<Named>, lags: Lags, (next, read_bytes, seed): (u64, u64, u64)) -> Checkpoints {
+    pub(in crate::storage) fn new(
+        images: Vec<ManifestEntry>,
+        lags: DirtyParts,
+        (next, read_bytes, seed): (u64, u64, u64),
+    ) -> Checkpoints {
         Checkpoints {
             image_bytes: images.iter().map(|named| named.bytes).sum(),
             reflected: (images.iter().map(|named| named.reflects).min().unwrap_or_default(), Position(0)),
-            made_bytes: 0,
+            written_bytes: 0,
             named: images,
             lags,
             last: Vec::new(),
-            fresh: BTreeMap::new(),
-            stage: Stage::Resting,
-            turn: 0,
+            pending: BTreeMap::new(),
+            stage: Stage::Idle,
+            cursor: 0,
             next,
-            needless: Vec::new(),
-            aside: Vec::new(),
-            owed: read_bytes,
-            ahead: 0,
+            superseded: Vec::new(),
+            reusable: Vec::new(),
+            backlog: read_bytes,
+            overshoot: 0,
             counted: 0,
             round_bytes: CHECKPOINT_BYTES_MIN,
             round_bytes_min: CHECKPOINT_BYTES_MIN,
-            retries: RetryLog::default(),
+            retries: DedupLog::default(),
             random: ChaCha8Rng::seed_from_u64(seed),
         }
     }
@@ -171,7 +175,7 @@ impl Checkpoints {
                 }
             }),
             // Only a full replay can skip a repaired range, so checkpoint past it as soon as possible.
-            Record::Healed { .. } => self.hurry(),
+            Record::Healed { .. } => self.expedite(),
             _ => {}
         }
     }
@@ -184,8 +188,8 @@ impl Checkpoints {
             self.last.resize(part + 1, Position(0));
         }
         self.last[part] = position;
-        if let Some(fresh) = self.fresh.get_mut(&part) {
-            fresh.lacks.get_or_insert(position);
+        if let Some(pending) = self.pending.get_mut(&part) {
+            pending.dirty_from.get_or_insert(position);
         }
     }
 
@@ -195,24 +199,24 @@ impl Checkpoints {
     }
 
     /// Schedules an immediate rewrite of a part whose file is corrupt or missing. `next` is the WAL's next LSN.
-    pub(in crate::storage) fn renew(&mut self, part: usize, next: Position) {
+    pub(in crate::storage) fn rewrite(&mut self, part: usize, next: Position) {
         self.lags.note(part, next);
-        self.hurry();
+        self.expedite();
     }
 
     /// Makes the next round due immediately.
-    pub(in crate::storage) fn hurry(&mut self) {
-        self.owed = u64::MAX / 2;
+    pub(in crate::storage) fn expedite(&mut self) {
+        self.backlog = u64::MAX / 2;
     }
 
-    /// True while a batch is due, including after `hurry`.
+    /// True while a batch is due, including after `expedite`.
     pub(in crate::storage) fn are_due(&self) -> bool {
-        self.owed >= self.step_bytes(self.named.len())
+        self.backlog >= self.step_bytes(self.named.len())
     }
 
     /// True while a manifest write is in flight.
-    pub(in crate::storage) fn is_naming(&self) -> bool {
-        self.stage == Stage::Naming
+    pub(in crate::storage) fn is_writing_manifest(&self) -> bool {
+        self.stage == Stage::WritingManifest
     }
 
     /// Maps each file that must exist to its part. The manifest counts as part 0, since rewriting the tables rewrites it too.
@@ -230,40 +234,40 @@ impl Checkpoints {
     }
 
     /// The manifest entry for a part.
-    pub(in crate::storage) fn named(&self, part: usize) -> Named {
+    pub(in crate::storage) fn named(&self, part: usize) -> ManifestEntry {
         self.named.get(part).copied().unwrap_or_default()
     }
 
     /// True if the part's file in the manifest is up to date and no replacement is pending.
-    pub(in crate::storage) fn has_all_of(&self, part: usize) -> bool {
-        self.named(part).number > 0 && self.lags.of(part).is_none() && !self.fresh.contains_key(&part)
+    pub(in crate::storage) fn is_clean(&self, part: usize) -> bool {
+        self.named(part).number > 0 && self.lags.of(part).is_none() && !self.pending.contains_key(&part)
     }
 
     /// Checkpoint bytes written since startup.
-    pub(in crate::storage) fn made_bytes(&self) -> u64 {
-        self.made_bytes
+    pub(in crate::storage) fn written_bytes(&self) -> u64 {
+        self.written_bytes
     }
 
     /// WAL bytes until the next batch is due.
     fn step_bytes(&self, parts: usize) -> u64 {
         let batches = (self.image_bytes / CHECKPOINT_BATCH_BYTES).max((parts / CHECKPOINT_BATCH_IMAGES) as u64) + 1;
         let step = (self.round_bytes / batches).max(1);
-        (step + step.saturating_mul(self.ahead) / CHECKPOINT_BATCH_BYTES).min(self.round_bytes)
+        (step + step.saturating_mul(self.overshoot) / CHECKPOINT_BATCH_BYTES).min(self.round_bytes)
     }
 
     /// The next dirty part in round-robin order.
     fn next_part(&self, parts: usize) -> Option<usize> {
-        let lacks = |part: usize| match self.fresh.get(&part) {
-            Some(fresh) => fresh.lacks.is_some(),
+        let dirty_from = |part: usize| match self.pending.get(&part) {
+            Some(pending) => pending.dirty_from.is_some(),
             None => self.lags.of(part).is_some(),
         };
-        (0..parts).map(|step| (self.turn + step) % parts).find(|part| lacks(*part))
+        (0..parts).map(|step| (self.cursor + step) % parts).find(|part| dirty_from(*part))
     }
 
     /// The files that the next manifest makes obsolete.
-    fn not_named_any_more(&self) -> Vec<u64> {
-        let replaced = self.fresh.keys().map(|part| self.named(*part).number).filter(|number| *number > 0);
-        replaced.chain(self.needless.iter().copied()).collect()
+    fn obsolete_files(&self) -> Vec<u64> {
+        let replaced = self.pending.keys().map(|part| self.named(*part).number).filter(|number| *number > 0);
+        replaced.chain(self.superseded.iter().copied()).collect()
     }
 
     fn header(&mut self, kind: FileKind, store: (crate::vclock::Actor, crate::vclock::Start), position: Position) -> Header {
@@ -282,37 +286,37 @@ impl Store {
 
     /// Recomputes the round length, trading write amplification against replay time at startup.
     pub(in crate::storage) fn pace_checkpoints(&mut self) {
-        let keys = self.tables.partitions.iter().map(|partition| partition.summary().count).sum::<u64>().max(1);
-        let read_by_a_start = (self.tables.live_bytes() / keys).saturating_mul(CHECKPOINT_RECORDS_MAX);
+        let keys = self.index.partitions.iter().map(|partition| partition.summary().count).sum::<u64>().max(1);
+        let replay_limit = (self.index.live_bytes() / keys).saturating_mul(CHECKPOINT_RECORDS_MAX);
         let checkpoints = &mut self.checkpoints;
-        let for_the_disk = checkpoints.image_bytes.saturating_mul(CHECKPOINT_LOG_PER_IMAGE);
-        checkpoints.round_bytes = for_the_disk.min(read_by_a_start).max(checkpoints.round_bytes_min);
+        let amplification_target = checkpoints.image_bytes.saturating_mul(CHECKPOINT_LOG_PER_IMAGE);
+        checkpoints.round_bytes = amplification_target.min(replay_limit).max(checkpoints.round_bytes_min);
     }
 
     /// Returns the next checkpoint job, if one is due and none is in flight.
     pub(in crate::storage) fn take_checkpoint_job(&mut self) -> Option<DiskJob> {
-        let parts = self.tables.partitions.len() + 1;
+        let parts = self.index.partitions.len() + 1;
         if parts == 1 || !self.log.is_running() {
             return None;
         }
-        if self.checkpoints.stage == Stage::Resting {
+        if self.checkpoints.stage == Stage::Idle {
             let appended = self.log.appended_bytes();
             let checkpoints = &mut self.checkpoints;
-            checkpoints.owed = (checkpoints.owed + (appended - checkpoints.counted)).min(checkpoints.round_bytes);
+            checkpoints.backlog = (checkpoints.backlog + (appended - checkpoints.counted)).min(checkpoints.round_bytes);
             checkpoints.counted = appended;
             let step = checkpoints.step_bytes(parts);
-            if checkpoints.owed < step {
+            if checkpoints.backlog < step {
                 return None;
             }
-            checkpoints.owed -= step;
-            checkpoints.stage = Stage::Making { bytes: CHECKPOINT_BATCH_BYTES, images: CHECKPOINT_BATCH_IMAGES };
+            checkpoints.backlog -= step;
+            checkpoints.stage = Stage::Encoding { bytes: CHECKPOINT_BATCH_BYTES, images: CHECKPOINT_BATCH_IMAGES };
         }
-        if let Stage::Making { bytes, images } = self.checkpoints.stage {
+        if let Stage::Encoding { bytes, images } = self.checkpoints.stage {
             match self.checkpoints.next_part(parts).filter(|_| bytes > 0 && images > 0) {
                 // Only metadata changed since the partition was unloaded, but its checkpoint needs the keys too.
                 Some(part) if part > 0 && !self.ensure_loaded(PartitionId(part as u16 - 1)) => return None,
                 Some(part) => return Some(DiskJob::StoreImage(self.make_image(part, (bytes, images), parts))),
-                None if self.checkpoints.fresh.is_empty() => self.checkpoints.stage = Stage::Resting,
+                None if self.checkpoints.pending.is_empty() => self.checkpoints.stage = Stage::Idle,
                 None => {
                     let until = self.log.last();
                     self.want_sync(until);
@@ -335,31 +339,31 @@ impl Store {
             None => {
                 let header = self.checkpoints.header(FileKind::Tables, writer, position);
                 let view = TablesView {
-                    membership: &self.tables.membership,
+                    membership: &self.index.membership,
                     fences: &self.fences,
                     members: &self.members,
-                    healed: self.mending.healed(),
+                    healed: self.repair.healed(),
                     retries: &self.checkpoints.retries,
                 };
-                let spare = encode_tables(&header, &TablesView { retries: &RetryLog::default(), ..view });
+                let spare = encode_tables(&header, &TablesView { retries: &DedupLog::default(), ..view });
                 (header, encode_tables(&header, &view), Some(spare))
             }
             Some(partition) => {
                 let header = self.checkpoints.header(FileKind::Partition(partition as u16), writer, position);
-                (header, encode_partition(&header, &self.tables, PartitionId(partition as u16)), None)
+                (header, encode_partition(&header, &self.index, PartitionId(partition as u16)), None)
             }
         };
         let size = image.len() as u64;
         let checkpoints = &mut self.checkpoints;
-        checkpoints.turn = (part + 1) % parts;
-        checkpoints.made_bytes += size;
-        checkpoints.ahead = size.saturating_sub(bytes);
+        checkpoints.cursor = (part + 1) % parts;
+        checkpoints.written_bytes += size;
+        checkpoints.overshoot = size.saturating_sub(bytes);
         checkpoints.stage = Stage::Storing { part, bytes: bytes.saturating_sub(size), images: images - 1 };
-        let named = Named { number: header.number, bytes: size, position, reflects: position };
-        if let Some(old) = checkpoints.fresh.insert(part, Fresh { named, lacks: None }) {
-            checkpoints.needless.push(old.named.number);
+        let named = ManifestEntry { number: header.number, bytes: size, position, reflects: position };
+        if let Some(old) = checkpoints.pending.insert(part, PendingFile { named, dirty_from: None }) {
+            checkpoints.superseded.push(old.named.number);
         }
-        StoreImage { number: header.number, over: checkpoints.aside.pop(), bytes: image, spare }
+        StoreImage { number: header.number, over: checkpoints.reusable.pop(), bytes: image, spare }
     }
 
     fn make_manifest(&mut self, parts: usize) -> StoreManifest {
@@ -368,18 +372,18 @@ impl Store {
         let header = self.checkpoints.header(FileKind::Manifest, writer, durable);
         let checkpoints = &mut self.checkpoints;
         let images = (0..parts).map(|part| {
-            let (named, lacks) = match checkpoints.fresh.get(&part) {
-                Some(fresh) => (fresh.named, fresh.lacks),
+            let (named, dirty_from) = match checkpoints.pending.get(&part) {
+                Some(pending) => (pending.named, pending.dirty_from),
                 None => (checkpoints.named(part), checkpoints.lags.of(part)),
             };
-            let reflects =
-                lacks.map_or(durable, |lacks| Position(lacks.0 - u64::from(!is_broken(Rule::ReflectsMore))).min(durable));
+            let reflects = dirty_from
+                .map_or(durable, |dirty_from| Position(dirty_from.0 - u64::from(!is_broken(Rule::ReflectsMore))).min(durable));
             let name = part.checked_sub(1).map_or(Part::Tables, |partition| Part::Partition(partition as u16));
-            (name, Named { reflects, ..named })
+            (name, ManifestEntry { reflects, ..named })
         });
         let manifest = Manifest { header, images: images.collect() };
-        let needless = checkpoints.not_named_any_more();
-        checkpoints.stage = Stage::Naming;
+        let needless = checkpoints.obsolete_files();
+        checkpoints.stage = Stage::WritingManifest;
         checkpoints.reflected.1 = manifest.from();
         StoreManifest { bytes: manifest.encode(), needless }
     }
@@ -390,10 +394,10 @@ impl Store {
             panic!("a checkpoint file write must be in progress")
         };
         match result {
-            Ok(()) => self.checkpoints.stage = Stage::Making { bytes, images },
+            Ok(()) => self.checkpoints.stage = Stage::Encoding { bytes, images },
             Err(error) if error.reason == Reason::Full => {
-                self.checkpoints.fresh.remove(&part);
-                (self.checkpoints.stage, self.checkpoints.owed) = (Stage::Resting, 0);
+                self.checkpoints.pending.remove(&part);
+                (self.checkpoints.stage, self.checkpoints.backlog) = (Stage::Idle, 0);
             }
             Err(error) => return Err(error),
         }
@@ -403,26 +407,26 @@ impl Store {
     /// Completes a manifest write.
     pub(in crate::storage) fn on_manifest_stored(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
         let checkpoints = &mut self.checkpoints;
-        checkpoints.stage = Stage::Resting;
+        checkpoints.stage = Stage::Idle;
         match result {
             Ok(()) => {}
             Err(error) if error.reason == Reason::Full => {
-                checkpoints.owed = 0;
+                checkpoints.backlog = 0;
                 return Ok(());
             }
             Err(error) => return Err(error),
         }
-        let aside = checkpoints.not_named_any_more();
-        checkpoints.aside.extend(aside);
-        checkpoints.needless.clear();
+        let reusable = checkpoints.obsolete_files();
+        checkpoints.reusable.extend(reusable);
+        checkpoints.superseded.clear();
         checkpoints.reflected.0 = checkpoints.reflected.1;
-        for (part, fresh) in std::mem::take(&mut checkpoints.fresh) {
+        for (part, pending) in std::mem::take(&mut checkpoints.pending) {
             if part >= checkpoints.named.len() {
-                checkpoints.named.resize(part + 1, Named::default());
+                checkpoints.named.resize(part + 1, ManifestEntry::default());
             }
-            let old = std::mem::replace(&mut checkpoints.named[part], fresh.named);
-            checkpoints.image_bytes = checkpoints.image_bytes - old.bytes + fresh.named.bytes;
-            checkpoints.lags.set(part, fresh.lacks.filter(|_| !is_broken(Rule::LagForgotten)));
+            let old = std::mem::replace(&mut checkpoints.named[part], pending.named);
+            checkpoints.image_bytes = checkpoints.image_bytes - old.bytes + pending.named.bytes;
+            checkpoints.lags.set(part, pending.dirty_from.filter(|_| !is_broken(Rule::LagForgotten)));
         }
         self.pace_checkpoints();
         Ok(())
@@ -435,7 +439,7 @@ impl Store {
 
     /// A lower bound on the number of WAL records that a restart would replay now.
     pub fn checkpoint_lag(&self) -> u64 {
-        let parts = self.tables.partitions.len() + 1;
+        let parts = self.index.partitions.len() + 1;
         let lags = (0..parts).filter_map(|part| self.checkpoints.lags.of(part));
         lags.map(|first| self.log.last().0 + 1 - first.0).max().unwrap_or(0)
     }

@@ -1,13 +1,13 @@
 //! Tests that recovery from a checkpoint equals a full replay, and that corrupt checkpoint files are rejected.
 
 use super::manifest::{Copies, Manifest, Part};
-use super::{HEADER_BYTES, IMAGE_DIR};
+use super::{CHECKPOINT_DIR, HEADER_BYTES};
 use crate::message::SyncMode;
 use crate::ring::PartitionId;
 use crate::storage::coded::mend_checksum;
 use crate::storage::log::frame;
 use crate::storage::log::segment::TMP_DIR;
-use crate::storage::testing::harness::{Machine, WALL_MS, copy, law, open, state, steps, with_images};
+use crate::storage::testing::harness::{Harness, WALL_MS, check_property, copy, open, state, steps, with_checkpoint};
 use crate::storage::testing::memory_disk::MemoryDisk;
 use crate::storage::{DiskJob, Found, OpenError, OpenOptions, Store, StoreOpenError, StoreOptions, execute, store_refusal};
 use proptest::collection::vec;
@@ -16,7 +16,7 @@ use std::cell::Cell;
 
 fn without_checkpoint(disk: &MemoryDisk) -> MemoryDisk {
     let mut files = disk.clone_files();
-    files.retain(|path, _| !path.starts_with(IMAGE_DIR));
+    files.retain(|path, _| !path.starts_with(CHECKPOINT_DIR));
     let copy = MemoryDisk::default();
     copy.restore(&files);
     copy
@@ -25,24 +25,24 @@ fn without_checkpoint(disk: &MemoryDisk) -> MemoryDisk {
 #[test]
 fn checkpoint_recovery_matches_full_replay_and_live_state() {
     let (starts, short, images) = (Cell::new(0), Cell::new(0), Cell::new(0));
-    law(60, &vec(steps(120), 1..5), |lives| {
-        let mut machine = Machine::new(1);
+    check_property(60, &vec(steps(120), 1..5), |lives| {
+        let mut harness = Harness::new(1);
         for (number, life) in lives.iter().enumerate() {
-            life.iter().for_each(|step| machine.step(*step));
+            life.iter().for_each(|step| harness.step(*step));
             // Every other run crashes with work in flight.
             if number % 2 == 0 {
-                machine.settle();
-                let live = state(&machine.store);
-                prop_assert_eq!(&state(&open(&copy(&machine.disk), 900).0), &live);
+                harness.settle();
+                let live = state(&harness.store);
+                prop_assert_eq!(&state(&open(&copy(&harness.disk), 900).0), &live);
             }
-            let (with, found) = open(&copy(&machine.disk), 900);
-            let (without, all) = open(&without_checkpoint(&machine.disk), 900);
+            let (with, found) = open(&copy(&harness.disk), 900);
+            let (without, all) = open(&without_checkpoint(&harness.disk), 900);
             prop_assert_eq!(state(&with), state(&without));
             prop_assert_eq!(with.appended(), without.appended());
             starts.set(starts.get() + 1);
             short.set(short.get() + u32::from(found.records < all.records));
-            images.set(images.get() + machine.disk.files(IMAGE_DIR).len());
-            machine.restart();
+            images.set(images.get() + harness.disk.files(CHECKPOINT_DIR).len());
+            harness.restart();
         }
         Ok(())
     });
@@ -52,39 +52,39 @@ fn checkpoint_recovery_matches_full_replay_and_live_state() {
 
 #[test]
 fn obsolete_checkpoint_files_are_reused() {
-    let mut machine = with_images();
-    let files = |machine: &Machine| machine.disk.files(IMAGE_DIR).len() + machine.disk.files(TMP_DIR).len();
-    let (mut images, mut new, before) = (0, 0, files(&machine));
+    let mut harness = with_checkpoint();
+    let files = |harness: &Harness| harness.disk.files(CHECKPOINT_DIR).len() + harness.disk.files(TMP_DIR).len();
+    let (mut images, mut new, before) = (0, 0, files(&harness));
     for number in 0..400u16 {
-        machine.step(((number % 6) as u8, (number * 7 % 256) as u8, number));
+        harness.step(((number % 6) as u8, (number * 7 % 256) as u8, number));
         for _ in 0..12 {
-            machine.ms += 1_000;
-            let job = machine.store.take_log_write(machine.ms).or_else(|| machine.store.take_background_job(machine.ms, 0));
+            harness.ms += 1_000;
+            let job = harness.store.take_log_write(harness.ms).or_else(|| harness.store.take_background_job(harness.ms, 0));
             let Some(job) = job else { break };
             if let DiskJob::StoreImage(image) = &job {
                 images += 1;
                 new += u32::from(image.over.is_none());
             }
-            machine.store.on_disk(execute(&machine.disk, &mut machine.files, job));
+            harness.store.on_disk(execute(&harness.disk, &mut harness.files, job));
         }
     }
     assert!(images > 10 && new == 0, "{new} of {images} images are new files");
-    assert_eq!(files(&machine), before);
+    assert_eq!(files(&harness), before);
 }
 
 #[test]
 fn replay_length_is_independent_of_total_writes() {
-    let mut machine = Machine::new(3);
+    let mut harness = Harness::new(3);
     let mut read = Vec::new();
     for round in 0..12u16 {
         for number in 0..150u16 {
-            machine.step(((number % 4) as u8, (number % 256) as u8, number + round));
-            machine.work(2);
+            harness.step(((number % 4) as u8, (number % 256) as u8, number + round));
+            harness.work(2);
         }
-        machine.settle();
-        read.push(machine.restart().records);
+        harness.settle();
+        read.push(harness.restart().records);
     }
-    let all = open(&without_checkpoint(&machine.disk), 900).1.records;
+    let all = open(&without_checkpoint(&harness.disk), 900).1.records;
     let most = read[3..].iter().max().copied().unwrap_or_default();
     assert!(most * 4 < all, "of {all} records up to {most} are read: {read:?}");
 }
@@ -117,17 +117,17 @@ fn remedy_for(disk: &MemoryDisk, path: &str) -> Remedy {
 
 #[test]
 fn checkpoint_bit_flips_are_detected_and_recovered_from() {
-    let machine = with_images();
-    let expected = state(&machine.store);
-    let (short, all) = (open(&copy(&machine.disk), 900).1.records, open(&without_checkpoint(&machine.disk), 900).1.records);
+    let harness = with_checkpoint();
+    let expected = state(&harness.store);
+    let (short, all) = (open(&copy(&harness.disk), 900).1.records, open(&without_checkpoint(&harness.disk), 900).1.records);
     assert!(short < all);
     let mut flips = 0;
-    for (path, bytes) in machine.disk.files(IMAGE_DIR) {
-        let remedy = remedy_for(&machine.disk, &path);
+    for (path, bytes) in harness.disk.files(CHECKPOINT_DIR) {
+        let remedy = remedy_for(&harness.disk, &path);
         // Sample densely at both ends of the file and sparsely in between.
         let ends = |bit: usize| bit < 8 * (HEADER_BYTES + 24) || bit + 8 * 24 > 8 * bytes.len();
         for bit in (0..bytes.len() * 8).filter(|bit| ends(*bit) && bit % 5 == 0 || bit % 311 == 0) {
-            let disk = copy(&machine.disk);
+            let disk = copy(&harness.disk);
             let mut hurt = bytes.clone();
             hurt[bit / 8] ^= 1 << (bit % 8);
             disk.put(&path, hurt.clone());
@@ -138,7 +138,7 @@ fn checkpoint_bit_flips_are_detected_and_recovered_from() {
                 // The spare copy omits the dedup table.
                 let is_of_tables = remedy == Remedy::Twofold && !path.contains("MANIFEST");
                 assert!(is_of_tables || state(&store) == expected, "{path}, bit {bit}");
-                assert_eq!(store.digest(), machine.store.digest());
+                assert_eq!(store.digest(), harness.store.digest());
             }
             if remedy != Remedy::Unread {
                 assert_eq!(disk.files("quarantine/").into_iter().map(|(_, kept)| kept).collect::<Vec<_>>(), [hurt], "{path}");
@@ -172,27 +172,27 @@ fn opened_without_the_list(disk: &MemoryDisk, change: impl FnOnce(&MemoryDisk)) 
 
 #[test]
 fn wal_rebuild_recovers_membership_from_the_checkpoint() {
-    let machine = with_images();
+    let harness = with_checkpoint();
     let refuse = |disk: &MemoryDisk| store_refusal(disk, "it is an old copy").expect("it is stored");
-    let (store, _) = opened_without_the_list(&machine.disk, refuse).expect("the checkpoint knows the list");
+    let (store, _) = opened_without_the_list(&harness.disk, refuse).expect("the checkpoint knows the list");
     assert_eq!((store.keys(), store.has_partition(PartitionId(0))), (0, true));
-    assert!(!store.is_complete(PartitionId(0)) && store.actor() != machine.store.actor());
-    let lost = opened_without_the_list(&machine.disk, |disk| {
+    assert!(!store.is_complete(PartitionId(0)) && store.actor() != harness.store.actor());
+    let lost = opened_without_the_list(&harness.disk, |disk| {
         refuse(disk);
-        disk.forget(IMAGE_DIR);
+        disk.forget(CHECKPOINT_DIR);
     });
     assert!(matches!(lost, Err(StoreOpenError::Log(OpenError::MembersLost(_)))), "nobody knows it");
 }
 
 #[test]
 fn missing_truncated_or_swapped_files_are_rejected() {
-    let machine = with_images();
-    let (short, all) = (open(&copy(&machine.disk), 900).1.records, open(&without_checkpoint(&machine.disk), 900).1.records);
-    let files = machine.disk.files(IMAGE_DIR);
+    let harness = with_checkpoint();
+    let (short, all) = (open(&copy(&harness.disk), 900).1.records, open(&without_checkpoint(&harness.disk), 900).1.records);
+    let files = harness.disk.files(CHECKPOINT_DIR);
     for (at, (path, bytes)) in files.iter().enumerate() {
         let other = &files[(at + 2) % files.len()].1;
         for hurt in [None, Some(bytes[..bytes.len() - 8].to_vec()), Some([&bytes[..], &[0; 8]].concat()), Some(other.clone())] {
-            let mut left = machine.disk.clone_files();
+            let mut left = harness.disk.clone_files();
             match hurt {
                 Some(hurt) => drop(left.insert(path.clone(), hurt)),
                 None => drop(left.remove(path)),
@@ -200,13 +200,13 @@ fn missing_truncated_or_swapped_files_are_rejected() {
             let disk = MemoryDisk::default();
             disk.restore(&left);
             let (store, found) = open(&disk, 900);
-            assert_eq!(store.digest(), machine.store.digest(), "{path}");
-            let kept = disk.files(IMAGE_DIR);
-            if remedy_for(&machine.disk, path) == Remedy::WholeLog {
+            assert_eq!(store.digest(), harness.store.digest(), "{path}");
+            let kept = disk.files(CHECKPOINT_DIR);
+            if remedy_for(&harness.disk, path) == Remedy::WholeLog {
                 assert_eq!((found.records, kept.len()), (all, 0), "{path}: what is not believed is removed");
             } else {
                 assert_eq!(found.records, short, "{path}");
-                assert!(manifest_of(&disk) == manifest_of(&machine.disk), "both copies are there again");
+                assert!(manifest_of(&disk) == manifest_of(&harness.disk), "both copies are there again");
             }
         }
     }
@@ -214,16 +214,16 @@ fn missing_truncated_or_swapped_files_are_rejected() {
 
 #[test]
 fn newer_format_version_is_rejected_with_the_file_name() {
-    let machine = with_images();
-    for (path, bytes) in machine.disk.clone_files() {
+    let harness = with_checkpoint();
+    for (path, bytes) in harness.disk.clone_files() {
         // Byte ranges of the headers. The version follows the magic, and the checksum comes last.
         let headers: &[(usize, usize)] = match &path {
             path if path.starts_with("NODE") => &[(0, 128)],
             path if path.starts_with("log/") => &[(0, 64), (2_048, 2_112)],
-            path if remedy_for(&machine.disk, path) == Remedy::Unread => continue,
+            path if remedy_for(&harness.disk, path) == Remedy::Unread => continue,
             _ => &[(0, HEADER_BYTES)],
         };
-        let disk = copy(&machine.disk);
+        let disk = copy(&harness.disk);
         let mut newer = bytes.clone();
         for (begin, end) in headers {
             newer[begin + 8] = 2;
@@ -244,8 +244,8 @@ fn newer_format_version_is_rejected_with_the_file_name() {
 
 #[test]
 fn wal_ending_before_the_manifest_lsn_is_corruption() {
-    let machine = with_images();
-    let mut files = machine.disk.clone_files();
+    let harness = with_checkpoint();
+    let mut files = harness.disk.clone_files();
     // Zero the last two used segments, leaving no evidence in the WAL that they were ever written.
     let begun = |bytes: &Vec<u8>| bytes[4_096..].iter().any(|byte| *byte != 0);
     let used: Vec<String> =
@@ -278,33 +278,37 @@ fn mend_blocks(bytes: &mut [u8]) {
 
 #[test]
 fn malformed_checkpoint_with_valid_checksums_never_panics() {
-    let machine = with_images();
-    let manifest = manifest_of(&machine.disk);
+    let harness = with_checkpoint();
+    let manifest = manifest_of(&harness.disk);
     let images: Vec<_> = manifest.images.iter().filter(|(_, named)| named.number > 0).collect();
     assert!(images.iter().any(|(part, _)| **part == Part::Tables) && images.len() > 3);
     let (refused, taken) = (Cell::new(0), Cell::new(0));
-    let all = open(&without_checkpoint(&machine.disk), 900).1.records;
-    law(400, &(any::<prop::sample::Index>(), vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)), |(file, changes)| {
-        let number = images[file.index(images.len())].1.number;
-        let path = super::manifest::image_path(number);
-        let mut bytes = machine.disk.files(&path).remove(0).1;
-        for (at, with) in changes {
-            let at = HEADER_BYTES + at.index(bytes.len() - HEADER_BYTES);
-            bytes[at] ^= with;
-        }
-        mend_blocks(&mut bytes);
-        let disk = copy(&machine.disk);
-        disk.put(&path, bytes);
-        let log = OpenOptions::new(WALL_MS, 900);
-        if let Ok((store, found)) = Store::open(&disk, &StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }) {
-            let count = if found.records == all { &refused } else { &taken };
-            count.set(count.get() + 1);
-            store.tables.partitions.iter().for_each(|place| {
-                place.trie().check().expect("a trie that was taken is sound");
-                assert_eq!(place.trie().scan(&[], None).count() as u64, place.trie().len());
-            });
-        }
-        Ok(())
-    });
+    let all = open(&without_checkpoint(&harness.disk), 900).1.records;
+    check_property(
+        400,
+        &(any::<prop::sample::Index>(), vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)),
+        |(file, changes)| {
+            let number = images[file.index(images.len())].1.number;
+            let path = super::manifest::image_path(number);
+            let mut bytes = harness.disk.files(&path).remove(0).1;
+            for (at, with) in changes {
+                let at = HEADER_BYTES + at.index(bytes.len() - HEADER_BYTES);
+                bytes[at] ^= with;
+            }
+            mend_blocks(&mut bytes);
+            let disk = copy(&harness.disk);
+            disk.put(&path, bytes);
+            let log = OpenOptions::new(WALL_MS, 900);
+            if let Ok((store, found)) = Store::open(&disk, &StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log }) {
+                let count = if found.records == all { &refused } else { &taken };
+                count.set(count.get() + 1);
+                store.index.partitions.iter().for_each(|place| {
+                    place.trie().check().expect("a trie that was taken is sound");
+                    assert_eq!(place.trie().scan(&[], None).count() as u64, place.trie().len());
+                });
+            }
+            Ok(())
+        },
+    );
     assert!(refused.get() > 50 && taken.get() > 50, "{} {}", refused.get(), taken.get());
 }

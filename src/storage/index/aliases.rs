@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 /// Interns authors as 16-bit aliases, assigned sequentially and never reclaimed while the process runs.
 #[derive(Debug, Default)]
-pub(in crate::storage) struct Authors {
+pub(in crate::storage) struct AuthorAliases {
     aliases: BTreeMap<(Actor, Start), u16>,
     authors: Vec<(Actor, Start)>,
     /// Caches the last lookup, because writes come in runs from one author.
     last: Option<((Actor, Start), u16)>,
 }
 
-impl Authors {
+impl AuthorAliases {
     /// The alias of a dot's author, assigned on first use. `None` if aliases are exhausted; the dot must then be read from its
     /// record.
     pub fn alias(&mut self, dot: Dot) -> Option<u16> {

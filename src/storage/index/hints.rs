@@ -18,7 +18,7 @@ pub(in crate::storage) type Place = (PartitionId, Bytes);
 #[derive(Debug)]
 pub(in crate::storage) struct Hints {
     hints: BTreeMap<Place, Hint>,
-    debts: BTreeMap<MemberId, Debts>,
+    queues: BTreeMap<MemberId, TargetQueue>,
     /// Per (actor, generation) and partition, the number of hints with live dots from that author.
     authors: BTreeMap<(Actor, Start), BTreeMap<PartitionId, u32>>,
     /// Live hint bytes per segment.
@@ -52,7 +52,7 @@ pub(in crate::storage) struct Hint {
 
 /// The pending hints for one target.
 #[derive(Debug, Default)]
-pub(in crate::storage) struct Debts {
+pub(in crate::storage) struct TargetQueue {
     /// In log order.
     by_position: BTreeSet<(Position, Place)>,
     pub bytes: u64,
@@ -62,7 +62,7 @@ impl Default for Hints {
     fn default() -> Hints {
         Hints {
             hints: BTreeMap::new(),
-            debts: BTreeMap::new(),
+            queues: BTreeMap::new(),
             authors: BTreeMap::new(),
             usage: Usage::default(),
             bytes: 0,
@@ -136,9 +136,9 @@ impl Hints {
             *self.authors.entry(*author).or_default().entry(place.0).or_default() += 1;
         }
         for member in &hint.owed {
-            let debts = self.debts.entry(*member).or_default();
-            debts.by_position.insert((hint.position, place.clone()));
-            debts.bytes += hint.bytes;
+            let queue = self.queues.entry(*member).or_default();
+            queue.by_position.insert((hint.position, place.clone()));
+            queue.bytes += hint.bytes;
         }
         self.hints.insert(place.clone(), hint);
         old.map(|old| old.location)
@@ -146,13 +146,13 @@ impl Hints {
 
     /// Removes all hints.
     pub fn clear(&mut self) {
-        (self.hints, self.debts, self.authors, self.usage) = Default::default();
+        (self.hints, self.queues, self.authors, self.usage) = Default::default();
         (self.bytes, self.memory_bytes) = Default::default();
     }
 
     /// Marks a hint as delivered to `member`, and removes it if no target remains. Returns false if `member` is not a target or the
     /// hint has since been updated. The location is that of the removed hint's record.
-    pub fn pay(&mut self, place: &Place, member: MemberId, position: Position) -> (bool, Option<Location>) {
+    pub fn mark_delivered(&mut self, place: &Place, member: MemberId, position: Position) -> (bool, Option<Location>) {
         let Some(hint) = self.hints.get_mut(place).filter(|hint| hint.position == position) else { return (false, None) };
         let Some(at) = hint.owed.iter().position(|owed| *owed == member) else { return (false, None) };
         if hint.owed.len() == 1 {
@@ -160,7 +160,7 @@ impl Hints {
         }
         hint.owed.remove(at);
         let bytes = hint.bytes;
-        self.settle(member, (position, place.clone()), bytes);
+        self.dequeue(member, (position, place.clone()), bytes);
         (true, None)
     }
 
@@ -183,32 +183,32 @@ impl Hints {
             }
         }
         for member in &hint.owed {
-            self.settle(*member, (hint.position, place.clone()), hint.bytes);
+            self.dequeue(*member, (hint.position, place.clone()), hint.bytes);
         }
         Some(hint)
     }
 
-    fn settle(&mut self, member: MemberId, row: (Position, Place), bytes: u64) {
-        if let Slot::Occupied(mut debts) = self.debts.entry(member) {
-            if debts.get_mut().by_position.remove(&row) {
-                debts.get_mut().bytes -= bytes;
+    fn dequeue(&mut self, member: MemberId, row: (Position, Place), bytes: u64) {
+        if let Slot::Occupied(mut queue) = self.queues.entry(member) {
+            if queue.get_mut().by_position.remove(&row) {
+                queue.get_mut().bytes -= bytes;
             }
-            if debts.get().by_position.is_empty() {
-                debts.remove();
+            if queue.get().by_position.is_empty() {
+                queue.remove();
             }
         }
     }
 
     /// Targets with pending hints, ordered by member ID.
-    pub fn debtors(&self) -> impl Iterator<Item = (MemberId, &Debts)> {
-        self.debts.iter().map(|(member, debts)| (*member, debts))
+    pub fn targets(&self) -> impl Iterator<Item = (MemberId, &TargetQueue)> {
+        self.queues.iter().map(|(member, queue)| (*member, queue))
     }
 
     /// The pending hints for `member` with an LSN above `after`, in log order.
-    pub fn owed_to(&self, member: MemberId, after: Position) -> impl Iterator<Item = (Position, &Place, &Hint)> {
+    pub fn pending_for(&self, member: MemberId, after: Position) -> impl Iterator<Item = (Position, &Place, &Hint)> {
         let from = (Position(after.0.saturating_add(1)), (PartitionId(0), Bytes::new()));
-        let debts = self.debts.get(&member).into_iter().flat_map(move |debts| debts.by_position.range(from.clone()..));
-        debts.filter_map(|(position, place)| Some((*position, place, self.hints.get(place)?)))
+        let queue = self.queues.get(&member).into_iter().flat_map(move |queue| queue.by_position.range(from.clone()..));
+        queue.filter_map(|(position, place)| Some((*position, place, self.hints.get(place)?)))
     }
 
     /// The partitions, in order, with a hint that holds a live dot of `actor` from a generation before `below`.
@@ -250,8 +250,8 @@ impl Hints {
     }
 
     /// Removes the hints of all matching partitions.
-    pub fn clear_of(&mut self, is_meant: impl Fn(PartitionId) -> bool) {
-        let places: Vec<Place> = self.hints.keys().filter(|place| is_meant(place.0)).cloned().collect();
+    pub fn clear_of(&mut self, is_match: impl Fn(PartitionId) -> bool) {
+        let places: Vec<Place> = self.hints.keys().filter(|place| is_match(place.0)).cloned().collect();
         places.iter().for_each(|place| drop(self.remove(place)));
     }
 
@@ -265,7 +265,7 @@ impl Hints {
     }
 }
 
-impl Debts {
+impl TargetQueue {
     pub fn count(&self) -> u64 {
         self.by_position.len() as u64
     }

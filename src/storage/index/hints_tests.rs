@@ -58,17 +58,17 @@ fn version(dot: Dot) -> Version {
 fn the_index_matches_the_model() {
     let config = Config { cases: 300, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
-    let law = |steps: Vec<Step>| {
+    let check_property = |steps: Vec<Step>| {
         let (mut hints, mut model, mut last) = (Hints::default(), BTreeMap::<Place, Row>::new(), 0);
         for step in steps {
             match step {
                 Step::Take { partition, key, owed, authors, bytes } => {
                     last += 1;
-                    let owed_to = owed.iter().map(|member| MemberId(*member)).collect();
+                    let pending_for = owed.iter().map(|member| MemberId(*member)).collect();
                     let location = Location { segment: 1, offset: last as u32, class: 0 };
                     let made = authors.iter().map(|(actor, start)| (Actor(*actor), Start(*start))).collect();
                     let (position, dots) = (Position(last), Box::default());
-                    let hint = Hint { location, position, since_ms: 0, bytes, owed: owed_to, authors: made, dots };
+                    let hint = Hint { location, position, since_ms: 0, bytes, owed: pending_for, authors: made, dots };
                     let before = model.insert(place(partition, key), (last, bytes, owed, authors));
                     let old = hints.set(&place(partition, key), hint, std::iter::empty());
                     assert_eq!(old.map(|old| u64::from(old.offset)), before.map(|row| row.0));
@@ -77,7 +77,7 @@ fn the_index_matches_the_model() {
                     let place = place(partition, key);
                     let position = model.get(&place).map_or(1, |row| row.0 - behind.min(row.0));
                     let is_owed = model.get(&place).is_some_and(|row| behind == 0 && row.2.contains(&member));
-                    let (is_paid, needless) = hints.pay(&place, MemberId(member), Position(position));
+                    let (is_paid, needless) = hints.mark_delivered(&place, MemberId(member), Position(position));
                     assert_eq!(is_paid, is_owed);
                     if is_owed && let Some(row) = model.get_mut(&place) {
                         row.2.retain(|owed| *owed != member);
@@ -90,7 +90,7 @@ fn the_index_matches_the_model() {
         }
         Ok(())
     };
-    runner.run(&proptest::collection::vec(step(), 0..40), law).unwrap();
+    runner.run(&proptest::collection::vec(step(), 0..40), check_property).unwrap();
 }
 
 fn hold_against(hints: &Hints, model: &BTreeMap<Place, Row>) {
@@ -99,15 +99,17 @@ fn hold_against(hints: &Hints, model: &BTreeMap<Place, Row>) {
         let mut owed: Vec<(u64, &Place, u64)> =
             model.iter().filter(|(_, row)| row.2.contains(&member)).map(|(place, row)| (row.0, place, row.1)).collect();
         owed.sort();
-        let found: Vec<_> =
-            hints.owed_to(MemberId(member), Position(0)).map(|(position, place, hint)| (position.0, place, hint.bytes)).collect();
+        let found: Vec<_> = hints
+            .pending_for(MemberId(member), Position(0))
+            .map(|(position, place, hint)| (position.0, place, hint.bytes))
+            .collect();
         assert_eq!(found, owed);
-        let debts = hints.debtors().find(|debtor| debtor.0 == MemberId(member)).map(|(_, debts)| (debts.count(), debts.bytes));
+        let debts = hints.targets().find(|debtor| debtor.0 == MemberId(member)).map(|(_, debts)| (debts.count(), debts.bytes));
         let expected = (!owed.is_empty()).then(|| (owed.len() as u64, owed.iter().map(|row| row.2).sum()));
         assert_eq!(debts, expected);
         let resumed = owed.get(1).map(|row| row.0);
         if let Some(first) = owed.first() {
-            assert_eq!(hints.owed_to(MemberId(member), Position(first.0)).next().map(|row| row.0.0), resumed);
+            assert_eq!(hints.pending_for(MemberId(member), Position(first.0)).next().map(|row| row.0.0), resumed);
         }
     }
     for (actor, below) in (1..3).flat_map(|actor| (1..5).map(move |below| (actor, below))) {

@@ -11,7 +11,7 @@ use crate::ring::{Change, PartitionId};
 use crate::storage::log::location::Location;
 use crate::storage::trie::{LOOKED_FOR, Place, Slot, Walk, go_together};
 use crate::vclock::{Actor, Dot, Entry, Plain, Seen, Start, leaf_hash, plain_leaf_hash};
-use aliases::Authors;
+use aliases::AuthorAliases;
 use bytes::Bytes;
 use expiry::Expiry;
 use hints::Hints;
@@ -23,7 +23,7 @@ use usage::Usage;
 
 /// A store's in-memory index. Derived entirely from the log and rebuilt at startup.
 #[derive(Debug, Default)]
-pub(super) struct Tables {
+pub(super) struct Index {
     pub membership: Vec<Change>,
     pub partitions: Vec<Partition>,
     /// Hints for owners that are down.
@@ -32,7 +32,7 @@ pub(super) struct Tables {
     due: BTreeSet<(u64, PartitionId, Bytes)>,
     /// Total length of the keys in `due`.
     due_key_bytes: usize,
-    pub authors: Authors,
+    pub authors: AuthorAliases,
     /// Bytes per segment that the tries reference.
     pub usage: Usage,
     hash_key: [u8; 16],
@@ -41,7 +41,7 @@ pub(super) struct Tables {
 /// Slot flag for a single version at the root path, whose dot is stored in the slot.
 pub(super) const PLAIN: u8 = 1;
 
-impl Tables {
+impl Index {
     pub fn take_membership(&mut self, change: Change) {
         let Change::Formed { secret, partitions, .. } = &change;
         self.hash_key = *secret;
@@ -142,7 +142,7 @@ impl Tables {
     }
 
     /// The location of a live key's record, and its dot if the slot holds it.
-    pub fn glance(&self, partition: PartitionId, key: &[u8]) -> Option<(Location, Option<Dot>)> {
+    pub fn locate_with_dot(&self, partition: PartitionId, key: &[u8]) -> Option<(Location, Option<Dot>)> {
         let slot = self.partition(partition).trie().get(key)?;
         Some((location_of(slot), self.dot_of(slot)))
     }
@@ -160,7 +160,7 @@ impl Tables {
     }
 
     /// Updates the trie, contexts and expiries for the record at `location`. Returns the previous record's location.
-    pub fn index(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, location: Location) -> Option<Location> {
+    pub fn update(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, location: Location) -> Option<Location> {
         let old = if entry.versions().is_empty() {
             self.partition_mut(partition).trie_mut().remove(key)
         } else {
@@ -170,29 +170,29 @@ impl Tables {
         };
         self.partition_mut(partition).set_context(key, entry.context().clone());
         self.set_expiry(partition, key, Expiry::of(entry));
-        self.let_go(old)
+        self.release(old)
     }
 
     /// Subtracts a replaced slot's record from the live bytes and returns its location.
     #[inline]
-    fn let_go(&mut self, old: Option<Slot>) -> Option<Location> {
+    fn release(&mut self, old: Option<Slot>) -> Option<Location> {
         let old = old.map(location_of)?;
         self.usage.remove(old);
         Some(old)
     }
 
-    /// Like `index`, for a plain version without a context. `found` is the key's trie position, if known. Fails if author aliases
+    /// Like `update`, for a plain version without a context. `found` is the key's trie position, if known. Fails if author aliases
     /// are exhausted.
     #[inline]
-    pub fn index_plain(
+    pub fn update_plain(
         &mut self,
         partition: PartitionId,
         (key, found): (&[u8], Option<&Place>),
         plain: &Plain,
         value: &[u8],
         location: Location,
-    ) -> Result<Option<Location>, AuthorsUsedUp> {
-        let author = self.authors.alias(plain.dot).ok_or(AuthorsUsedUp)?;
+    ) -> Result<Option<Location>, AliasesExhausted> {
+        let author = self.authors.alias(plain.dot).ok_or(AliasesExhausted)?;
         let hash = plain_leaf_hash(key, plain.dot, plain.kind, plain.expiry_ms, value, &self.hash_key);
         let place = self.partition_mut(partition);
         if !place.contexts.is_empty() {
@@ -204,7 +204,7 @@ impl Tables {
             None => place.trie_mut().insert(key, slot),
         };
         self.usage.add(location);
-        let old = self.let_go(old);
+        let old = self.release(old);
         if !is_broken(Rule::ExpiryUnindexed) {
             self.set_expiry(partition, key, Expiry::of_plain(plain.expiry_ms));
         }
@@ -241,7 +241,7 @@ impl Tables {
         self.due.iter()
     }
 
-    /// The entry of [`Tables::due`] that follows `cursor`.
+    /// The entry of [`Index::due`] that follows `cursor`.
     pub fn due_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
         self.due.range((Bound::Excluded(cursor), Bound::Unbounded)).next()
     }
@@ -254,7 +254,7 @@ impl Tables {
     }
 
     /// True if the author of this dot has an alias, or can be given one.
-    pub fn can_name(&mut self, dot: Dot) -> bool {
+    pub fn can_alias(&mut self, dot: Dot) -> bool {
         self.authors.alias(dot).is_some()
     }
 
@@ -281,7 +281,7 @@ impl Tables {
 
 /// Author aliases are exhausted, so the dot cannot be stored in a slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct AuthorsUsedUp;
+pub(super) struct AliasesExhausted;
 
 fn slot(location: Location, hash: u64, author: u16, dot: Dot, flags: u8) -> Slot {
     let count = (dot.counter & 0xffff_ffff) as u32;

@@ -59,7 +59,7 @@ impl Partition {
 
     /// The trie, which is empty while unloaded. Only for prefetching.
     #[inline]
-    pub fn at_hand(&self) -> &Trie {
+    pub fn trie_for_prefetch(&self) -> &Trie {
         &self.trie
     }
 
@@ -128,7 +128,7 @@ impl Partition {
     }
 
     /// Resumes the dot counter from the clock, for the mutant `no_start`. This would be correct only if a store never lost writes.
-    pub fn go_on(&mut self, actor: Actor, start: Start) {
+    pub fn resume_counter(&mut self, actor: Actor, start: Start) {
         let own = self.clock.intervals(actor).iter().filter(|interval| interval.last > start.base());
         self.issued = own.map(|interval| (interval.last - start.base()) as u32).max().unwrap_or(0);
     }
@@ -163,7 +163,7 @@ impl Partition {
         self.context_bytes = bytes;
     }
 
-    /// Approximate memory of keys, versions and contexts; `Tables` accounts for expiries. Includes unloaded keys, or new keys could
+    /// Approximate memory of keys, versions and contexts; `Index` accounts for expiries. Includes unloaded keys, or new keys could
     /// use up the memory needed to reload them.
     pub fn bytes(&self) -> usize {
         self.unloaded.map_or_else(|| self.trie.bytes(), |(_, bytes)| bytes) + self.context_bytes

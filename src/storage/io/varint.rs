@@ -4,19 +4,19 @@ use bytes::{BufMut, BytesMut};
 
 /// Appends a number in as few bytes as it needs: 1 up to 127, 2 up to 16,383, at most 10.
 pub(in crate::storage) fn put_varint(out: &mut BytesMut, value: u64) {
-    let mut spelled = Spelled::default();
-    spelled.push_varint(value);
-    out.extend_from_slice(spelled.bytes());
+    let mut buffer = StackBuffer::default();
+    buffer.push_varint(value);
+    out.extend_from_slice(buffer.bytes());
 }
 
 /// A 32-byte stack buffer that collects small fields, since each append to the output has a fixed cost.
 #[derive(Default)]
-pub(in crate::storage) struct Spelled {
+pub(in crate::storage) struct StackBuffer {
     bytes: [u8; 32],
     used: usize,
 }
 
-impl Spelled {
+impl StackBuffer {
     /// Appends `bytes` zeros.
     #[inline]
     pub fn skip(&mut self, bytes: usize) {

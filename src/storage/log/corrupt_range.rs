@@ -122,7 +122,7 @@ pub(in crate::storage) fn survey<D: Disk>(disk: &D, job: &SurveySegment) -> Resu
                     let (end, _) = end_of(disk, job, Position(0))?;
                     let at = HEADER_BYTES + MARK_BYTES as u64;
                     let mut window = Window::new(disk, &file, segment.size);
-                    let Some(second) = sound_at(&mut window, segment, at, (Position(1), end))? else { return Ok(found) };
+                    let Some(second) = intact_record_at(&mut window, segment, at, (Position(1), end))? else { return Ok(found) };
                     found.is_open = true;
                     Reached { first: Position(second.0 - 1), at, expected: second, bad_from: None }
                 }
@@ -163,7 +163,7 @@ pub(in crate::storage) fn survey<D: Disk>(disk: &D, job: &SurveySegment) -> Resu
                 }
                 break;
             }
-            Some(from) => match sound_at(&mut window, segment, reached.at, (reached.expected, end))? {
+            Some(from) => match intact_record_at(&mut window, segment, reached.at, (reached.expected, end))? {
                 Some(next) => {
                     found.gaps.extend(gap(from, reached.at, next));
                     (reached.expected, reached.bad_from) = (next, None);
@@ -189,7 +189,7 @@ fn end_of<D: Disk>(disk: &D, job: &SurveySegment, first: Position) -> Result<(Po
 }
 
 /// The LSN of the record at offset `at`, if it is intact and strictly between `expected` and `end`.
-fn sound_at<D: Disk>(
+fn intact_record_at<D: Disk>(
     window: &mut Window<'_, D>,
     segment: SegmentInfo,
     at: u64,

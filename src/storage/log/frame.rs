@@ -12,10 +12,10 @@
 //! The CRC is seeded with the segment's random salt and the record's offset, so neither stale data from an earlier use of the
 //! sectors nor a misdirected write validates.
 
-use super::record::{Record, kind, spell_entry};
+use super::record::{Record, encode_entry_head, kind};
 use crate::limits::RECORD_BYTES_MAX;
 use crate::message::Position;
-use crate::storage::io::varint::Spelled;
+use crate::storage::io::varint::StackBuffer;
 use bytes::BytesMut;
 
 /// Record alignment in bytes.
@@ -46,9 +46,9 @@ pub(in crate::storage) fn put_unplaced(out: &mut BytesMut, record: &Record<'_>, 
 /// Fast path of `put_unplaced` for a [`Record::Entry`] without `gone` or `retry`. The two slices of `entry` are concatenated.
 #[inline(always)]
 pub(in crate::storage) fn put_entry(out: &mut BytesMut, place: (u16, u32), key: &[u8], entry: [&[u8]; 2]) -> usize {
-    let mut head = Spelled::default();
+    let mut head = StackBuffer::default();
     head.skip(FRAME_BYTES - 1);
-    spell_entry(&mut head, 0, place);
+    encode_entry_head(&mut head, 0, place);
     head.push_varint(key.len() as u64);
     let length = head.bytes().len() + key.len() + entry[0].len() + entry[1].len();
     head.set(4, length_field(length));
@@ -106,7 +106,7 @@ fn seed(salt: u64, offset: u64) -> [u8; SEED_BYTES] {
 
 /// Why the bytes are not a valid record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(in crate::storage) enum Bad {
+pub(in crate::storage) enum BadFrame {
     /// The length is 0 (as in a part of the segment that was never written), or out of range.
     #[error("a record length of {0}")]
     Length(u32),
@@ -124,17 +124,17 @@ pub(in crate::storage) enum Bad {
 }
 
 /// A record's padded size, from its first 8 bytes. `room` is the number of bytes available.
-pub(in crate::storage) fn size(head: &[u8], room: u64) -> Result<usize, Bad> {
+pub(in crate::storage) fn size(head: &[u8], room: u64) -> Result<usize, BadFrame> {
     let length = u32::from_le_bytes(head[4..8].try_into().expect("four bytes"));
     let fits = (FRAME_BYTES..=RECORD_BYTES_MAX).contains(&(length as usize)) && padded(length as usize) as u64 <= room;
-    if fits { Ok(padded(length as usize)) } else { Err(Bad::Length(length)) }
+    if fits { Ok(padded(length as usize)) } else { Err(BadFrame::Length(length)) }
 }
 
 /// Checks a record's CRC. `bytes` must have the length returned by [`size`].
-pub(in crate::storage) fn verify(bytes: &[u8], salt: u64, offset: u64) -> Result<(), Bad> {
+pub(in crate::storage) fn verify(bytes: &[u8], salt: u64, offset: u64) -> Result<(), BadFrame> {
     let found = u32::from_le_bytes(bytes[..4].try_into().expect("four bytes"));
     let computed = checksum(bytes, salt, offset);
-    if found == computed { Ok(()) } else { Err(Bad::Checksum { found, computed }) }
+    if found == computed { Ok(()) } else { Err(BadFrame::Checksum { found, computed }) }
 }
 
 /// If `bytes` starts with a valid mark or seal for this salt, returns its own LSN and the durable LSN it records.

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Tracks the log's segments and plans new ones.
 #[derive(Debug)]
-pub(in crate::storage) struct Supply {
+pub(in crate::storage) struct SegmentPool {
     /// Existing and planned segments by ID.
     segments: BTreeMap<u32, SegmentInfo>,
     /// The first LSN of each segment that has been active.
@@ -45,14 +45,14 @@ const FULL_RETRY_MS: u64 = 1_000;
 /// Maximum number of segments kept for recycling: one is prepared while another is written.
 const SPARE_MAX: usize = 2;
 
-impl Supply {
+impl SegmentPool {
     /// Builds the pool after recovery and returns it with the active segment. If none is ready, the disk is full and that segment
     /// is only planned.
-    pub fn resume(resume: Resume) -> (Supply, SegmentInfo) {
+    pub fn resume(resume: Resume) -> (SegmentPool, SegmentInfo) {
         let ahead: VecDeque<SegmentInfo> = resume.ready.into();
         let next_size =
             ahead.front().map_or(0, |current| current.size * 2).clamp(resume.segment_bytes_min, resume.segment_bytes_max);
-        let mut supply = Supply {
+        let mut pool = SegmentPool {
             segments: resume.segments.into_iter().map(|segment| (segment.id, segment)).collect(),
             firsts: resume.firsts,
             spare: Vec::new(),
@@ -66,8 +66,8 @@ impl Supply {
             bytes_max: resume.segment_bytes_max,
             random: ChaCha8Rng::seed_from_u64(resume.seed),
         };
-        let current = supply.go_on(Position(resume.last.0 + 1), 0);
-        (supply, current)
+        let current = pool.activate_next(Position(resume.last.0 + 1), 0);
+        (pool, current)
     }
 
     /// The segment with this number.
@@ -121,7 +121,7 @@ impl Supply {
     }
 
     /// Activates the next segment at LSN `first`. If none is planned, plans one that fits a record of `bytes`.
-    pub fn go_on(&mut self, first: Position, bytes: usize) -> SegmentInfo {
+    pub fn activate_next(&mut self, first: Position, bytes: usize) -> SegmentInfo {
         if self.ahead.is_empty() {
             self.plan(bytes);
         }

@@ -7,7 +7,7 @@ use super::frame::FRAME_BYTES;
 use super::moves::Moves;
 use crate::message::Position;
 use crate::ring::MemberId;
-use crate::storage::io::varint::{Reader, Spelled, put_slice, put_varint};
+use crate::storage::io::varint::{Reader, StackBuffer, put_slice, put_varint};
 use crate::vclock::{Actor, Start};
 use bytes::{BufMut, BytesMut};
 
@@ -211,7 +211,7 @@ pub struct Batch<'a> {
 impl<'a> Batch<'a> {
     /// Appends a record to an encoded batch, which starts as an empty buffer. Panics for a batch, mark, seal or repair record.
     pub fn push(bytes: &mut BytesMut, record: &Record<'_>) {
-        assert!(record.may_stand_in_a_batch(), "a batch must not contain batches, marks, seals or repair records");
+        assert!(record.is_batchable(), "a batch must not contain batches, marks, seals or repair records");
         let mut one = BytesMut::new();
         record.put(&mut one, 0);
         put_slice(bytes, &one);
@@ -223,7 +223,7 @@ impl<'a> Batch<'a> {
         while !reader.is_empty() {
             let (kind, body) = reader.slice().and_then(|one| one.split_first()).ok_or(Malformed::Body { kind: kind::BATCH })?;
             // Check the kind before decoding, or deeply nested batches would overflow the stack.
-            if *kind == kind::BATCH || !Record::decode(*kind, body)?.may_stand_in_a_batch() {
+            if *kind == kind::BATCH || !Record::decode(*kind, body)?.is_batchable() {
                 return Err(Malformed::Body { kind: kind::BATCH });
             }
         }
@@ -290,7 +290,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    fn may_stand_in_a_batch(&self) -> bool {
+    fn is_batchable(&self) -> bool {
         !matches!(self, Record::Batch(_) | Record::Mark { .. } | Record::Seal { .. } | Record::Healed { .. })
     }
 
@@ -302,8 +302,8 @@ impl<'a> Record<'a> {
         match *self {
             Record::Entry { partition, epoch, key, entry, gone, retry } => {
                 let flags = if retry.is_some() { FLAG_RETRY } else { 0 } | if gone.is_empty() { 0 } else { FLAG_GONE };
-                let mut head = Spelled::default();
-                spell_entry(&mut head, flags, (partition, epoch));
+                let mut head = StackBuffer::default();
+                encode_entry_head(&mut head, flags, (partition, epoch));
                 out.put_slice(head.bytes());
                 retry.iter().for_each(|retry| retry.put(out));
                 if !gone.is_empty() {
@@ -411,7 +411,7 @@ impl<'a> Record<'a> {
 
 /// Encodes the start of an entry record: its kind and the fields before the optional ones.
 #[inline(always)]
-pub(in crate::storage) fn spell_entry(head: &mut Spelled, flags: u8, (partition, epoch): (u16, u32)) {
+pub(in crate::storage) fn encode_entry_head(head: &mut StackBuffer, flags: u8, (partition, epoch): (u16, u32)) {
     head.push(kind::ENTRY);
     head.push(flags);
     head.push_varint(partition.into());

@@ -74,7 +74,7 @@ fn with_each(parts: &Parts, mut look: impl FnMut(&Record<'_>)) {
 
 #[test]
 fn records_round_trip() {
-    let law = |parts: Parts| {
+    let check_property = |parts: Parts| {
         with_each(&parts, |record| {
             let bytes = encode(record, Position(77), 4_096);
             assert!(bytes.len().is_multiple_of(frame::UNIT));
@@ -85,7 +85,7 @@ fn records_round_trip() {
         });
         Ok(())
     };
-    runner().run(&parts(), law).unwrap();
+    runner().run(&parts(), check_property).unwrap();
 }
 
 #[test]
@@ -106,13 +106,13 @@ fn bit_flips_wrong_offsets_and_wrong_salts_are_detected() {
 
 #[test]
 fn decoding_a_malformed_body_never_panics() {
-    let law = |(kind, body): (u8, Vec<u8>)| {
+    let check_property = |(kind, body): (u8, Vec<u8>)| {
         let _ = Record::decode(kind, &body);
         let _ = Batch::new(&body).map(|batch| batch.iter().count());
         let _ = Record::read(&body);
         Ok(())
     };
-    runner().run(&(0..12u8, proptest::collection::vec(any::<u8>(), 0..80)), law).unwrap();
+    runner().run(&(0..12u8, proptest::collection::vec(any::<u8>(), 0..80)), check_property).unwrap();
     // Repeat with nearly valid bodies.
     let nearly = |(parts, at, byte): (Parts, usize, u8)| {
         with_each(&parts, |record| {

@@ -136,7 +136,7 @@ pub(in crate::storage) fn encode_header(segment: SegmentInfo, wall_ms: u64, is_r
 
 /// Decodes the header of segment `id`. `bytes` may be short if the file is truncated.
 pub(in crate::storage) fn decode_header(bytes: &[u8], id: u32) -> Result<SegmentInfo, BadHeader> {
-    let HeaderCopy { version, segment, salt, size, .. } = whole_copy(bytes).ok_or(BadHeader::Damaged)?;
+    let HeaderCopy { version, segment, salt, size, .. } = intact_copy(bytes).ok_or(BadHeader::Damaged)?;
     if version != VERSION {
         return Err(BadHeader::Version(version));
     }
@@ -151,10 +151,10 @@ pub(in crate::storage) fn decode_header(bytes: &[u8], id: u32) -> Result<Segment
 
 /// True if the segment was recycled, so that its records are followed by stale data instead of zeros.
 pub(in crate::storage) fn is_reused(header: &[u8]) -> bool {
-    whole_copy(header).is_some_and(|copy| copy.is_reused)
+    intact_copy(header).is_some_and(|copy| copy.is_reused)
 }
 
-fn whole_copy(bytes: &[u8]) -> Option<HeaderCopy> {
+fn intact_copy(bytes: &[u8]) -> Option<HeaderCopy> {
     [0, COPY_AT].into_iter().find_map(|at| bytes.get(at..at + COPY_BYTES).and_then(decode_copy))
 }
 

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 /// The latest log batches, and buffers for the next ones.
 #[derive(Debug)]
-pub(in crate::storage) struct Recent {
+pub(in crate::storage) struct TailCache {
     /// Oldest first.
     batches: VecDeque<Batch>,
     /// Memory used by `batches`.
@@ -38,9 +38,9 @@ const REST_SHARE: usize = 8;
 /// Larger buffers are not recycled, so that one huge batch cannot pin its memory forever.
 const SPARE_BYTES_MAX: usize = 4 << 20;
 
-impl Recent {
-    pub fn new() -> Recent {
-        Recent { batches: VecDeque::new(), bytes: 0, bytes_max: 0, rest: BytesMut::new(), spare: BytesMut::new() }
+impl TailCache {
+    pub fn new() -> TailCache {
+        TailCache { batches: VecDeque::new(), bytes: 0, bytes_max: 0, rest: BytesMut::new(), spare: BytesMut::new() }
     }
 
     /// Memory used by cached batches.
@@ -127,62 +127,62 @@ mod tests {
     }
 
     /// Builds a batch the way the log does.
-    fn batch(recent: &mut Recent, bytes: &[u8]) -> Bytes {
-        let mut buffer = recent.buffer();
+    fn batch(tail: &mut TailCache, bytes: &[u8]) -> Bytes {
+        let mut buffer = tail.buffer();
         buffer.extend_from_slice(bytes);
-        recent.complete(buffer)
+        tail.complete(buffer)
     }
 
     #[test]
     fn batches_are_found_by_location_and_evicted_oldest_first() {
-        let mut recent = Recent::new();
-        let none = batch(&mut recent, &[1; 80]);
-        recent.push(1, 64, none);
-        assert_eq!(recent.at(at(1, 64)), None, "it may keep nothing yet");
+        let mut tail = TailCache::new();
+        let none = batch(&mut tail, &[1; 80]);
+        tail.push(1, 64, none);
+        assert_eq!(tail.at(at(1, 64)), None, "it may keep nothing yet");
         let bytes_max = 800 << 10;
-        recent.set_bytes_max(bytes_max);
+        tail.set_bytes_max(bytes_max);
         let written: Vec<(u32, u64, Vec<u8>)> =
             (0..64u64).map(|n| (1 + (n / 40) as u32, 64 + n % 40 * 32_768, vec![n as u8; 32_768])).collect();
         for (number, (segment, offset, bytes)) in written.iter().enumerate() {
-            let next = batch(&mut recent, bytes);
-            recent.push(*segment, *offset, next);
-            assert!(recent.bytes() <= bytes_max && recent.free_bytes() <= bytes_max);
+            let next = batch(&mut tail, bytes);
+            tail.push(*segment, *offset, next);
+            assert!(tail.bytes() <= bytes_max && tail.free_bytes() <= bytes_max);
             let mut is_kept = false;
             for (segment, offset, bytes) in &written[..=number] {
-                let found = recent.at(at(*segment, *offset as u32 + 8));
+                let found = tail.at(at(*segment, *offset as u32 + 8));
                 assert!(found.is_some() || !is_kept, "whatever came later is there too");
                 is_kept = found.is_some();
                 assert!(found.is_none_or(|found| found == &bytes[8..]));
             }
             assert!(is_kept);
         }
-        assert_eq!(recent.at(at(2, 40 * 32_768)), None, "nothing has been written there");
-        assert_eq!(recent.at(at(3, 64)), None);
-        let large = batch(&mut recent, &vec![9; 2 * bytes_max]);
-        recent.push(3, 64, large);
-        assert_eq!((recent.at(at(3, 64)), recent.bytes()), (None, 0), "it is more than all that may be kept");
+        assert_eq!(tail.at(at(2, 40 * 32_768)), None, "nothing has been written there");
+        assert_eq!(tail.at(at(3, 64)), None);
+        let large = batch(&mut tail, &vec![9; 2 * bytes_max]);
+        tail.push(3, 64, large);
+        assert_eq!((tail.at(at(3, 64)), tail.bytes()), (None, 0), "it is more than all that may be kept");
     }
 
     #[test]
     fn an_oversized_buffer_is_not_retained() {
-        let mut recent = Recent::new();
-        recent.set_bytes_max(64 << 20);
-        let mut buffer = recent.buffer();
+        let mut tail = TailCache::new();
+        tail.set_bytes_max(64 << 20);
+        let mut buffer = tail.buffer();
         (0..5).for_each(|_| buffer.extend_from_slice(&vec![1; 1 << 20]));
         assert!(buffer.capacity() > buffer.len(), "it has grown by more than it took");
-        let giant = recent.complete(buffer);
-        assert_eq!((giant.len(), recent.free_bytes()), (5 << 20, 0));
+        let giant = tail.complete(buffer);
+        assert_eq!((giant.len(), tail.free_bytes()), (5 << 20, 0));
     }
 
     #[test]
     fn buffers_are_recycled() {
-        let mut recent = Recent::new();
-        recent.set_bytes_max(64 << 10);
+        let mut tail = TailCache::new();
+        tail.set_bytes_max(64 << 10);
         let mut places = std::collections::BTreeSet::new();
         for number in 0..1_000u64 {
-            let next = batch(&mut recent, &[number as u8; 1_000]);
+            let next = batch(&mut tail, &[number as u8; 1_000]);
             places.insert(next.as_ptr() as usize);
-            recent.push(1, 64 + number * 1_000, next);
+            tail.push(1, 64 + number * 1_000, next);
         }
         assert!(places.len() < 200, "{} places for a thousand batches, of which 62 are kept", places.len());
     }

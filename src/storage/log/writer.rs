@@ -7,10 +7,10 @@
 use super::corrupt_range::SurveySegment;
 use super::frame::{self, MARK_BYTES};
 use super::location::Location;
-use super::pool::Supply;
+use super::pool::SegmentPool;
 use super::record::Record;
 use super::segment::{HEADER_BYTES, SegmentInfo};
-use super::tail::Recent;
+use super::tail::TailCache;
 use crate::broken::{Rule, is_broken};
 use crate::limits::{RECORD_BYTES_MAX, SURVEY_BYTES};
 use crate::message::Position;
@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, VecDeque};
 pub struct Log {
     start: Start,
     /// The segment pool.
-    pub(in crate::storage) supply: Supply,
+    pub(in crate::storage) pool: SegmentPool,
     /// The active segment.
     current: SegmentInfo,
     /// Byte offset of the next record in the active segment.
@@ -33,7 +33,7 @@ pub struct Log {
     /// Unwritten batches, in order. All but the last end with a seal.
     pending: VecDeque<Chunk>,
     pending_bytes: usize,
-    in_flight: Option<Flight>,
+    in_flight: Option<InFlight>,
     /// Bytes appended since startup.
     appended_bytes: u64,
     /// LSN of the last appended or recovered record.
@@ -45,7 +45,7 @@ pub struct Log {
     stop: Stop,
     failed: bool,
     /// The log tail cache, which also provides batch buffers.
-    pub(in crate::storage) recent: Recent,
+    pub(in crate::storage) tail: TailCache,
 }
 
 #[derive(Debug)]
@@ -62,7 +62,7 @@ struct Chunk {
 
 #[derive(Debug)]
 /// A batch being written.
-struct Flight {
+struct InFlight {
     segment: u32,
     offset: u64,
     bytes: Bytes,
@@ -133,10 +133,10 @@ pub(in crate::storage) struct Resume {
 impl Log {
     pub(in crate::storage) fn resume(resume: Resume) -> Log {
         let (start, last) = (resume.start, resume.last);
-        let (supply, current) = Supply::resume(resume);
+        let (pool, current) = SegmentPool::resume(resume);
         Log {
             start,
-            supply,
+            pool,
             current,
             offset: HEADER_BYTES,
             pending: VecDeque::new(),
@@ -150,7 +150,7 @@ impl Log {
             marked: Position(0),
             stop: Stop::Running,
             failed: false,
-            recent: Recent::new(),
+            tail: TailCache::new(),
         }
     }
 
@@ -174,7 +174,7 @@ impl Log {
         let chunk = self.open_chunk();
         let begin = chunk.bytes.len();
         let bytes = put(&mut chunk.bytes, chunk.segment.salt);
-        if bytes <= RECORD_BYTES_MAX && (bytes + MARK_BYTES) as u64 <= self.room() {
+        if bytes <= RECORD_BYTES_MAX && (bytes + MARK_BYTES) as u64 <= self.remaining() {
             return Ok(self.place(begin, bytes));
         }
         self.place_elsewhere(begin, bytes)
@@ -189,7 +189,7 @@ impl Log {
             return Err(TooLarge { bytes });
         }
         let moved = chunk.bytes.split_off(begin);
-        while self.room() < (2 * MARK_BYTES + bytes) as u64 {
+        while self.remaining() < (2 * MARK_BYTES + bytes) as u64 {
             self.seal(bytes);
         }
         let chunk = self.open_chunk();
@@ -233,7 +233,7 @@ impl Log {
     /// True if [`take_idle_mark`](Log::take_idle_mark) has a mark to write.
     pub fn needs_idle_mark(&self) -> bool {
         let idle = self.in_flight.is_none() && self.pending.is_empty() && self.stop == Stop::Running && !self.failed;
-        idle && self.durable == self.last && self.marked < self.last && self.current.id <= self.supply.ready()
+        idle && self.durable == self.last && self.marked < self.last && self.current.id <= self.pool.ready()
     }
 
     /// Handles the completion of the in-flight batch, which `done` must match. After an error the log issues no more jobs and the
@@ -252,7 +252,7 @@ impl Log {
         if flight.sync {
             self.durable = flight.last;
         }
-        self.recent.push(flight.segment, flight.offset, flight.bytes);
+        self.tail.push(flight.segment, flight.offset, flight.bytes);
         Ok(self.progress())
     }
 
@@ -262,13 +262,13 @@ impl Log {
             return None;
         }
         let is_half_full = self.offset > self.current.size / 2 && self.stop == Stop::Running;
-        self.supply.take_prepare(monotonic_ms, wall_ms, is_half_full)
+        self.pool.take_prepare(monotonic_ms, wall_ms, is_half_full)
     }
 
     /// The segments before the active one, in order, each with the last LSN it may contain. Includes never-used segments, since the
     /// preceding seal may refer to them.
     pub(in crate::storage) fn full_segments(&self) -> impl Iterator<Item = (SegmentInfo, Position)> {
-        self.supply.before(self.current.id)
+        self.pool.before(self.current.id)
     }
 
     /// The ID of the active segment.
@@ -278,18 +278,18 @@ impl Log {
 
     /// True if the active segment has a durable record. Until then, only the previous segment shows where the log ends.
     pub(in crate::storage) fn is_begun(&self) -> bool {
-        self.supply.first_of(self.current.id).is_some_and(|first| first <= self.durable)
+        self.pool.first_of(self.current.id).is_some_and(|first| first <= self.durable)
     }
 
     /// The newest segment, up to the active one, whose file is durable.
     pub(in crate::storage) fn newest_ready(&self) -> u32 {
-        self.current.id.min(self.supply.ready())
+        self.current.id.min(self.pool.ready())
     }
 
     /// Handles the result of preparing a segment. A full disk loses nothing and is not an error; see [`is_full`](Log::is_full).
     /// After any other failure the peer must stop.
     pub fn on_prepared(&mut self, done: SegmentPrepared) -> Result<(), DiskError> {
-        let result = self.supply.on_prepared(done);
+        let result = self.pool.on_prepared(done);
         self.failed |= result.is_err();
         result
     }
@@ -297,12 +297,12 @@ impl Log {
     /// True while a full disk prevents preparing the next segment. Records that still fit are written; the caller rejects new
     /// writes and keeps polling [`take_prepare`](Log::take_prepare).
     pub fn is_full(&self) -> bool {
-        self.supply.is_full()
+        self.pool.is_full()
     }
 
     /// When [`take_prepare`](Log::take_prepare) retries on a full disk, in monotonic milliseconds.
     pub fn next_try(&self) -> Option<u64> {
-        self.supply.next_try().filter(|_| !self.failed)
+        self.pool.next_try().filter(|_| !self.failed)
     }
 
     /// Begins a clean shutdown and forbids further appends. Pending records are written and synced, followed by a clean mark;
@@ -336,17 +336,17 @@ impl Log {
     /// Memory used by pending and in-flight batches and spare buffers.
     pub(in crate::storage) fn buffer_bytes(&self) -> usize {
         let pending: usize = self.pending.iter().map(|chunk| chunk.bytes.capacity()).sum();
-        pending + self.in_flight.as_ref().map_or(0, |flight| flight.bytes.len()) + self.recent.free_bytes()
+        pending + self.in_flight.as_ref().map_or(0, |flight| flight.bytes.len()) + self.tail.free_bytes()
     }
 
     /// True while the next batch is blocked on a segment that is not ready.
     pub fn waits_for_segment(&self) -> bool {
-        self.pending.front().is_some_and(|front| front.needs() > self.supply.ready())
+        self.pending.front().is_some_and(|front| front.needs() > self.pool.ready())
     }
 
     /// True if the ready segments have space for a record of this size.
     pub fn has_room_for(&self, bytes: u64) -> bool {
-        self.current.id <= self.supply.ready() && (self.room() >= bytes || self.supply.is_next_ready())
+        self.current.id <= self.pool.ready() && (self.remaining() >= bytes || self.pool.is_next_ready())
     }
 
     /// True while a batch is in flight.
@@ -361,7 +361,7 @@ impl Log {
 
     /// The bytes of an unwritten or recently written record, for [`Record::read`]. `None` if it must be read from disk.
     pub fn peek(&self, location: Location) -> Option<&[u8]> {
-        let rest = self.recent.at(location).or_else(|| self.unwritten(location))?;
+        let rest = self.tail.at(location).or_else(|| self.unwritten(location))?;
         let size = frame::size(rest, rest.len() as u64).expect("a location is that of a record");
         Some(&rest[..size])
     }
@@ -380,17 +380,17 @@ impl Log {
 
     /// The job that reads a record. `location` must belong to this log.
     pub fn read_job(&self, ticket: u64, location: Location) -> ReadRecord {
-        let segment = self.supply.get(location.segment).expect("a location names a segment of this store");
+        let segment = self.pool.get(location.segment).expect("a location names a segment of this store");
         ReadRecord { ticket, location, segment }
     }
 
     /// The job that scans the durable part of a segment for corruption. `None` if the segment does not exist or the log is
     /// stopping.
     pub fn survey_job(&self, segment: u32) -> Option<SurveySegment> {
-        let later: Vec<_> = self.supply.from(segment + 1).collect();
+        let later: Vec<_> = self.pool.from(segment + 1).collect();
         let is_followed = later.first().is_some_and(|later| later.id == segment + 1);
         // A segment that is only planned has no file yet.
-        let segment = self.supply.get(segment).filter(|segment| segment.id <= self.supply.ready())?;
+        let segment = self.pool.get(segment).filter(|segment| segment.id <= self.pool.ready())?;
         (self.stop == Stop::Running).then_some(SurveySegment {
             segment,
             later,
@@ -417,7 +417,7 @@ impl Log {
 
     #[cold]
     fn open_next_chunk(&mut self) {
-        if self.room() < (2 * MARK_BYTES) as u64 {
+        if self.remaining() < (2 * MARK_BYTES) as u64 {
             self.seal(0);
         }
         self.begin_chunk();
@@ -426,7 +426,7 @@ impl Log {
 
     fn begin_chunk(&mut self) {
         let (segment, offset) = (self.current, self.offset);
-        let bytes = self.recent.buffer();
+        let bytes = self.tail.buffer();
         let (first, last) = (Position(self.last.0 + 1), self.last);
         self.pending.push_back(Chunk { segment, offset, bytes, first, last, sealed: None });
     }
@@ -455,7 +455,7 @@ impl Log {
         Appended { position, location }
     }
 
-    fn room(&self) -> u64 {
+    fn remaining(&self) -> u64 {
         self.current.size - self.offset
     }
 
@@ -465,7 +465,7 @@ impl Log {
             self.begin_chunk();
         }
         // The seal consumes an LSN too.
-        let next = self.supply.go_on(Position(self.last.0 + 2), bytes);
+        let next = self.pool.activate_next(Position(self.last.0 + 2), bytes);
         self.append_own(&Record::Seal { durable: self.durable, next: next.id });
         self.pending.back_mut().expect("the chunk contains the seal").sealed = Some(next.id);
         self.current = next;
@@ -490,8 +490,8 @@ impl Log {
         }
         self.pending_bytes -= chunk.bytes.len();
         let Chunk { segment: SegmentInfo { id: segment, .. }, offset, last, .. } = chunk;
-        let bytes = self.recent.complete(chunk.bytes);
-        self.in_flight = Some(Flight { segment, offset, bytes: bytes.clone(), last, sync });
+        let bytes = self.tail.complete(chunk.bytes);
+        self.in_flight = Some(InFlight { segment, offset, bytes: bytes.clone(), last, sync });
         LogWrite { segment, offset, bytes, last, sync }
     }
 }

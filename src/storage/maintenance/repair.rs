@@ -13,7 +13,7 @@ use crate::storage::log::record::Record;
 use crate::storage::log::segment::is_cold;
 use crate::storage::meta::members::with_note;
 use crate::storage::recovery::repair_marker::digest;
-use crate::storage::store::{Store, coded};
+use crate::storage::store::{Store, encode_dots};
 use crate::vclock::{Dot, Entry, Seen, Version};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,13 +33,13 @@ pub struct Lost {
 
 /// Corruption repair state.
 #[derive(Debug, Default)]
-pub(in crate::storage) struct Mending {
+pub(in crate::storage) struct Repair {
     /// Segments to scan, each once the rewritten data is durable up to the given LSN.
     due: BTreeMap<u32, Position>,
     /// True while a scan job is in flight.
-    pub is_surveying: bool,
+    pub is_scanning: bool,
     /// The unfinished scan: segment, cursor and corrupt ranges so far.
-    survey: Option<(u32, Reached, Vec<Gap>)>,
+    current_scan: Option<(u32, Reached, Vec<Gap>)>,
     /// The background scrub, which finds corruption that no read has hit.
     pub scrub: Scrub,
     /// Corrupt ranges without a repair record yet.
@@ -51,30 +51,30 @@ pub(in crate::storage) struct Mending {
     /// An LSN at or after the last repair record.
     noted: Position,
     /// Records that other owners could not fully restore. Their ranges are never marked repaired.
-    given_up: Vec<Location>,
+    unrepairable: Vec<Location>,
 }
 
-impl Mending {
+impl Repair {
     /// Starts with the ranges that the log marks as repaired up to LSN `noted`.
-    pub(in crate::storage) fn new(healed: BTreeSet<Gap>, noted: Position) -> Mending {
-        Mending { healed, noted, ..Mending::default() }
+    pub(in crate::storage) fn new(healed: BTreeSet<Gap>, noted: Position) -> Repair {
+        Repair { healed, noted, ..Repair::default() }
     }
 
     /// True if no repair or repair scan is pending or running.
     pub(in crate::storage) fn is_idle(&self) -> bool {
-        self.due.is_empty() && !self.is_surveying && self.survey.is_none() && self.open.is_empty()
+        self.due.is_empty() && !self.is_scanning && self.current_scan.is_none() && self.open.is_empty()
     }
 
     /// True if no corrupt range is being handled, and replay from after `reflected` would encounter none.
     pub(in crate::storage) fn is_settled(&self, reflected: Position) -> bool {
-        self.due.is_empty() && !self.is_surveying && self.open.is_empty() && self.noted <= reflected
+        self.due.is_empty() && !self.is_scanning && self.open.is_empty() && self.noted <= reflected
     }
 
     /// Discards the state of a dropped segment.
     pub(in crate::storage) fn forget(&mut self, segment: u32) {
         self.due.remove(&segment);
         self.healed.retain(|gap| gap.segment != segment);
-        self.given_up.retain(|location| location.segment != segment);
+        self.unrepairable.retain(|location| location.segment != segment);
     }
 
     /// True if the range is repaired or under repair.
@@ -83,7 +83,7 @@ impl Mending {
     }
 
     /// Schedules a segment scan for when the log is durable up to `position`.
-    pub(in crate::storage) fn want_survey(&mut self, segment: u32, position: Position) {
+    pub(in crate::storage) fn schedule_scan(&mut self, segment: u32, position: Position) {
         self.due.insert(segment, position);
     }
 
@@ -96,15 +96,15 @@ impl Mending {
 impl Store {
     /// The in-memory metadata of a key's record; `None` if the key is not live here.
     pub fn lost(&self, partition: PartitionId, key: &[u8]) -> Option<Lost> {
-        let (location, dot) = self.tables.glance(partition, key)?;
-        let hash = self.tables.partition(partition).trie().get(key)?.hash;
+        let (location, dot) = self.index.locate_with_dot(partition, key)?;
+        let hash = self.index.partition(partition).trie().get(key)?.hash;
         Some(Lost { location, hash, dot, clock: self.clock(partition).clone() })
     }
 
     /// True if these versions hash to exactly the state of the unreadable record.
     pub fn is_lost_state(&self, key: &[u8], lost: &Lost, versions: &[Version]) -> bool {
         let entry = Entry::new(versions.to_vec(), Seen::new());
-        !versions.is_empty() && self.tables.leaf_hash(key, &entry) == lost.hash
+        !versions.is_empty() && self.index.leaf_hash(key, &entry) == lost.hash
     }
 
     /// Replaces a key's unreadable record with `versions` and the in-memory explicit context. Does nothing and returns `None` if
@@ -112,23 +112,23 @@ impl Store {
     ///
     /// The partition clock must already contain the versions' dots.
     pub fn mend(&mut self, partition: PartitionId, key: &Bytes, lost: &Lost, versions: Vec<Version>) -> Option<Position> {
-        if self.tables.location(partition, key) != Some(lost.location) {
+        if self.index.location(partition, key) != Some(lost.location) {
             return None;
         }
-        let entry = Entry::new(versions, self.tables.context(partition, key));
+        let entry = Entry::new(versions, self.index.context(partition, key));
         let position = self.put(partition, key, &entry, &Seen::new(), None);
-        self.look_through(lost.location, position);
+        self.schedule_repair_scan(lost.location, position);
         Some(position)
     }
 
     /// Schedules a scan of a corrupt record's segment for when its replacement at `position` is durable.
-    pub(in crate::storage) fn look_through(&mut self, lost: Location, position: Position) {
+    pub(in crate::storage) fn schedule_repair_scan(&mut self, lost: Location, position: Position) {
         if is_cold(lost.segment) {
             return self.compaction.suspect(lost.segment);
         }
         // A known corrupt range needs no second scan.
-        if !self.mending.open.iter().any(|gap| gap.holds(lost)) {
-            self.mending.want_survey(lost.segment, position);
+        if !self.repair.open.iter().any(|gap| gap.holds(lost)) {
+            self.repair.schedule_scan(lost.segment, position);
             self.want_sync(position);
         }
     }
@@ -136,43 +136,43 @@ impl Store {
     /// Marks a record as unrepairable. Its data may exist nowhere else, so recovery must reject the range and bring it to the
     /// operator's attention.
     pub fn give_up(&mut self, lost: Location) {
-        self.mending.given_up.push(lost);
+        self.repair.unrepairable.push(lost);
     }
 
     /// The next repair scan job.
-    pub(in crate::storage) fn take_survey(&mut self) -> Option<SurveySegment> {
-        if self.mending.is_surveying || self.mending.scrub.is_under_way {
+    pub(in crate::storage) fn take_repair_scan(&mut self) -> Option<SurveySegment> {
+        if self.repair.is_scanning || self.repair.scrub.is_in_flight {
             return None;
         }
-        if let Some((segment, from, _)) = &self.mending.survey {
+        if let Some((segment, from, _)) = &self.repair.current_scan {
             if let Some(job) = self.log.survey_job(*segment) {
-                self.mending.is_surveying = true;
+                self.repair.is_scanning = true;
                 return Some(SurveySegment { from: Some(*from), ..job });
             }
-            self.mending.survey = None;
+            self.repair.current_scan = None;
         }
         let durable = self.durable();
-        let (segment, _) = self.mending.due.iter().find(|(_, position)| **position <= durable)?;
+        let (segment, _) = self.repair.due.iter().find(|(_, position)| **position <= durable)?;
         let job = self.log.survey_job(*segment)?;
         if !self.ensure_all_loaded() {
             return None;
         }
-        self.mending.due.remove(&job.segment.id);
-        self.mending.is_surveying = true;
+        self.repair.due.remove(&job.segment.id);
+        self.repair.is_scanning = true;
         Some(job)
     }
 
     /// Handles a scanned slice. After the last slice, returns the keys with corrupt records.
-    pub(in crate::storage) fn on_surveyed(&mut self, done: SegmentSurveyed) -> Vec<(PartitionId, Bytes)> {
-        self.mending.is_surveying = false;
-        let (.., mut gaps) = self.mending.survey.take().unwrap_or((0, Reached::default(), Vec::new()));
+    pub(in crate::storage) fn on_repair_scanned(&mut self, done: SegmentSurveyed) -> Vec<(PartitionId, Bytes)> {
+        self.repair.is_scanning = false;
+        let (.., mut gaps) = self.repair.current_scan.take().unwrap_or((0, Reached::default(), Vec::new()));
         match done.result {
             // The segment has since been dropped, along with its records.
             _ if self.log.survey_job(done.segment).is_none() => return Vec::new(),
             Ok(found) => {
                 gaps.extend(found.gaps);
                 if let Some(next) = found.next {
-                    self.mending.survey = Some((done.segment, next, gaps));
+                    self.repair.current_scan = Some((done.segment, next, gaps));
                     return Vec::new();
                 }
             }
@@ -181,33 +181,33 @@ impl Store {
                 return Vec::new();
             }
         };
-        self.mending.open.retain(|gap| gap.segment != done.segment);
-        self.mending.open.extend(gaps.into_iter().filter(|gap| !self.mending.healed.contains(gap)));
-        let in_gap = |location: Location| self.mending.open.iter().any(|gap| gap.holds(location));
-        self.mending.keys = if self.mending.open.is_empty() { Vec::new() } else { self.keys_at(in_gap) };
-        self.mending.keys.clone()
+        self.repair.open.retain(|gap| gap.segment != done.segment);
+        self.repair.open.extend(gaps.into_iter().filter(|gap| !self.repair.healed.contains(gap)));
+        let in_gap = |location: Location| self.repair.open.iter().any(|gap| gap.holds(location));
+        self.repair.keys = if self.repair.open.is_empty() { Vec::new() } else { self.keys_at(in_gap) };
+        self.repair.keys.clone()
     }
 
     /// True if the key's entry or hint record is in a corrupt range.
     pub fn is_in_gap(&self, place: &(PartitionId, Bytes)) -> bool {
-        let of_hint = self.tables.hints.get(place).map(|hint| hint.location);
-        let mut lies = self.tables.location(place.0, &place.1).into_iter().chain(of_hint);
-        lies.any(|location| self.is_lost_place(location))
+        let of_hint = self.index.hints.get(place).map(|hint| hint.location);
+        let mut lies = self.index.location(place.0, &place.1).into_iter().chain(of_hint);
+        lies.any(|location| self.is_corrupt(location))
     }
 
-    fn is_lost_place(&self, location: Location) -> bool {
-        self.compaction.is_damaged(location.segment) || self.mending.open.iter().any(|gap| gap.holds(location))
+    fn is_corrupt(&self, location: Location) -> bool {
+        self.compaction.is_damaged(location.segment) || self.repair.open.iter().any(|gap| gap.holds(location))
     }
 
     /// The keys whose entry or hint location matches. Scans the whole index, which is acceptable because it is rare.
-    pub(in crate::storage) fn keys_at(&self, is_meant: impl Fn(Location) -> bool) -> Vec<(PartitionId, Bytes)> {
-        let hints = self.tables.hints.iter().filter(|(_, hint)| is_meant(hint.location));
+    pub(in crate::storage) fn keys_at(&self, is_match: impl Fn(Location) -> bool) -> Vec<(PartitionId, Bytes)> {
+        let hints = self.index.hints.iter().filter(|(_, hint)| is_match(hint.location));
         let mut found: Vec<(PartitionId, Bytes)> = hints.map(|(place, _)| place.clone()).collect();
-        for (index, partition) in (0u16..).zip(&self.tables.partitions) {
+        for (index, partition) in (0u16..).zip(&self.index.partitions) {
             let mut scan = partition.trie().scan(&[], None);
             while let Some((key, slot)) = scan.next_key() {
                 let location = Location { segment: slot.segment, offset: slot.offset, class: slot.class };
-                if is_meant(location) {
+                if is_match(location) {
                     found.push((PartitionId(index), Bytes::copy_from_slice(key)));
                 }
             }
@@ -220,27 +220,27 @@ impl Store {
     /// Everything other than entries and hints is fully in memory and is rewritten first. Recovery that skips the range either
     /// reaches the current state or fails.
     pub fn close_gaps(&mut self) -> bool {
-        if self.mending.open.is_empty() || !self.log.is_running() {
+        if self.repair.open.is_empty() || !self.log.is_running() {
             return false;
         }
-        let keys: Vec<(PartitionId, Bytes)> = self.mending.keys.iter().filter(|place| self.is_in_gap(place)).cloned().collect();
-        let of_keys = keys.iter().filter_map(|(partition, key)| self.tables.location(*partition, key));
-        let of_hints = self.tables.hints.iter().map(|(_, hint)| hint.location);
-        let held: Vec<Location> = of_keys.chain(of_hints).chain(self.mending.given_up.iter().copied()).collect();
+        let keys: Vec<(PartitionId, Bytes)> = self.repair.keys.iter().filter(|place| self.is_in_gap(place)).cloned().collect();
+        let of_keys = keys.iter().filter_map(|(partition, key)| self.index.location(*partition, key));
+        let of_hints = self.index.hints.iter().map(|(_, hint)| hint.location);
+        let held: Vec<Location> = of_keys.chain(of_hints).chain(self.repair.unrepairable.iter().copied()).collect();
         let is_closed = |gap: &&Gap| !held.iter().any(|location| gap.holds(*location));
-        let closed: Vec<Gap> = self.mending.open.iter().filter(is_closed).copied().collect();
-        self.mending.keys = keys;
+        let closed: Vec<Gap> = self.repair.open.iter().filter(is_closed).copied().collect();
+        self.repair.keys = keys;
         if closed.is_empty() {
             return false;
         }
-        self.append_all_but_entries();
+        self.append_metadata();
         for gap in closed {
-            let (hints, digest) = (self.tables.hints.len() as u64, self.digest());
+            let (hints, digest) = (self.index.hints.len() as u64, self.digest());
             let (position, _) = self.append(&Record::Healed { gap, hints, digest });
             self.want_sync(position);
-            self.mending.open.remove(&gap);
-            self.mending.healed.insert(gap);
-            self.mending.noted = position;
+            self.repair.open.remove(&gap);
+            self.repair.healed.insert(gap);
+            self.repair.noted = position;
             tracing::info!(
                 segment = gap.segment,
                 from = gap.from,
@@ -253,18 +253,18 @@ impl Store {
 
     /// A digest of the state that replay must restore.
     pub fn digest(&self) -> u64 {
-        digest(&self.tables, &self.fences)
+        digest(&self.index, &self.fences)
     }
 
     /// Logs the current clocks, completeness states, fences and member records.
-    fn append_all_but_entries(&mut self) {
-        for partition in (0..self.tables.partitions.len()).map(|index| PartitionId(index as u16)) {
-            let place = self.tables.partition(partition);
-            let (clock, standing) = (coded(&place.clock), place.standing.clone());
+    fn append_metadata(&mut self) {
+        for partition in (0..self.index.partitions.len()).map(|index| PartitionId(index as u16)) {
+            let place = self.index.partition(partition);
+            let (clock, standing) = (encode_dots(&place.clock), place.standing.clone());
             if !clock.is_empty() {
                 self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &clock });
             }
-            self.append_standing(partition, &standing);
+            self.append_completeness(partition, &standing);
         }
         let fences: Vec<_> = self.fences().collect();
         for (actor, fence) in fences {

@@ -2,7 +2,7 @@
 //! other owners still have it.
 //!
 //! A round covers the log segments, cold segments, checkpoint files and identity. Corruption in a segment is repaired as if a read
-//! had found it (`mending`); a corrupt checkpoint file or identity slot is rewritten from memory.
+//! had found it (`repair`); a corrupt checkpoint file or identity slot is rewritten from memory.
 //!
 //! Concurrent writes cause no false positives: only the durable part of the log is scanned, and other files are renamed into place.
 //! Nor do deletions: a segment is removed from the log before it is freed or recycled, and results for segments no longer in the
@@ -53,7 +53,7 @@ pub struct Scrubbed {
 
 /// The scrub cursor.
 #[derive(Clone, PartialEq, Debug)]
-enum Next {
+enum Cursor {
     /// The first log segment with at least this ID.
     Segment(u32, Option<Reached>),
     /// The first cold segment with at least this ID. The offset applies only if the ID matches.
@@ -66,25 +66,25 @@ enum Next {
 /// The state of scrubbing.
 #[derive(Debug)]
 pub(in crate::storage) struct Scrub {
-    next: Next,
-    pub is_under_way: bool,
+    next: Cursor,
+    pub is_in_flight: bool,
     /// When the next slice is due, in monotonic milliseconds; `None` if not yet scheduled.
     due_ms: Option<u64>,
     pause_ms_max: u64,
     /// The identity is being rewritten until it reaches this sequence number.
     due_sequence: u64,
-    figures: Scrubbed,
+    metrics: Scrubbed,
 }
 
 impl Default for Scrub {
     fn default() -> Scrub {
         Scrub {
-            next: Next::Segment(0, None),
-            is_under_way: false,
+            next: Cursor::Segment(0, None),
+            is_in_flight: false,
             due_ms: None,
             pause_ms_max: SCRUB_PAUSE_MS_MAX,
             due_sequence: 0,
-            figures: Scrubbed::default(),
+            metrics: Scrubbed::default(),
         }
     }
 }
@@ -130,57 +130,56 @@ pub(in crate::storage) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>
 impl Store {
     /// Scrub metrics since the store was opened.
     pub fn scrubbed(&self) -> Scrubbed {
-        self.mending.scrub.figures
+        self.repair.scrub.metrics
     }
 
     /// When the next slice is due, in monotonic milliseconds.
     pub(in crate::storage) fn next_scrub(&self) -> Option<u64> {
-        let scrub = &self.mending.scrub;
-        scrub.due_ms.filter(|_| !scrub.is_under_way && !self.mending.is_surveying && self.log.is_running())
+        let scrub = &self.repair.scrub;
+        scrub.due_ms.filter(|_| !scrub.is_in_flight && !self.repair.is_scanning && self.log.is_running())
     }
 
     /// The next scrub job, if one is due.
     pub(in crate::storage) fn take_scrub(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
-        if self.mending.is_surveying || self.mending.scrub.is_under_way || !self.log.is_running() || self.identity.cluster.is_none()
-        {
+        if self.repair.is_scanning || self.repair.scrub.is_in_flight || !self.log.is_running() || self.identity.cluster.is_none() {
             return None;
         }
-        if self.mending.scrub.due_ms.is_some_and(|due_ms| monotonic_ms < due_ms) {
+        if self.repair.scrub.due_ms.is_some_and(|due_ms| monotonic_ms < due_ms) {
             return None;
         }
         let bytes = (self.log_bytes() + self.checkpoint_bytes()).max(1);
-        let pause_ms = (SCRUB_ROUND_MS.saturating_mul(SURVEY_BYTES) / bytes).clamp(1, self.mending.scrub.pause_ms_max);
-        let due_ms = *self.mending.scrub.due_ms.get_or_insert(monotonic_ms + pause_ms);
+        let pause_ms = (SCRUB_ROUND_MS.saturating_mul(SURVEY_BYTES) / bytes).clamp(1, self.repair.scrub.pause_ms_max);
+        let due_ms = *self.repair.scrub.due_ms.get_or_insert(monotonic_ms + pause_ms);
         if monotonic_ms < due_ms {
             return None;
         }
-        self.mending.scrub.due_ms = Some(monotonic_ms + pause_ms);
+        self.repair.scrub.due_ms = Some(monotonic_ms + pause_ms);
         let job = self.next_slice()?;
-        self.mending.scrub.is_under_way = true;
+        self.repair.scrub.is_in_flight = true;
         Some(job)
     }
 
     /// The job for the slice at the cursor; `None` while waiting for an identity rewrite.
     fn next_slice(&mut self) -> Option<DiskJob> {
-        if let Next::Segment(id, from) = self.mending.scrub.next {
-            let segment = self.log.supply.from(id).next().map(|segment| segment.id);
+        if let Cursor::Segment(id, from) = self.repair.scrub.next {
+            let segment = self.log.pool.from(id).next().map(|segment| segment.id);
             if let Some(mut job) = segment.and_then(|segment| self.log.survey_job(segment)) {
                 // The saved offset is valid only for the same segment.
                 job.from = from.filter(|_| job.segment.id == id);
-                self.mending.scrub.next = Next::Segment(job.segment.id, job.from);
+                self.repair.scrub.next = Cursor::Segment(job.segment.id, job.from);
                 return Some(DiskJob::Survey(job));
             }
-            self.mending.scrub.next = Next::Cold(0, 0);
+            self.repair.scrub.next = Cursor::Cold(0, 0);
         }
-        if let Next::Cold(id, from) = self.mending.scrub.next {
+        if let Cursor::Cold(id, from) = self.repair.scrub.next {
             if let Some(segment) = self.compaction.full_from(id) {
                 let from = if segment.info.id == id { from } else { HEADER_BYTES };
-                self.mending.scrub.next = Next::Cold(segment.info.id, from);
+                self.repair.scrub.next = Cursor::Cold(segment.info.id, from);
                 return Some(DiskJob::Scrub(ScrubFile::Cold(segment, from)));
             }
-            self.mending.scrub.next = Next::File(String::new(), None);
+            self.repair.scrub.next = Cursor::File(String::new(), None);
         }
-        if let Next::File(name, from) = &self.mending.scrub.next {
+        if let Cursor::File(name, from) = &self.repair.scrub.next {
             let files = self.checkpoints.files();
             let job = match from {
                 Some(from) if files.contains_key(name) => Some((name.clone(), *from)),
@@ -190,89 +189,90 @@ impl Store {
                 }
             };
             if let Some((name, from)) = job {
-                self.mending.scrub.next = Next::File(name.clone(), Some(from));
+                self.repair.scrub.next = Cursor::File(name.clone(), Some(from));
                 return Some(DiskJob::Scrub(ScrubFile::Checkpoint(name, from)));
             }
-            self.mending.scrub.next = Next::Identity;
+            self.repair.scrub.next = Cursor::Identity;
         }
-        (self.identity.sequence >= self.mending.scrub.due_sequence).then_some(DiskJob::Scrub(ScrubFile::Identity))
+        (self.identity.sequence >= self.repair.scrub.due_sequence).then_some(DiskJob::Scrub(ScrubFile::Identity))
     }
 
     /// Handles a scrubbed slice of a log segment.
     pub(in crate::storage) fn on_segment_scrubbed(&mut self, done: SegmentSurveyed) {
-        self.mending.scrub.is_under_way = false;
-        let Next::Segment(id, from) = self.mending.scrub.next else { return };
+        self.repair.scrub.is_in_flight = false;
+        let Cursor::Segment(id, from) = self.repair.scrub.next else { return };
         let Some(job) = self.log.survey_job(done.segment) else { return };
         let file = segment_path(done.segment);
         let found = match done.result {
             Ok(found) => found,
             Err(error) => {
                 tracing::warn!(%error, "cannot scrub {file}; its corrupt records will be repaired on access");
-                self.mending.scrub.figures.damaged += 1;
-                self.mending.scrub.next = Next::Segment(id + 1, None);
+                self.repair.scrub.metrics.damaged += 1;
+                self.repair.scrub.next = Cursor::Segment(id + 1, None);
                 return;
             }
         };
         let end = found.next.map_or(job.segment.size, |next| next.byte());
-        self.mending.scrub.figures.bytes += end.saturating_sub(from.map_or(0, |from| from.byte()));
-        self.mending.scrub.next = match found.next {
-            Some(next) => Next::Segment(id, Some(next)),
-            None => Next::Segment(id + 1, None),
+        self.repair.scrub.metrics.bytes += end.saturating_sub(from.map_or(0, |from| from.byte()));
+        self.repair.scrub.next = match found.next {
+            Some(next) => Cursor::Segment(id, Some(next)),
+            None => Cursor::Segment(id + 1, None),
         };
         if found.is_header_worn {
             tracing::warn!("one of the two copies of the header of {file} is damaged: using the other copy");
         }
         if found.is_open {
             tracing::warn!("{file} is damaged to an unknown extent: checkpointing all data that startup would need from it");
-            self.checkpoints.hurry();
+            self.checkpoints.expedite();
         }
-        let new = found.gaps.iter().filter(|gap| !self.mending.knows(gap)).count() as u64;
-        self.mending.scrub.figures.damaged += new + u64::from(found.is_open) + u64::from(found.is_header_worn);
+        let new = found.gaps.iter().filter(|gap| !self.repair.knows(gap)).count() as u64;
+        self.repair.scrub.metrics.damaged += new + u64::from(found.is_open) + u64::from(found.is_header_worn);
         if new > 0 {
             tracing::warn!("{file} is damaged: repairing the affected records from the other owners");
-            self.mending.want_survey(done.segment, self.durable());
+            self.repair.schedule_scan(done.segment, self.durable());
         }
     }
 
     /// Handles a scrubbed slice of a file outside the log.
     pub(in crate::storage) fn on_file_scrubbed(&mut self, done: FileScrubbed) {
-        self.mending.scrub.is_under_way = false;
-        match self.mending.scrub.next.clone() {
-            Next::Segment(..) => {}
-            Next::Cold(id, from) => {
-                self.mending.scrub.figures.bytes += done.bytes;
+        self.repair.scrub.is_in_flight = false;
+        match self.repair.scrub.next.clone() {
+            Cursor::Segment(..) => {}
+            Cursor::Cold(id, from) => {
+                self.repair.scrub.metrics.bytes += done.bytes;
                 let end = self.compaction.full_from(id).filter(|segment| segment.info.id == id).map_or(0, |segment| segment.end);
-                self.mending.scrub.next = match done.result {
-                    Ok(_) if from + done.bytes < end => Next::Cold(id, from + done.bytes),
-                    Ok(_) => Next::Cold(id + 1, 0),
+                self.repair.scrub.next = match done.result {
+                    Ok(_) if from + done.bytes < end => Cursor::Cold(id, from + done.bytes),
+                    Ok(_) => Cursor::Cold(id + 1, 0),
                     Err(_) => {
                         // Either corruption or a torn tail from a crash. Compacting the segment's readable live records reveals
                         // which.
                         self.compaction.suspect(id);
-                        Next::Cold(id + 1, 0)
+                        Cursor::Cold(id + 1, 0)
                     }
                 };
             }
-            Next::File(name, _) => {
+            Cursor::File(name, _) => {
                 // While a manifest is being written, it is unknown which checkpoint files still exist.
-                let Some(part) = self.checkpoints.files().get(&name).copied().filter(|_| !self.checkpoints.is_naming()) else {
-                    self.mending.scrub.next = Next::File(name, Some(BlockPlace::FIRST));
+                let Some(part) = self.checkpoints.files().get(&name).copied().filter(|_| !self.checkpoints.is_writing_manifest())
+                else {
+                    self.repair.scrub.next = Cursor::File(name, Some(BlockPlace::FIRST));
                     return;
                 };
                 if let Err(bad) = &done.result {
                     tracing::warn!("{name} is damaged ({bad}): rebuilding it");
-                    self.mending.scrub.figures.damaged += 1;
-                    self.checkpoints.renew(part, Position(self.log.last().0 + 1));
+                    self.repair.scrub.metrics.damaged += 1;
+                    self.checkpoints.rewrite(part, Position(self.log.last().0 + 1));
                 }
-                self.mending.scrub.figures.bytes += done.bytes;
-                self.mending.scrub.next = Next::File(name, done.result.ok().flatten());
+                self.repair.scrub.metrics.bytes += done.bytes;
+                self.repair.scrub.next = Cursor::File(name, done.result.ok().flatten());
             }
-            Next::Identity => match done.result {
+            Cursor::Identity => match done.result {
                 Ok(_) => self.end_round(),
                 Err(bad) => {
                     tracing::warn!("{bad}: rewriting it");
-                    self.mending.scrub.figures.damaged += 1;
-                    self.mending.scrub.due_sequence = self.identity.sequence + 1;
+                    self.repair.scrub.metrics.damaged += 1;
+                    self.repair.scrub.due_sequence = self.identity.sequence + 1;
                     self.identity_due = Some((Position(0), self.identity));
                 }
             },
@@ -280,9 +280,9 @@ impl Store {
     }
 
     fn end_round(&mut self) {
-        self.mending.scrub.next = Next::Segment(0, None);
-        self.mending.scrub.figures.rounds += 1;
-        let Scrubbed { rounds, bytes, damaged } = self.mending.scrub.figures;
+        self.repair.scrub.next = Cursor::Segment(0, None);
+        self.repair.scrub.metrics.rounds += 1;
+        let Scrubbed { rounds, bytes, damaged } = self.repair.scrub.metrics;
         tracing::info!(rounds, bytes, damaged, "scrub complete");
     }
 }

@@ -15,7 +15,7 @@
 use crate::limits::{UNLOAD_AFTER_MS, UNLOAD_BYTES_MIN};
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::reader::read_partition;
-use crate::storage::checkpoint::{Named, PartitionInMaking};
+use crate::storage::checkpoint::{ManifestEntry, PartitionDecoder};
 use crate::storage::io::disk::Disk;
 use crate::storage::store::Store;
 use crate::vclock::Actor;
@@ -26,14 +26,14 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct LoadPartition {
     partition: PartitionId,
-    image: Named,
+    image: ManifestEntry,
     actor: Actor,
 }
 
 /// The result of loading a partition.
 pub struct PartitionLoaded {
     partition: PartitionId,
-    result: Result<Box<PartitionInMaking>, String>,
+    result: Result<Box<PartitionDecoder>, String>,
 }
 
 impl fmt::Debug for PartitionLoaded {
@@ -44,7 +44,7 @@ impl fmt::Debug for PartitionLoaded {
 
 /// Scheduling state for unloading and reloading.
 #[derive(Debug)]
-pub(in crate::storage) struct Unloading {
+pub(in crate::storage) struct Unloader {
     /// A partition is unloaded after being idle for one to two times this long.
     after_ms: u64,
     /// Smaller tries are never unloaded.
@@ -56,13 +56,13 @@ pub(in crate::storage) struct Unloading {
     wanted: BTreeMap<PartitionId, bool>,
 }
 
-impl Default for Unloading {
-    fn default() -> Unloading {
-        Unloading { after_ms: UNLOAD_AFTER_MS, bytes_min: UNLOAD_BYTES_MIN, next: 0, next_ms: None, wanted: BTreeMap::new() }
+impl Default for Unloader {
+    fn default() -> Unloader {
+        Unloader { after_ms: UNLOAD_AFTER_MS, bytes_min: UNLOAD_BYTES_MIN, next: 0, next_ms: None, wanted: BTreeMap::new() }
     }
 }
 
-impl Unloading {
+impl Unloader {
     pub fn set_bounds(&mut self, after_ms: u64, bytes_min: usize) {
         (self.after_ms, self.bytes_min, self.next_ms) = (after_ms, bytes_min, None);
     }
@@ -80,7 +80,7 @@ impl Store {
     /// reported by [`DiskEvent::Loaded`](crate::storage::DiskEvent::Loaded).
     #[inline]
     pub fn ensure_loaded(&mut self, partition: PartitionId) -> bool {
-        let place = self.tables.partition_mut(partition);
+        let place = self.index.partition_mut(partition);
         place.is_used = true;
         place.is_loaded() || self.want(partition)
     }
@@ -88,48 +88,48 @@ impl Store {
     /// Like `ensure_loaded` for several partitions, ignoring those that do not exist.
     pub fn ensure_some_loaded(&mut self, partitions: impl Iterator<Item = PartitionId>) -> bool {
         // No short-circuiting: every unloaded partition must be scheduled.
-        partitions.filter(|partition| self.tables.has(*partition) && !self.ensure_loaded(*partition)).count() == 0
+        partitions.filter(|partition| self.index.has(*partition) && !self.ensure_loaded(*partition)).count() == 0
     }
 
     pub(in crate::storage) fn ensure_all_loaded(&mut self) -> bool {
-        self.ensure_some_loaded((0..self.tables.partitions.len()).map(|index| PartitionId(index as u16)))
+        self.ensure_some_loaded((0..self.index.partitions.len()).map(|index| PartitionId(index as u16)))
     }
 
     #[cold]
     fn want(&mut self, partition: PartitionId) -> bool {
-        self.unloading.wanted.entry(partition).or_insert(false);
-        self.is_at_rest = false;
+        self.unloader.wanted.entry(partition).or_insert(false);
+        self.is_idle = false;
         false
     }
 
     /// True if any load is pending or in flight.
     pub(in crate::storage) fn is_loading(&self) -> bool {
-        !self.unloading.wanted.is_empty()
+        !self.unloader.wanted.is_empty()
     }
 
     /// True if the keys of a partition are in memory. Unlike [`Store::ensure_loaded`] this changes nothing.
     pub fn is_loaded(&self, partition: PartitionId) -> bool {
-        self.tables.partition(partition).is_loaded()
+        self.index.partition(partition).is_loaded()
     }
 
     /// The next partition to be loaded.
     pub(in crate::storage) fn take_load(&mut self) -> Option<LoadPartition> {
-        let (partition, is_under_way) = self.unloading.wanted.iter_mut().find(|(_, is_under_way)| !**is_under_way)?;
-        *is_under_way = true;
+        let (partition, is_in_flight) = self.unloader.wanted.iter_mut().find(|(_, is_in_flight)| !**is_in_flight)?;
+        *is_in_flight = true;
         let image = self.checkpoints.named(usize::from(partition.0) + 1);
         Some(LoadPartition { partition: *partition, image, actor: self.identity.actor })
     }
 
     /// Number of unloaded partitions.
     pub fn unloaded(&self) -> usize {
-        self.tables.partitions.iter().filter(|partition| !partition.is_loaded()).count()
+        self.index.partitions.iter().filter(|partition| !partition.is_loaded()).count()
     }
 
     /// Installs a loaded partition and returns its ID, or an error message.
     pub(in crate::storage) fn on_loaded(&mut self, done: PartitionLoaded) -> Result<PartitionId, String> {
-        self.unloading.wanted.remove(&done.partition);
-        let trie = done.result?.take_keys(&mut self.tables.authors);
-        match self.tables.partition_mut(done.partition).load(trie) {
+        self.unloader.wanted.remove(&done.partition);
+        let trie = done.result?.take_keys(&mut self.index.authors);
+        match self.index.partition_mut(done.partition).load(trie) {
             true => Ok(done.partition),
             false => Err("its checkpoint file does not match the unloaded index".to_string()),
         }
@@ -137,39 +137,39 @@ impl Store {
 
     /// When [`Store::unload_unused`] is next due, in monotonic milliseconds.
     pub fn next_unload(&self) -> Option<u64> {
-        self.unloading.next_ms
+        self.unloader.next_ms
     }
 
     /// If due, checks the next partition and unloads it if it has been idle since its last check. `may_unload` must be false while
     /// an operation depends on keys it has already looked up.
     pub fn unload_unused(&mut self, monotonic_ms: u64, may_unload: bool) {
-        let partitions = self.tables.partitions.len();
-        if partitions == 0 || self.unloading.next_ms.is_some_and(|next_ms| monotonic_ms < next_ms) {
+        let partitions = self.index.partitions.len();
+        if partitions == 0 || self.unloader.next_ms.is_some_and(|next_ms| monotonic_ms < next_ms) {
             return;
         }
-        let is_first = self.unloading.next_ms.is_none();
-        let wait_ms = self.unloading.after_ms / if is_first { 1 } else { partitions as u64 };
-        self.unloading.next_ms = Some(monotonic_ms + wait_ms.max(1));
-        if is_first || !may_unload || !self.compaction.is_idle() || !self.mending.is_idle() {
+        let is_first = self.unloader.next_ms.is_none();
+        let wait_ms = self.unloader.after_ms / if is_first { 1 } else { partitions as u64 };
+        self.unloader.next_ms = Some(monotonic_ms + wait_ms.max(1));
+        if is_first || !may_unload || !self.compaction.is_idle() || !self.repair.is_idle() {
             return;
         }
-        let index = self.unloading.next % partitions;
-        self.unloading.next = index + 1;
-        let place = &mut self.tables.partitions[index];
+        let index = self.unloader.next % partitions;
+        self.unloader.next = index + 1;
+        let place = &mut self.index.partitions[index];
         let was_used = std::mem::take(&mut place.is_used);
         // Anti-entropy needs the keys to exchange explicit contexts.
-        if was_used || !place.is_loaded() || place.trie_bytes() < self.unloading.bytes_min || !place.contexts.is_empty() {
+        if was_used || !place.is_loaded() || place.trie_bytes() < self.unloader.bytes_min || !place.contexts.is_empty() {
             return;
         }
-        if self.checkpoints.has_all_of(index + 1) {
+        if self.checkpoints.is_clean(index + 1) {
             return place.unload();
         }
         // The checkpoint this needs costs I/O, so force it only once writes have stopped, or within a quiet store's maintenance
         // budget.
-        let has_ended = monotonic_ms >= self.fed_ms + self.unloading.after_ms;
-        if (has_ended || self.may_tidy()) && !self.checkpoints.are_due() {
-            self.checkpoints.hurry();
-            self.is_at_rest = false;
+        let has_ended = monotonic_ms >= self.active_ms + self.unloader.after_ms;
+        if (has_ended || self.has_spare_io()) && !self.checkpoints.are_due() {
+            self.checkpoints.expedite();
+            self.is_idle = false;
         }
     }
 }

@@ -54,7 +54,7 @@ impl Standing {
     }
 
     /// Evaluates completeness, given the other owners.
-    fn judge(&self, others: &[MemberId]) -> Progress {
+    fn evaluate(&self, others: &[MemberId]) -> Progress {
         let Standing::Incomplete { compared } = self else { return Progress::Whole };
         let (complete, needed) = self.compared_of(others.len() + 1);
         if !others.is_empty() && complete >= needed {
@@ -117,12 +117,12 @@ pub struct Fence {
 impl Store {
     /// True if this store has lost no write to the partition that it acknowledged.
     pub fn is_complete(&self, partition: PartitionId) -> bool {
-        !self.tables.has(partition) || self.tables.partition(partition).standing == Standing::Complete
+        !self.index.has(partition) || self.index.partition(partition).standing == Standing::Complete
     }
 
     /// The partition's completeness.
     pub fn standing(&self, partition: PartitionId) -> &Standing {
-        &self.tables.partition(partition).standing
+        &self.index.partition(partition).standing
     }
 
     /// Records that a pull has durably copied all of an owner's data. `partner` is that owner and whether it was complete, or
@@ -133,12 +133,12 @@ impl Store {
         partner: Option<(MemberId, bool)>,
         others: &[MemberId],
     ) -> (Position, Progress) {
-        let standing = &mut self.tables.partition_mut(partition).standing;
+        let standing = &mut self.index.partition_mut(partition).standing;
         let before = standing.clone();
         if let Some((partner, is_complete)) = partner.filter(|(partner, _)| others.contains(partner)) {
             standing.note(partner, is_complete);
         }
-        let progress = standing.judge(others);
+        let progress = standing.evaluate(others);
         if matches!(progress, Progress::Restored | Progress::Doubtful) {
             *standing = Standing::Complete;
         }
@@ -146,10 +146,10 @@ impl Store {
         if standing == before {
             return (Position(0), progress);
         }
-        (self.append_standing(partition, &standing), progress)
+        (self.append_completeness(partition, &standing), progress)
     }
 
-    pub(in crate::storage) fn append_standing(&mut self, partition: PartitionId, standing: &Standing) -> Position {
+    pub(in crate::storage) fn append_completeness(&mut self, partition: PartitionId, standing: &Standing) -> Position {
         let (compared, incomplete) = (standing.coded(), *standing != Standing::Complete);
         let record = Record::Standing { partition: partition.0, epoch: 0, incomplete, compared: &compared };
         let (position, _) = self.append(&record);
@@ -166,8 +166,8 @@ impl Store {
         Batch::push(&mut batch, &Record::PartitionDropped { partition: partition.0, epoch: 0 });
         Batch::push(&mut batch, &Record::Standing { partition: partition.0, epoch: 0, incomplete: true, compared: &compared });
         let (position, _) = self.append(&Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
-        self.tables.clear(partition);
-        self.tables.partition_mut(partition).standing = Standing::lost();
+        self.index.clear(partition);
+        self.index.partition_mut(partition).standing = Standing::lost();
         self.forget_removed(partition);
         self.want_sync(position);
         position
@@ -175,14 +175,14 @@ impl Store {
 
     /// The explicit contexts of a partition, in the order of their keys.
     pub fn contexts_of(&self, partition: PartitionId) -> impl Iterator<Item = &Seen> {
-        self.tables.partition(partition).contexts.values()
+        self.index.partition(partition).contexts.values()
     }
 
     /// Implements the mutant `skip_seen`: marks all of this store's dots from earlier generations as seen. This is wrong because
     /// other owners may hold writes that it lost.
     pub(in crate::storage) fn skip_seen(&mut self) {
         let (actor, start) = (self.identity.actor, self.identity.start);
-        for partition in &mut self.tables.partitions {
+        for partition in &mut self.index.partitions {
             partition.clock.insert_interval(Interval { actor, first: 1, last: start.base() });
         }
     }
@@ -225,18 +225,22 @@ mod tests {
     #[test]
     fn restoring_one_of_three_owners_needs_both_others_complete() {
         let others = [MemberId(2), MemberId(3)];
-        let judged = |compared: &[(u128, bool)]| standing(compared).judge(&others);
+        let judged = |compared: &[(u128, bool)]| standing(compared).evaluate(&others);
         assert_eq!(judged(&[]), Progress::Pending);
         assert_eq!(judged(&[(2, true)]), Progress::Pending);
         assert_eq!(judged(&[(2, true), (3, true)]), Progress::Restored);
         assert_eq!(judged(&[(2, true), (3, false)]), Progress::Doubtful);
-        assert_eq!(Standing::Complete.judge(&others), Progress::Whole);
+        assert_eq!(Standing::Complete.evaluate(&others), Progress::Whole);
     }
 
     #[test]
     fn a_sole_owner_completes_immediately_and_reports_possible_loss() {
-        assert_eq!(Standing::lost().judge(&[]), Progress::Doubtful);
-        assert_eq!(standing(&[(2, true)]).judge(&[MemberId(2)]), Progress::Restored, "of two owners the other one has every write");
+        assert_eq!(Standing::lost().evaluate(&[]), Progress::Doubtful);
+        assert_eq!(
+            standing(&[(2, true)]).evaluate(&[MemberId(2)]),
+            Progress::Restored,
+            "of two owners the other one has every write"
+        );
     }
 
     #[test]

@@ -28,7 +28,7 @@ impl Members {
     }
 
     /// Like `replay`, but logs a warning for an invalid record.
-    pub(in crate::storage) fn replay_or_tell(&mut self, note: &MemberNote<'_>) {
+    pub(in crate::storage) fn replay_or_warn(&mut self, note: &MemberNote<'_>) {
         if let Err(reason) = self.replay(note) {
             tracing::warn!(
                 member = %note.member,
@@ -151,7 +151,7 @@ mod tests {
             for (note, said) in wrong {
                 let reason = members.replay(&note).expect_err("it makes no sense");
                 assert!(reason.contains(said), "{reason}");
-                members.replay_or_tell(&note);
+                members.replay_or_warn(&note);
             }
         });
         assert_eq!(members.iter().collect::<Vec<_>>(), [&known]);

@@ -1,12 +1,12 @@
 //! The log's startup sequence, shared by the server and the simulator.
 
-use super::rebuild::{REFUSED_FILE, exists, move_aside, renew};
-use super::scan::{Known, Recovered, RecoveryError, read_log};
+use super::rebuild::{REFUSED_FILE, exists, quarantine_old_segments, rebuild};
+use super::scan::{Recovered, RecoveryError, ScanBounds, read_log};
 use crate::broken::{Rule, is_broken};
 use crate::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use crate::message::Position;
 use crate::ring::MemberId;
-use crate::storage::checkpoint::IMAGE_DIR;
+use crate::storage::checkpoint::CHECKPOINT_DIR;
 use crate::storage::io::disk::{Disk, DiskError, Reason};
 use crate::storage::job::{PrepareSegment, prepare_segment};
 use crate::storage::log::location::Location;
@@ -106,14 +106,14 @@ pub fn open<D: Disk>(
     visitor: &mut dyn FnMut(Location, Position, &Record<'_>),
 ) -> Result<Opened, OpenError> {
     let begun = begin(disk, options)?;
-    let known = Known { newest_segment: begun.identity.segment, ..Known::default() };
+    let known = ScanBounds { newest_segment: begun.identity.segment, ..ScanBounds::default() };
     let recovered =
         read_log(disk, known, &mut |shown| visitor(shown.location, shown.position, &shown.record))?.settle(disk, true)?;
     complete(disk, options, begun, recovered)
 }
 
 /// Startup state after the generation is assigned and before the log is read.
-pub(in crate::storage) struct Begun {
+pub(in crate::storage) struct Startup {
     pub identity: Identity,
     previous: Option<Start>,
     random: ChaCha8Rng,
@@ -121,33 +121,33 @@ pub(in crate::storage) struct Begun {
 
 /// The first phase of startup: creates directories, advances the generation, clears leftover files, and rebuilds the log if
 /// requested.
-pub(in crate::storage) fn begin<D: Disk>(disk: &D, options: &OpenOptions) -> Result<Begun, OpenError> {
+pub(in crate::storage) fn begin<D: Disk>(disk: &D, options: &OpenOptions) -> Result<Startup, OpenError> {
     let mut random = ChaCha8Rng::seed_from_u64(options.seed);
-    for dir in [LOG_DIR, COLD_DIR, IMAGE_DIR, TMP_DIR, QUARANTINE_DIR] {
+    for dir in [LOG_DIR, COLD_DIR, CHECKPOINT_DIR, TMP_DIR, QUARANTINE_DIR] {
         disk.make_dir(dir)?;
     }
     // A crash before a directory sync can leave a segment or identity slot visible but not durable.
     disk.sync_dir("")?;
     disk.sync_dir(LOG_DIR)?;
-    let (previous, identity) = begin_start(disk, options, &mut random)?;
+    let (previous, identity) = advance_generation(disk, options, &mut random)?;
     for name in disk.list(TMP_DIR)? {
         disk.remove(&format!("{TMP_DIR}/{name}"))?;
     }
-    move_aside(disk, &identity, false)?;
-    let identity = if options.quarantine { renew(disk, identity, options, &mut random)? } else { identity };
-    move_aside(disk, &identity, options.quarantine)?;
-    Ok(Begun { identity, previous, random })
+    quarantine_old_segments(disk, &identity, false)?;
+    let identity = if options.quarantine { rebuild(disk, identity, options, &mut random)? } else { identity };
+    quarantine_old_segments(disk, &identity, options.quarantine)?;
+    Ok(Startup { identity, previous, random })
 }
 
 /// The last phase of startup, after replay: prepares the active segment and updates both identity slots.
 pub(in crate::storage) fn complete<D: Disk>(
     disk: &D,
     options: &OpenOptions,
-    begun: Begun,
+    begun: Startup,
     recovered: Recovered,
 ) -> Result<Opened, OpenError> {
-    let Begun { identity, previous, mut random } = begun;
-    let (segments, ready) = segments_to_go_on(disk, &recovered, options, &mut random)?;
+    let Startup { identity, previous, mut random } = begun;
+    let (segments, ready) = writable_segments(disk, &recovered, options, &mut random)?;
     // Record this segment in the identity, so that recovery can detect its loss.
     let segment = ready.first().map_or(identity.segment, |segment| segment.id);
     let identity = store_identity(disk, Identity { segment, ..identity })?;
@@ -167,7 +167,11 @@ pub(in crate::storage) fn complete<D: Disk>(
 }
 
 /// Loads or creates the identity and durably advances its generation. Also returns the previous generation.
-fn begin_start<D: Disk>(disk: &D, options: &OpenOptions, random: &mut ChaCha8Rng) -> Result<(Option<Start>, Identity), OpenError> {
+fn advance_generation<D: Disk>(
+    disk: &D,
+    options: &OpenOptions,
+    random: &mut ChaCha8Rng,
+) -> Result<(Option<Start>, Identity), OpenError> {
     let loaded = load_identity(disk)?;
     let identity = match loaded {
         Some(identity) => identity,
@@ -198,7 +202,7 @@ pub(in crate::storage) fn newest_segment<D: Disk>(disk: &D) -> Result<u32, DiskE
 
 /// Returns all segments and the writable ones: those prepared but never used, or else a new one. On a full disk there may be none;
 /// the log then starts in disk-full mode and creates its segment once there is space.
-fn segments_to_go_on<D: Disk>(
+fn writable_segments<D: Disk>(
     disk: &D,
     recovered: &Recovered,
     options: &OpenOptions,

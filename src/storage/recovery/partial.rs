@@ -19,35 +19,35 @@
 use crate::message::Position;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::log::record::Record;
-use crate::storage::store::hints::decoded_members;
-use crate::storage::store::{Store, decoded};
+use crate::storage::store::hints::decode_targets;
+use crate::storage::store::{Store, decode_dots};
 use crate::vclock::{Entry, Seen, pack, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// The entries and hints of a partition that the remaining log contains.
 #[derive(Debug, Default)]
-pub(in crate::storage) struct Remains {
+pub(in crate::storage) struct PartialPartition {
     entries: BTreeMap<Bytes, Entry>,
-    hints: BTreeMap<Bytes, KeptHint>,
+    hints: BTreeMap<Bytes, RecoveredHint>,
 }
 
 #[derive(Debug)]
-struct KeptHint {
+struct RecoveredHint {
     position: Position,
     since_ms: u64,
     owed: Vec<MemberId>,
     entry: Bytes,
 }
 
-impl Remains {
+impl PartialPartition {
     /// Applies the partition's next record.
     pub(in crate::storage) fn take(&mut self, position: Position, record: &Record<'_>) -> Result<(), String> {
         match record {
             Record::Entry { key, entry, gone, .. } => self.take_entry(key, entry, gone),
             Record::Hint { since_ms, owed, key, entry, .. } => {
-                let owed = decoded_members(owed).ok_or("its members are not in order")?;
-                let hint = KeptHint { position, since_ms: *since_ms, owed, entry: Bytes::copy_from_slice(entry) };
+                let owed = decode_targets(owed).ok_or("its members are not in order")?;
+                let hint = RecoveredHint { position, since_ms: *since_ms, owed, entry: Bytes::copy_from_slice(entry) };
                 self.hints.insert(Bytes::copy_from_slice(key), hint);
                 Ok(())
             }
@@ -70,7 +70,7 @@ impl Remains {
         // Dots that were live before this record and are absent from it have been superseded.
         let mut context: Seen = before.dots().collect();
         context.union_with(before.context());
-        context.union_with(&decoded(gone).map_err(|error| error.to_string())?);
+        context.union_with(&decode_dots(gone).map_err(|error| error.to_string())?);
         context.union_with(entry.context());
         let (versions, _) = entry.into_parts();
         self.entries.insert(Bytes::copy_from_slice(key), Entry::new(versions, context));
@@ -81,22 +81,22 @@ impl Remains {
 impl Store {
     /// Resets a partition and applies the recovered data. These records precede in the log anything this generation will
     /// acknowledge.
-    pub(in crate::storage) fn begin_with(&mut self, partition: PartitionId, remains: Remains) {
-        let keys = remains.entries.len();
+    pub(in crate::storage) fn restore_partial(&mut self, partition: PartitionId, partial: PartialPartition) {
+        let keys = partial.entries.len();
         tracing::warn!(
             partition = partition.0,
             keys,
-            hints = remains.hints.len(),
+            hints = partial.hints.len(),
             "rebuilding a partition with a corrupt checkpoint file from the remaining log; it is incomplete until repaired from \
              the other owners"
         );
         self.begin_anew(partition);
-        for (key, entry) in remains.entries {
+        for (key, entry) in partial.entries {
             if let Err(error) = self.take(partition, &key, &pack(&entry), None) {
                 tracing::warn!(?error, "cannot restore a key of the partition; it will be repaired from the other owners");
             }
         }
-        for (key, hint) in remains.hints.into_iter().filter(|(_, hint)| !hint.owed.is_empty()) {
+        for (key, hint) in partial.hints.into_iter().filter(|(_, hint)| !hint.owed.is_empty()) {
             if let Err(error) = self.take_hint(partition, &key, &hint.entry, &hint.owed, hint.since_ms) {
                 tracing::warn!(?error, "cannot restore a hint");
             }

@@ -4,7 +4,7 @@ use crate::message::SyncMode;
 use crate::ring::PartitionId;
 use crate::storage::checkpoint::tests::manifest_of;
 use crate::storage::checkpoint::{Part, image_path};
-use crate::storage::testing::harness::{Machine, OTHER, THIRD, copy, open, state, with_images};
+use crate::storage::testing::harness::{Harness, OTHER, THIRD, copy, open, state, with_checkpoint};
 use crate::storage::testing::memory_disk::MemoryDisk;
 use crate::storage::{Lost, OpenOptions, Store, StoreOptions};
 use bytes::Bytes;
@@ -13,28 +13,28 @@ const PARTITIONS: u16 = 4;
 
 /// A checkpointed store, and a copy of its disk without the obsolete start of the log. Each of the first three partitions has a key
 /// newer than its checkpoint file.
-fn without_beginning() -> (Machine, MemoryDisk) {
-    let mut machine = with_images();
+fn without_beginning() -> (Harness, MemoryDisk) {
+    let mut harness = with_checkpoint();
     // The identity records the newest segment at the last startup, which must exist.
-    machine.restart();
+    harness.restart();
     for partition in (0..PARTITIONS).map(PartitionId) {
-        machine.store.begin_anew(partition);
+        harness.store.begin_anew(partition);
         for other in [OTHER, THIRD] {
-            machine.store.note_compared(partition, Some((other, true)), &[OTHER, THIRD]);
+            harness.store.note_compared(partition, Some((other, true)), &[OTHER, THIRD]);
         }
     }
     for number in 0..300u16 {
-        machine.step(((number % 10) as u8, (number * 7 % 256) as u8, number));
-        machine.work(2);
+        harness.step(((number % 10) as u8, (number * 7 % 256) as u8, number));
+        harness.work(2);
     }
-    machine.settle();
+    harness.settle();
     for key in 33..36u8 {
-        machine.step((5, key, 3));
+        harness.step((5, key, 3));
     }
-    machine.write();
-    let expected = state(&machine.store);
-    let disk = copy(&machine.disk);
-    for (path, _) in machine.disk.files("log/") {
+    harness.write();
+    let expected = state(&harness.store);
+    let disk = copy(&harness.disk);
+    for (path, _) in harness.disk.files("log/") {
         let trial = copy(&disk);
         trial.forget(&path);
         let options = StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 12, log: OpenOptions::new(1_700_000_000_000, 900) };
@@ -42,12 +42,12 @@ fn without_beginning() -> (Machine, MemoryDisk) {
         match opened {
             Ok((found, state)) if found.has_images && state == expected => disk.forget(&path),
             // This segment is still needed.
-            _ if disk.files("log/").len() < machine.disk.files("log/").len() => break,
+            _ if disk.files("log/").len() < harness.disk.files("log/").len() => break,
             Ok((found, state)) => panic!("{path} is needed: {found:?}\n{state}\n{expected}"),
             Err(error) => panic!("{path} is needed: {error}"),
         }
     }
-    (machine, disk)
+    (harness, disk)
 }
 
 /// The path of a partition's checkpoint file.
@@ -63,7 +63,7 @@ fn keys(store: &Store, partition: u16) -> Vec<(Vec<u8>, Lost)> {
 
 #[test]
 fn a_corrupt_checkpoint_file_rebuilds_only_its_partition_from_the_remaining_log() {
-    let (machine, disk) = without_beginning();
+    let (harness, disk) = without_beginning();
     let mut forgotten = 0;
     for (partition, is_missing) in (0..3).flat_map(|partition| [(partition, false), (partition, true)]) {
         let disk = copy(&disk);
@@ -76,14 +76,14 @@ fn a_corrupt_checkpoint_file_rebuilds_only_its_partition_from_the_remaining_log(
         let (store, found) = open(&disk, 901);
         assert_eq!((found.lost_partitions, found.has_images, found.is_checkpoint_hurt), (1, true, true));
         assert_eq!(disk.files("quarantine/").len(), usize::from(!is_missing), "the bad file is kept for a look");
-        assert_eq!(store.actor(), machine.store.actor());
+        assert_eq!(store.actor(), harness.store.actor());
         for other in (0..PARTITIONS).filter(|other| *other != partition) {
-            assert_eq!(store.summary(PartitionId(other)), machine.store.summary(PartitionId(other)));
-            assert_eq!(store.clock(PartitionId(other)), machine.store.clock(PartitionId(other)));
+            assert_eq!(store.summary(PartitionId(other)), harness.store.summary(PartitionId(other)));
+            assert_eq!(store.clock(PartitionId(other)), harness.store.clock(PartitionId(other)));
             assert!(store.is_complete(PartitionId(other)));
         }
         assert!(!store.is_complete(PartitionId(partition)));
-        let (was, is) = (keys(&machine.store, partition), keys(&store, partition));
+        let (was, is) = (keys(&harness.store, partition), keys(&store, partition));
         assert!(!is.is_empty() && is.len() <= was.len(), "some are left: {} of {}", is.len(), was.len());
         forgotten += was.len() - is.len();
         for (key, lost) in &was {
@@ -103,34 +103,34 @@ fn partial_recovery_survives_a_crash_at_each_stage() {
     disk.flip(&image_of(&disk, 1), 300);
     // Crash before anything is written: recovery repeats with the same result.
     let first = state(&open(&disk, 901).0);
-    let (mut machine, found) = Machine::on(disk, 902);
-    assert_eq!((found.lost_partitions, state(&machine.store) == first), (1, true));
+    let (mut harness, found) = Harness::on(disk, 902);
+    assert_eq!((found.lost_partitions, state(&harness.store) == first), (1, true));
     // Once written, the log holds the partition's full state, including later changes.
-    machine.write();
-    machine
+    harness.write();
+    harness
         .store
         .take_clock(PartitionId(1), &[crate::vclock::Dot { actor: crate::vclock::Actor(5), counter: 77 }].into_iter().collect());
-    machine.step((2, 1, 5));
-    machine.write();
-    let (before_images, found) = open(&copy(&machine.disk), 903);
-    assert_eq!((found.lost_partitions, state(&before_images) == state(&machine.store)), (0, true));
+    harness.step((2, 1, 5));
+    harness.write();
+    let (before_images, found) = open(&copy(&harness.disk), 903);
+    assert_eq!((found.lost_partitions, state(&before_images) == state(&harness.store)), (0, true));
     // A new checkpoint file follows soon.
-    machine.settle();
-    let (with_images, found) = open(&copy(&machine.disk), 904);
-    assert_eq!((found.is_checkpoint_hurt, found.has_images, state(&with_images) == state(&machine.store)), (false, true, true));
+    harness.settle();
+    let (with_checkpoint, found) = open(&copy(&harness.disk), 904);
+    assert_eq!((found.is_checkpoint_hurt, found.has_images, state(&with_checkpoint) == state(&harness.store)), (false, true, true));
 }
 
 #[test]
 fn two_corrupt_partition_files_lose_two_partitions_but_no_metadata() {
-    let (machine, disk) = without_beginning();
+    let (harness, disk) = without_beginning();
     let tables = image_path(manifest_of(&disk).images[&Part::Tables].number);
     disk.flip(&image_of(&disk, 0), 300);
     disk.flip(&image_of(&disk, 2), 300);
     disk.flip(&tables, 100);
     disk.flip("checkpoint/MANIFEST.1", 70);
     let (store, found) = open(&disk, 901);
-    assert_eq!((found.lost_partitions, store.membership() == machine.store.membership()), (2, true));
-    assert_eq!(store.fences().count(), machine.store.fences().count());
-    let (key, _) = keys(&machine.store, 1).remove(0);
+    assert_eq!((found.lost_partitions, store.membership() == harness.store.membership()), (2, true));
+    assert_eq!(store.fences().count(), harness.store.fences().count());
+    let (key, _) = keys(&harness.store, 1).remove(0);
     assert!(store.lost(PartitionId(1), &Bytes::from(key)).is_some());
 }

@@ -6,7 +6,7 @@
 
 use super::open_log::{OpenError, OpenOptions, QUARANTINE_DIR, newest_segment};
 use super::replay::replay_log;
-use super::salvage::{Survivors, read_hint};
+use super::salvage::{Salvaged, read_hint};
 use super::scan::RecoveryError;
 use crate::broken::{Rule, is_broken};
 use crate::message::Position;
@@ -19,8 +19,8 @@ use crate::storage::log::writer::{Log, Resume};
 use crate::storage::meta::completeness::Standing;
 use crate::storage::meta::identity::{Identity, load_identity, store_identity};
 use crate::storage::meta::members::{Members, with_note};
-use crate::storage::store::coded;
-use crate::storage::store::hints::coded_members;
+use crate::storage::store::encode_dots;
+use crate::storage::store::hints::encode_targets;
 use crate::vclock::{Actor, Start, pack};
 use bytes::BytesMut;
 use rand::Rng;
@@ -38,7 +38,7 @@ const PENDING_BYTES: usize = 4 << 20;
 /// * Rejected as a stale copy: all data is quarantined and the store starts empty.
 /// * Corrupt: readable records are kept.
 /// * Otherwise: does nothing.
-pub(in crate::storage) fn renew<D: Disk>(
+pub(in crate::storage) fn rebuild<D: Disk>(
     disk: &D,
     identity: Identity,
     options: &OpenOptions,
@@ -52,41 +52,41 @@ pub(in crate::storage) fn renew<D: Disk>(
             Err(_) => {}
         }
     }
-    let mut survivors = Survivors::find(disk)?;
-    if survivors.changes.is_empty() {
+    let mut salvaged = Salvaged::find(disk)?;
+    if salvaged.changes.is_empty() {
         return Err(OpenError::MembersLost(identity.member));
     }
     if refused {
-        survivors.entries.clear();
-        survivors.hints.clear();
-        survivors.clocks.clear();
+        salvaged.entries.clear();
+        salvaged.hints.clear();
+        salvaged.clocks.clear();
     }
-    survivors.fences.insert(identity.actor, (identity.member, Start(u32::MAX)));
+    salvaged.fences.insert(identity.actor, (identity.member, Start(u32::MAX)));
     let first = newest_segment(disk)?.max(identity.segment) + 1;
     let mut log = NewLog::begin(disk, options, random, (first, identity.start))?;
-    log.append_beginning(&survivors.changes, &survivors.fences, &survivors.members)?;
-    for ((partition, key), (segment, at, _)) in &survivors.entries {
-        let Some(entry) = survivors.read(disk, (*partition, key), (*segment, *at))?.filter(|entry| !entry.is_empty()) else {
+    log.append_beginning(&salvaged.changes, &salvaged.fences, &salvaged.members)?;
+    for ((partition, key), (segment, at, _)) in &salvaged.entries {
+        let Some(entry) = salvaged.read(disk, (*partition, key), (*segment, *at))?.filter(|entry| !entry.is_empty()) else {
             continue;
         };
         let entry = pack(&entry);
         log.append(&Record::Entry { partition: *partition, epoch: 0, key, entry: &entry, gone: &[], retry: None })?;
     }
-    for ((partition, key), (segment, at, _, owed)) in survivors.hints.iter().filter(|(_, (.., owed))| !owed.is_empty()) {
+    for ((partition, key), (segment, at, _, owed)) in salvaged.hints.iter().filter(|(_, (.., owed))| !owed.is_empty()) {
         let Some((since_ms, entry)) = read_hint(disk, (*partition, key), (*segment, *at))? else { continue };
-        let owed = coded_members(owed);
+        let owed = encode_targets(owed);
         log.append(&Record::Hint { partition: *partition, epoch: 0, since_ms, owed: &owed, key, entry: &entry })?;
     }
     if is_broken(Rule::HoleClock) {
-        for (partition, clock) in &survivors.clocks {
-            log.append(&Record::Clock { partition: *partition, epoch: 0, clock: &coded(clock) })?;
+        for (partition, clock) in &salvaged.clocks {
+            log.append(&Record::Clock { partition: *partition, epoch: 0, clock: &encode_dots(clock) })?;
         }
     }
     let segment = log.finish()?;
     let actor = Actor(random.next_u64());
     tracing::warn!(
-        records = survivors.records,
-        keys = survivors.entries.len(),
+        records = salvaged.records,
+        keys = salvaged.entries.len(),
         refused,
         "rebuilt the log from its readable records and moved the old one to quarantine/; all partitions are incomplete until \
          repaired from the other owners"
@@ -154,7 +154,11 @@ pub(in crate::storage) fn quarantine<D: Disk>(disk: &D, start: Start, paths: &[S
 }
 
 /// Quarantines segments that no longer belong to the log, and the `REFUSED` file if `with_refusal` is set.
-pub(in crate::storage) fn move_aside<D: Disk>(disk: &D, identity: &Identity, with_refusal: bool) -> Result<(), DiskError> {
+pub(in crate::storage) fn quarantine_old_segments<D: Disk>(
+    disk: &D,
+    identity: &Identity,
+    with_refusal: bool,
+) -> Result<(), DiskError> {
     let is_old = |id: &u32| number(*id) < identity.first_segment;
     let of_log = disk.list(LOG_DIR)?.into_iter().filter_map(|name| parse_file_name(&name));
     let mut old: Vec<String> = of_log.chain(cold_segments(disk)?).filter(is_old).map(segment_path).collect();

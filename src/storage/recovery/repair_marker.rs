@@ -5,7 +5,7 @@
 //! state: recovery fails if skipping the range led to a different state.
 
 use crate::message::Position;
-use crate::storage::index::Tables;
+use crate::storage::index::Index;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
 use crate::storage::log::corrupt_range::Gap;
@@ -13,7 +13,7 @@ use crate::storage::log::frame::{self, FRAME_BYTES, UNIT};
 use crate::storage::log::record::{HEALED_BYTES, Record, kind};
 use crate::storage::log::segment::{HEADER_BYTES, SegmentInfo, segment_path};
 use crate::storage::meta::completeness::{Fence, Standing};
-use crate::storage::store::hints::coded_members;
+use crate::storage::store::hints::encode_targets;
 use crate::storage::trie::Summary;
 use crate::vclock::{Actor, encode_seen};
 use siphasher::sip::SipHasher13;
@@ -21,11 +21,11 @@ use std::collections::BTreeMap;
 use std::hash::Hasher;
 
 /// Ranges that have a repair record, keyed by segment, start offset and first LSN.
-pub(in crate::storage) type Notes = BTreeMap<(u32, u64, Position), Gap>;
+pub(in crate::storage) type RepairMarkers = BTreeMap<(u32, u64, Position), Gap>;
 
 /// Searches `segments` for repair records, starting at offset `from` in the first.
-pub(in crate::storage) fn find_notes<D: Disk>(disk: &D, segments: &[SegmentInfo], from: u64) -> Result<Notes, DiskError> {
-    let mut notes = Notes::new();
+pub(in crate::storage) fn find_markers<D: Disk>(disk: &D, segments: &[SegmentInfo], from: u64) -> Result<RepairMarkers, DiskError> {
+    let mut markers = RepairMarkers::new();
     for (index, segment) in segments.iter().enumerate() {
         let file = disk.open(&segment_path(segment.id), Mode::Read)?;
         let mut window = Window::new(disk, &file, segment.size);
@@ -38,23 +38,23 @@ pub(in crate::storage) fn find_notes<D: Disk>(disk: &D, segments: &[SegmentInfo]
             }
             if piece.iter().any(|byte| *byte != 0) {
                 for begin in (0..PIECE_BYTES.min(piece.len())).step_by(UNIT) {
-                    if let Some(gap) = read_note(&piece[begin..], segment.salt, at + begin as u64) {
+                    if let Some(gap) = read_marker(&piece[begin..], segment.salt, at + begin as u64) {
                         // The last record wins, since the range may have grown.
-                        notes.insert((gap.segment, gap.from, gap.first), gap);
+                        markers.insert((gap.segment, gap.from, gap.first), gap);
                     }
                 }
             }
             at += PIECE_BYTES as u64;
         }
     }
-    Ok(notes)
+    Ok(markers)
 }
 
 /// Bytes searched at a time.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// If `bytes` starts with a valid repair record, returns its range. Like a mark, the record is authenticated by the segment's salt.
-fn read_note(bytes: &[u8], salt: u64, offset: u64) -> Option<Gap> {
+fn read_marker(bytes: &[u8], salt: u64, offset: u64) -> Option<Gap> {
     let length = u32::from_le_bytes(bytes.get(4..8)?.try_into().ok()?);
     let padded = frame::padded(HEALED_BYTES);
     let likely = bytes.get(FRAME_BYTES - 1) == Some(&kind::HEALED)
@@ -74,11 +74,11 @@ fn read_note(bytes: &[u8], salt: u64, offset: u64) -> Option<Gap> {
 /// A digest of the state that replay must restore: entries, clocks, contexts, hints and fences.
 ///
 /// Dots in the partition clock are excluded from contexts, because in-memory contexts are stripped lazily.
-pub(in crate::storage) fn digest(tables: &Tables, fences: &BTreeMap<Actor, Fence>) -> u64 {
-    let mut hasher = SipHasher13::new_with_key(tables.hash_key());
+pub(in crate::storage) fn digest(index: &Index, fences: &BTreeMap<Actor, Fence>) -> u64 {
+    let mut hasher = SipHasher13::new_with_key(index.hash_key());
     let mut text = Vec::new();
-    hasher.write_usize_le(tables.membership.len());
-    for partition in &tables.partitions {
+    hasher.write_usize_le(index.membership.len());
+    for partition in &index.partitions {
         let Summary { count, sum } = partition.summary();
         hasher.write(&count.to_le_bytes());
         hasher.write(&sum.to_le_bytes());
@@ -98,13 +98,13 @@ pub(in crate::storage) fn digest(tables: &Tables, fences: &BTreeMap<Actor, Fence
         text.extend(partition.standing.coded());
         hasher.put(&mut text);
     }
-    for ((partition, key), hint) in tables.hints.iter() {
+    for ((partition, key), hint) in index.hints.iter() {
         hasher.write(&partition.0.to_le_bytes());
         hasher.write_usize_le(key.len());
         hasher.write(key);
         hasher.write(&hint.position.0.to_le_bytes());
         hasher.write(&hint.since_ms.to_le_bytes());
-        text.extend(coded_members(&hint.owed));
+        text.extend(encode_targets(&hint.owed));
         hasher.put(&mut text);
     }
     for (actor, fence) in fences {

@@ -3,17 +3,17 @@
 //! One thread reads and verifies the log while another applies it ([`Disk::pipe`]). Lookups of consecutive keys are interleaved;
 //! otherwise memory latency would dominate startup.
 
-use super::partial::Remains;
+use super::partial::PartialPartition;
 use super::repair_marker::digest;
-use super::scan::{Known, Recovered, RecoveryError, read_log};
+use super::scan::{Recovered, RecoveryError, ScanBounds, read_log};
 use crate::broken::{Rule, is_broken};
 use crate::message::Position;
 use crate::ring::{self, PartitionId};
 use crate::storage::checkpoint::Manifest;
-use crate::storage::checkpoint::reader::{Loaded, Wear, load};
-use crate::storage::checkpoint::schedule::{Lags, parts_of};
+use crate::storage::checkpoint::reader::{Corruption, Loaded, load};
+use crate::storage::checkpoint::schedule::{DirtyParts, parts_of};
 use crate::storage::coded::decode_change;
-use crate::storage::index::Tables;
+use crate::storage::index::Index;
 use crate::storage::io::disk::Disk;
 use crate::storage::log::corrupt_range::Gap;
 use crate::storage::log::location::Location;
@@ -22,7 +22,7 @@ use crate::storage::log::segment::is_cold;
 use crate::storage::meta::completeness::{Fence, Standing};
 use crate::storage::meta::identity::Identity;
 use crate::storage::meta::members::Members;
-use crate::storage::store::{RetryNote, decoded};
+use crate::storage::store::{RetryNote, decode_dots};
 use crate::storage::trie::LOOKED_FOR;
 use crate::vclock::{Actor, Dot, plain, unpack};
 use bytes::Bytes;
@@ -36,7 +36,7 @@ pub(in crate::storage) struct Replayed {
     /// The manifest of the loaded checkpoint; `None` if the whole log was replayed.
     pub manifest: Option<Manifest>,
     /// The corruption found in the checkpoint.
-    pub wear: Wear,
+    pub corruption: Corruption,
     /// True if part of the checkpoint was rejected.
     pub is_checkpoint_hurt: bool,
 }
@@ -44,17 +44,17 @@ pub(in crate::storage) struct Replayed {
 /// Loads the checkpoint and replays the log after it.
 ///
 /// If part of the checkpoint has no intact copy, falls back to replaying the whole log. If that is no longer available, partitions
-/// with corrupt checkpoint files are partially recovered from the remaining log ([`Remains`]).
+/// with corrupt checkpoint files are partially recovered from the remaining log ([`PartialPartition`]).
 pub(in crate::storage) fn replay_log<D: Disk>(disk: &D, identity: &Identity) -> Result<Replayed, RecoveryError> {
     let found = load(disk, identity)?;
-    let known = Known { newest_segment: identity.segment, proven: found.proven, ..Known::default() };
-    let mut wear = Wear { files: found.refused, ..Wear::default() };
-    let mut is_checkpoint_hurt = !wear.files.is_empty();
+    let known = ScanBounds { newest_segment: identity.segment, proven: found.proven, ..ScanBounds::default() };
+    let mut corruption = Corruption { files: found.refused, ..Corruption::default() };
+    let mut is_checkpoint_hurt = !corruption.files.is_empty();
     let mut with_losses = None;
     if let Some(loaded) = found.loaded {
-        (wear.files, is_checkpoint_hurt) = (loaded.wear.files.clone(), true);
-        if loaded.wear.partitions.is_empty() {
-            match replay_behind(disk, known, *loaded) {
+        (corruption.files, is_checkpoint_hurt) = (loaded.corruption.files.clone(), true);
+        if loaded.corruption.partitions.is_empty() {
+            match replay_after(disk, known, *loaded) {
                 Ok(Some(replayed)) => return Ok(replayed),
                 Err(error @ (RecoveryError::Disk(_) | RecoveryError::Newer { .. })) => return Err(error),
                 Ok(None) => tracing::warn!("the checkpoint does not match the log; replaying the whole log"),
@@ -66,56 +66,56 @@ pub(in crate::storage) fn replay_log<D: Disk>(disk: &D, identity: &Identity) -> 
     }
     let mut replay = Replay::default();
     match (replay_into(disk, known, &mut replay), with_losses) {
-        (Ok(recovered), _) => Ok(Replayed { replay, recovered, manifest: None, wear, is_checkpoint_hurt }),
+        (Ok(recovered), _) => Ok(Replayed { replay, recovered, manifest: None, corruption, is_checkpoint_hurt }),
         (Err(error @ (RecoveryError::Disk(_) | RecoveryError::Newer { .. })), _) | (Err(error), None) => Err(error),
-        (Err(error), Some(loaded)) => replay_behind(disk, known, *loaded)?.ok_or(error),
+        (Err(error), Some(loaded)) => replay_after(disk, known, *loaded)?.ok_or(error),
     }
 }
 
 /// Replays the log on top of a loaded checkpoint. `None` if the two are inconsistent.
-fn replay_behind<D: Disk>(disk: &D, known: Known, loaded: Loaded) -> Result<Option<Replayed>, RecoveryError> {
-    let Loaded { mut replay, manifest, wear } = loaded;
-    let recovered = replay_into(disk, Known { reflected: manifest.from(), ..known }, &mut replay)?;
+fn replay_after<D: Disk>(disk: &D, known: ScanBounds, loaded: Loaded) -> Result<Option<Replayed>, RecoveryError> {
+    let Loaded { mut replay, manifest, corruption } = loaded;
+    let recovered = replay_into(disk, ScanBounds { reflected: manifest.from(), ..known }, &mut replay)?;
     let is_there = |id: u32| recovered.segments.binary_search_by_key(&id, |segment| segment.id).is_ok();
-    let fits = replay.segments().all(is_there) && replay.senseless.is_none();
-    let is_checkpoint_hurt = !wear.files.is_empty();
-    Ok(fits.then(|| Replayed { replay, recovered, manifest: Some(manifest), wear, is_checkpoint_hurt }))
+    let fits = replay.segments().all(is_there) && replay.invalid.is_none();
+    let is_checkpoint_hurt = !corruption.files.is_empty();
+    Ok(fits.then(|| Replayed { replay, recovered, manifest: Some(manifest), corruption, is_checkpoint_hurt }))
 }
 
-fn replay_into<D: Disk>(disk: &D, known: Known, replay: &mut Replay) -> Result<Recovered, RecoveryError> {
+fn replay_into<D: Disk>(disk: &D, known: ScanBounds, replay: &mut Replay) -> Result<Recovered, RecoveryError> {
     let reflects = replay.reflects.clone();
     let read = disk.pipe(
         |hand_over| {
-            let mut stretch = Stretch::default();
+            let mut chunk = RecordChunk::default();
             let read = read_log(disk, known, &mut |shown| {
                 if !is_needed(&reflects, shown.position, &shown.record) {
                     return;
                 }
-                stretch.push(shown.location, shown.bytes);
-                if stretch.bytes.len() >= STRETCH_BYTES {
-                    hand_over(std::mem::take(&mut stretch));
+                chunk.push(shown.location, shown.bytes);
+                if chunk.bytes.len() >= CHUNK_BYTES {
+                    hand_over(std::mem::take(&mut chunk));
                 }
             });
-            hand_over(stretch);
+            hand_over(chunk);
             read
         },
-        |stretch| replay.take(&stretch),
+        |chunk| replay.take(&chunk),
     )?;
-    read.settle(disk, replay.vouches())
+    read.settle(disk, replay.matches_digest())
 }
 
 /// Records are passed to the applying thread in chunks of this size.
-const STRETCH_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// A chunk of records in log order.
 #[derive(Default)]
-struct Stretch {
+struct RecordChunk {
     bytes: Vec<u8>,
     /// Each record's disk location and end offset in `bytes`.
     records: Vec<(Location, usize)>,
 }
 
-impl Stretch {
+impl RecordChunk {
     fn push(&mut self, location: Location, record: &[u8]) {
         self.bytes.extend_from_slice(record);
         self.records.push((location, self.bytes.len()));
@@ -134,11 +134,11 @@ impl Stretch {
 /// The store state being rebuilt.
 #[derive(Default)]
 pub(in crate::storage) struct Replay {
-    pub tables: Option<Tables>,
+    pub index: Option<Index>,
     /// Dedup records, each with the partition of its dots.
     pub retries: Vec<(PartitionId, RetryNote)>,
     /// The error for the first invalid record, if any.
-    pub senseless: Option<String>,
+    pub invalid: Option<String>,
     pub fences: BTreeMap<Actor, Fence>,
     pub members: Members,
     /// Repaired corrupt ranges.
@@ -148,9 +148,9 @@ pub(in crate::storage) struct Replay {
     /// Per checkpoint part, the last LSN that its file includes. Empty without a checkpoint.
     pub reflects: Vec<Position>,
     /// How far each checkpoint file lags the log.
-    pub lags: Lags,
+    pub lags: DirtyParts,
     /// Partitions with corrupt checkpoint files, and their data recovered from the log.
-    pub lost: BTreeMap<PartitionId, Remains>,
+    pub lost: BTreeMap<PartitionId, PartialPartition>,
 }
 
 /// True if the checkpoint does not include all of the record's effects.
@@ -167,8 +167,8 @@ fn lacks(reflects: &[Position], part: usize, position: Position) -> bool {
 
 impl Replay {
     /// Applies the next chunk of records.
-    fn take(&mut self, stretch: &Stretch) {
-        let mut records = stretch.records();
+    fn take(&mut self, chunk: &RecordChunk) {
+        let mut records = chunk.records();
         let mut some: SmallVec<[_; LOOKED_FOR]> = SmallVec::new();
         loop {
             some.clear();
@@ -183,18 +183,18 @@ impl Replay {
 
     /// Prefetches the trie nodes that these records will update.
     fn look_ahead(&self, records: &[(Location, Position, Record<'_>)]) {
-        let Some(tables) = &self.tables else { return };
+        let Some(index) = &self.index else { return };
         let keys = records.iter().filter_map(|(_, position, record)| match record {
             Record::Entry { partition, key, .. } if lacks(&self.reflects, usize::from(*partition) + 1, *position) => {
-                Some((PartitionId(*partition), *key)).filter(|(partition, _)| tables.has(*partition))
+                Some((PartitionId(*partition), *key)).filter(|(partition, _)| index.has(*partition))
             }
             _ => None,
         });
-        tables.locations(&keys.collect::<SmallVec<[_; LOOKED_FOR]>>());
+        index.locations(&keys.collect::<SmallVec<[_; LOOKED_FOR]>>());
     }
 
     fn visit(&mut self, location: Location, position: Position, record: &Record<'_>) {
-        if self.senseless.is_some() {
+        if self.invalid.is_some() {
             return;
         }
         parts_of(record, &mut |part| {
@@ -204,37 +204,37 @@ impl Replay {
             }
         });
         if let Err(reason) = self.try_record(location, position, record) {
-            self.senseless = Some(format!("record {} at {location:?} is invalid: {reason}", position.0));
+            self.invalid = Some(format!("record {} at {location:?} is invalid: {reason}", position.0));
         }
     }
 
     /// True if all records were valid and the state matched the digest in the last repair record.
-    fn vouches(&self) -> bool {
-        self.is_same && self.senseless.is_none()
+    fn matches_digest(&self) -> bool {
+        self.is_same && self.invalid.is_none()
     }
 
     /// The log segments that contain live records.
     fn segments(&self) -> impl Iterator<Item = u32> {
-        self.tables.iter().flat_map(Tables::segments).filter(|id| !is_cold(*id))
+        self.index.iter().flat_map(Index::segments).filter(|id| !is_cold(*id))
     }
 
     /// Applies a record embedded in the checkpoint's tables file.
-    pub(in crate::storage) fn take_of_image(&mut self, position: Position, record: &Record<'_>) -> Result<(), String> {
+    pub(in crate::storage) fn apply_from_checkpoint(&mut self, position: Position, record: &Record<'_>) -> Result<(), String> {
         self.try_record(Location { segment: 0, offset: 0, class: 0 }, position, record)
     }
 
     /// Marks a partition's checkpoint file as corrupt. The tables file must already be loaded.
     pub(in crate::storage) fn lose(&mut self, partition: PartitionId) {
-        if let Some(tables) = &mut self.tables {
-            tables.partition_mut(partition).standing = Standing::lost();
+        if let Some(index) = &mut self.index {
+            index.partition_mut(partition).standing = Standing::lost();
         }
         self.reflects[usize::from(partition.0) + 1] = Position(0);
-        self.lost.insert(partition, Remains::default());
+        self.lost.insert(partition, PartialPartition::default());
     }
 
     /// The partial recovery state of the record's partition, if its checkpoint file is corrupt. `PartitionDropped` ends partial
     /// recovery, since the log after it holds the partition's full state.
-    fn remains_for(&mut self, record: &Record<'_>) -> Option<&mut Remains> {
+    fn partial_for(&mut self, record: &Record<'_>) -> Option<&mut PartialPartition> {
         let partition = match record {
             _ if self.lost.is_empty() => return None,
             Record::PartitionDropped { partition, .. } => {
@@ -268,8 +268,8 @@ impl Replay {
     }
 
     fn try_record(&mut self, location: Location, position: Position, record: &Record<'_>) -> Result<(), String> {
-        if let Some(remains) = self.remains_for(record) {
-            return remains.take(position, record);
+        if let Some(partial) = self.partial_for(record) {
+            return partial.take(position, record);
         }
         if self.is_reflected(position, record) {
             return Ok(());
@@ -278,7 +278,7 @@ impl Replay {
             Record::Membership { change, .. } => {
                 let change = decode_change(change)?;
                 ring::checked(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
-                self.tables.get_or_insert_default().take_membership(change);
+                self.index.get_or_insert_default().take_membership(change);
                 Ok(())
             }
             Record::Entry { partition, key, entry, gone, retry, .. } => {
@@ -294,23 +294,23 @@ impl Replay {
             }
             Record::Clock { .. } if is_broken(Rule::ClockUnreplayed) => Ok(()),
             Record::Clock { partition, clock, .. } => {
-                let clock = decoded(clock).map_err(|error| error.to_string())?;
-                self.tables(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).clock.union_with(&clock);
+                let clock = decode_dots(clock).map_err(|error| error.to_string())?;
+                self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).clock.union_with(&clock);
                 Ok(())
             }
             Record::Hint { partition, since_ms, owed, key, entry, .. } => {
                 let place = (PartitionId(*partition), Bytes::copy_from_slice(key));
-                self.tables(place.0)?.replay_hint(place, (*since_ms, owed, entry), (location, position))
+                self.index(place.0)?.replay_hint(place, (*since_ms, owed, entry), (location, position))
             }
             Record::HintPaid { partition, member, position, key, .. } => {
                 let place = (PartitionId(*partition), Bytes::copy_from_slice(key));
-                self.tables(place.0)?.replay_hint_paid(&place, *member, *position);
+                self.index(place.0)?.replay_hint_delivered(&place, *member, *position);
                 Ok(())
             }
             Record::PartitionDropped { partition, .. } => {
                 let partition = PartitionId(*partition);
                 if lacks(&self.reflects, usize::from(partition.0) + 1, position) {
-                    self.tables(partition)?.clear(partition);
+                    self.index(partition)?.clear(partition);
                 }
                 if self.tables_lack(position) {
                     // These writes may have been dropped with the replica, so their outcome is now unknown.
@@ -326,24 +326,24 @@ impl Replay {
             Record::Standing { .. } if is_broken(Rule::StandingUnreplayed) => Ok(()),
             Record::Standing { partition, incomplete, compared, .. } => {
                 let standing = Standing::decoded(*incomplete, compared);
-                self.tables(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).standing = standing;
+                self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).standing = standing;
                 Ok(())
             }
             Record::Member(note) => {
-                self.members.replay_or_tell(note);
+                self.members.replay_or_warn(note);
                 Ok(())
             }
             Record::Healed { gap, hints, digest: told } => {
-                let tables = self.tables.as_mut().ok_or("it comes before the membership list")?;
+                let index = self.index.as_mut().ok_or("it comes before the membership list")?;
                 let reflects = &self.reflects;
                 match (*hints, reflects.is_empty()) {
-                    (0, true) => tables.hints.clear(),
-                    (0, false) => tables.hints.clear_of(|partition| lacks(reflects, usize::from(partition.0) + 1, position)),
+                    (0, true) => index.hints.clear(),
+                    (0, false) => index.hints.clear_of(|partition| lacks(reflects, usize::from(partition.0) + 1, position)),
                     _ => {}
                 }
                 // A checkpoint may be newer than this record, which makes the digest meaningless. Only a full replay may skip the
                 // range.
-                self.is_same = reflects.is_empty() && digest(tables, &self.fences) == *told;
+                self.is_same = reflects.is_empty() && digest(index, &self.fences) == *told;
                 self.healed.insert(*gap);
                 Ok(())
             }
@@ -351,7 +351,7 @@ impl Replay {
             Record::Moved { from, to, moves } => moves.iter().try_for_each(|moved| {
                 if lacks(&self.reflects, usize::from(moved.partition.0) + 1, position) {
                     let to = Location { segment: *to, offset: moved.to, class: moved.class };
-                    self.tables(moved.partition)?.relocate(moved.partition, moved.key, (*from, moved.from), to);
+                    self.index(moved.partition)?.relocate(moved.partition, moved.key, (*from, moved.from), to);
                 }
                 Ok(())
             }),
@@ -372,31 +372,31 @@ impl Replay {
         gone: &[u8],
         location: Location,
     ) -> Result<(), String> {
-        let gone = decoded(gone).map_err(|error| error.to_string())?;
-        let tables = self.tables(partition)?;
+        let gone = decode_dots(gone).map_err(|error| error.to_string())?;
+        let index = self.index(partition)?;
         if let Some(plain) = plain(packed)
-            && tables.index_plain(partition, (key, None), &plain, &packed[plain.value.clone()], location).is_ok()
+            && index.update_plain(partition, (key, None), &plain, &packed[plain.value.clone()], location).is_ok()
         {
-            tables.partition_mut(partition).clock.insert(plain.dot);
+            index.partition_mut(partition).clock.insert(plain.dot);
         } else {
             let entry = match packed {
                 [] => Default::default(),
                 packed => unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?,
             };
-            let clock = &mut tables.partition_mut(partition).clock;
+            let clock = &mut index.partition_mut(partition).clock;
             entry.dots().for_each(|dot| clock.insert(dot));
             if !(packed.is_empty() && is_broken(Rule::RemovalUnreplayed)) {
-                tables.index(partition, &Bytes::copy_from_slice(key), &entry, location);
+                index.update(partition, &Bytes::copy_from_slice(key), &entry, location);
             }
         }
         if !is_broken(Rule::GoneUnreplayed) {
-            tables.partition_mut(partition).clock.union_with(&gone);
+            index.partition_mut(partition).clock.union_with(&gone);
         }
         Ok(())
     }
 
     pub(in crate::storage) fn on_retry(&mut self, partition: PartitionId, retry: &RetryRecord<'_>) -> Result<(), String> {
-        let covered = decoded(retry.covered).map_err(|error| error.to_string())?;
+        let covered = decode_dots(retry.covered).map_err(|error| error.to_string())?;
         // The actor is that of the versions written. A delete writes none and needs no actor.
         let note = RetryNote {
             session: retry.session,
@@ -412,8 +412,8 @@ impl Replay {
         Ok(())
     }
 
-    fn tables(&mut self, partition: PartitionId) -> Result<&mut Tables, String> {
-        let tables = self.tables.as_mut().ok_or("it comes before the membership list")?;
-        if tables.has(partition) { Ok(tables) } else { Err(format!("there is no partition {}", partition.0)) }
+    fn index(&mut self, partition: PartitionId) -> Result<&mut Index, String> {
+        let index = self.index.as_mut().ok_or("it comes before the membership list")?;
+        if index.has(partition) { Ok(index) } else { Err(format!("there is no partition {}", partition.0)) }
     }
 }

@@ -7,7 +7,7 @@ use super::scan::RecoveryError;
 use crate::broken::{Rule, is_broken};
 use crate::message::Position;
 use crate::ring::MemberId;
-use crate::storage::checkpoint::reader::surviving_tables;
+use crate::storage::checkpoint::reader::salvage_tables;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
 use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES};
@@ -15,24 +15,24 @@ use crate::storage::log::record::{Malformed, Record};
 use crate::storage::log::segment::{BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, parse_file_name, segment_path};
 use crate::storage::maintenance::compaction::cold;
 use crate::storage::meta::members::Members;
-use crate::storage::store::decoded;
-use crate::storage::store::hints::decoded_members;
+use crate::storage::store::decode_dots;
+use crate::storage::store::hints::decode_targets;
 use crate::vclock::{Actor, Entry, Seen, Start, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// The segment, offset, LSN and remaining targets of a hint's latest record.
-type SurvivingHint = (SegmentInfo, u64, Position, Vec<MemberId>);
+type SalvagedHint = (SegmentInfo, u64, Position, Vec<MemberId>);
 
 /// The state salvaged from a corrupt log.
 #[derive(Default)]
-pub(in crate::storage) struct Survivors {
+pub(in crate::storage) struct Salvaged {
     /// Encoded membership changes by index.
     pub changes: BTreeMap<u32, Vec<u8>>,
     /// The segment, offset and LSN of each key's latest readable record.
     pub entries: BTreeMap<(u16, Vec<u8>), (SegmentInfo, u64, Position)>,
     /// Each key's latest readable hint.
-    pub hints: BTreeMap<(u16, Vec<u8>), SurvivingHint>,
+    pub hints: BTreeMap<(u16, Vec<u8>), SalvagedHint>,
     /// Each fenced actor's member and lowest accepted generation.
     pub fences: BTreeMap<Actor, (MemberId, Start)>,
     /// The members' gossip records.
@@ -43,18 +43,18 @@ pub(in crate::storage) struct Survivors {
     pub clocks: BTreeMap<u16, Seen>,
 }
 
-impl Survivors {
+impl Salvaged {
     /// Collects all readable records without modifying the disk.
     ///
     /// # Errors
     /// An I/O error, or a readable record from a newer version of henge.
-    pub(in crate::storage) fn find<D: Disk>(disk: &D) -> Result<Survivors, RecoveryError> {
-        let mut survivors = Survivors::default();
+    pub(in crate::storage) fn find<D: Disk>(disk: &D) -> Result<Salvaged, RecoveryError> {
+        let mut salvaged = Salvaged::default();
         for segment in cold::find(disk)? {
             let info = segment.info;
             cold::read_through(disk, &segment, |at, position, record, _| {
-                survivors.records += 1;
-                survivors.take(record, (info, at), position);
+                salvaged.records += 1;
+                salvaged.take(record, (info, at), position);
             })?;
         }
         let segments = readable_segments(disk)?;
@@ -65,21 +65,21 @@ impl Survivors {
             let begun = last.max(first.unwrap_or(Position(1))).max(Position(1));
             let next = segments[at + 1..].iter().find_map(|(_, first)| first.filter(|first| *first > begun));
             let limit = next.unwrap_or(Position(u64::MAX));
-            last = survivors.scan(disk, *info, (last, limit))?;
+            last = salvaged.scan(disk, *info, (last, limit))?;
         }
-        surviving_tables(disk, |record| survivors.take_of_image(record));
-        Ok(survivors)
+        salvage_tables(disk, |record| salvaged.apply_from_checkpoint(record));
+        Ok(salvaged)
     }
 
     /// Merges metadata from the checkpoint that may be missing from the log.
-    fn take_of_image(&mut self, record: &Record<'_>) {
+    fn apply_from_checkpoint(&mut self, record: &Record<'_>) {
         match record {
             Record::Membership { index, change } => drop(self.changes.entry(*index).or_insert_with(|| change.to_vec())),
             Record::Fence { actor, member, below } => {
                 let (_, known) = self.fences.entry(*actor).or_insert((*member, *below));
                 *known = (*known).max(*below);
             }
-            Record::Member(note) => self.members.replay_or_tell(note),
+            Record::Member(note) => self.members.replay_or_warn(note),
             _ => {}
         }
     }
@@ -139,7 +139,7 @@ impl Survivors {
                 }
             }
             Record::Hint { partition, owed, key, .. } => {
-                let owed = decoded_members(owed).unwrap_or_default();
+                let owed = decode_targets(owed).unwrap_or_default();
                 self.hints.insert((*partition, key.to_vec()), (place.0, place.1, position, owed));
             }
             Record::HintPaid { partition, member, position: paid, key, .. } => {
@@ -154,7 +154,7 @@ impl Survivors {
                 self.entries.retain(|(of, _), (.., known)| of != partition || *known > position);
             }
             Record::Fence { actor, member, below } => drop(self.fences.insert(*actor, (*member, *below))),
-            Record::Member(note) => self.members.replay_or_tell(note),
+            Record::Member(note) => self.members.replay_or_warn(note),
             Record::Batch(batch) => batch.iter().for_each(|record| self.take(&record, place, position)),
             Record::Clock { partition, clock, .. } => self.remember_clock(*partition, &[], clock),
             Record::Standing { .. } | Record::Mark { .. } | Record::Seal { .. } | Record::Healed { .. } | Record::Moved { .. } => {}
@@ -166,7 +166,7 @@ impl Survivors {
             return;
         }
         let clock = self.clocks.entry(partition).or_default();
-        if let Ok(seen) = decoded(seen) {
+        if let Ok(seen) = decode_dots(seen) {
             clock.union_with(&seen);
         }
         if let Ok(entry) = unpack(&Bytes::copy_from_slice(entry)) {

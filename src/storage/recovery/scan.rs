@@ -13,14 +13,14 @@
 //! sync their pages may even be marked clean and never reach the disk. Recovery therefore rewrites them unchanged and syncs. A
 //! crash during recovery does not change the result of the next one.
 
-use super::repair_marker::{Notes, find_notes};
+use super::repair_marker::{RepairMarkers, find_markers};
 use super::torn_write::{Evidence, search};
 use crate::broken::{Rule, is_broken};
 use crate::message::Position;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
 use crate::storage::log::corrupt_range::Gap;
-use crate::storage::log::frame::{self, Bad, FRAME_BYTES, MARK_BYTES};
+use crate::storage::log::frame::{self, BadFrame, FRAME_BYTES, MARK_BYTES};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::{Malformed, Record};
 use crate::storage::log::segment::{
@@ -125,7 +125,7 @@ const ADVICE: &str = "Nothing was changed. Check the disk; then restore the file
 
 /// Facts about the log from the identity and the checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(in crate::storage) struct Known {
+pub(in crate::storage) struct ScanBounds {
     /// The newest segment recorded in the identity, which must exist; 0 for none.
     pub newest_segment: u32,
     /// The checkpoint includes all records up to this LSN, so replay can start at the segment containing the next one.
@@ -134,52 +134,52 @@ pub(in crate::storage) struct Known {
     pub proven: Position,
 }
 
-/// Reads the log and passes each record except marks and seals to `show`, in order.
+/// Reads the log and passes each record except marks and seals to `visit`, in order.
 pub(in crate::storage) fn read_log<D: Disk>(
     disk: &D,
-    known: Known,
-    show: &mut dyn FnMut(Shown<'_>),
-) -> Result<ReadLog, RecoveryError> {
+    known: ScanBounds,
+    visit: &mut dyn FnMut(ScannedRecord<'_>),
+) -> Result<ScannedLog, RecoveryError> {
     let newest_known = known.newest_segment;
     let (segments, strangers) = find_segments(disk)?;
     let found = Recovered { strangers, ..Recovered::default() };
-    let mut replay = Replay { disk, show, found, tail: None, notes: None, passed: Vec::new(), healed: BTreeSet::new() };
-    replay.found.segments = segments.iter().map(|found| found.info).collect();
-    if newest_known > 0 && replay.is_missing(newest_known) {
+    let mut scanner = Scanner { disk, visit, found, tail: None, markers: None, skipped: Vec::new(), healed: BTreeSet::new() };
+    scanner.found.segments = segments.iter().map(|found| found.info).collect();
+    if newest_known > 0 && scanner.is_missing(newest_known) {
         let named_by = "it was part of the log at the previous startup".into();
         return Err(RecoveryError::Missing { file: segment_path(newest_known), named_by });
     }
-    replay.found.firsts = segments.iter().filter_map(|found| Some((found.info.id, found.first?))).collect();
+    scanner.found.firsts = segments.iter().filter_map(|found| Some((found.info.id, found.first?))).collect();
     let segments = &segments[begin(&segments, known.reflected)..];
     if known.reflected > Position(0)
-        && let Some(Found { first: Some(first), .. }) = segments.first()
+        && let Some(SegmentHead { first: Some(first), .. }) = segments.first()
     {
         if first.0 > known.reflected.0 + 1 {
             let named_by =
                 format!("replay must start at record {}, but the log begins with record {}", known.reflected.0 + 1, first.0);
             return Err(RecoveryError::Missing { file: LOG_DIR.into(), named_by });
         }
-        replay.found.last = Position(first.0.saturating_sub(1));
+        scanner.found.last = Position(first.0.saturating_sub(1));
     }
-    let silent = segments.iter().take_while(|segment| segment.first.is_none()).count();
-    if segments.len() > silent {
-        replay.refuse_proofs(&segments[..silent])?;
+    let blank = segments.iter().take_while(|segment| segment.first.is_none()).count();
+    if segments.len() > blank {
+        scanner.check_never_durable(&segments[..blank])?;
     }
     for (index, segment) in segments.iter().enumerate() {
         let Some(first) = segment.first else { continue };
         let later = &segments[index + 1..];
-        let silent = later.iter().take_while(|later| later.first.is_none()).count();
-        let next = later.get(silent).map(|next| (next.info.id, next.first.expect("the segment is not empty")));
-        replay.segment(segment.info, first, next, &later[..silent])?;
+        let blank = later.iter().take_while(|later| later.first.is_none()).count();
+        let next = later.get(blank).map(|next| (next.info.id, next.first.expect("the segment is not empty")));
+        scanner.segment(segment.info, first, next, &later[..blank])?;
     }
-    replay.found.cut_bytes = replay.settle(segments)?;
-    replay.refuse_short(known.proven)?;
-    let Replay { found, tail, passed, healed, .. } = replay;
-    Ok(ReadLog { found, tail, passed, healed })
+    scanner.found.cut_bytes = scanner.settle(segments)?;
+    scanner.check_not_truncated(known.proven)?;
+    let Scanner { found, tail, skipped, healed, .. } = scanner;
+    Ok(ScannedLog { found, tail, skipped, healed })
 }
 
 /// A record passed to the recovery visitor.
-pub(in crate::storage) struct Shown<'a> {
+pub(in crate::storage) struct ScannedRecord<'a> {
     pub location: Location,
     pub position: Position,
     pub record: Record<'a>,
@@ -188,24 +188,24 @@ pub(in crate::storage) struct Shown<'a> {
 }
 
 /// A log that has been read to its end and not yet modified.
-pub(in crate::storage) struct ReadLog {
+pub(in crate::storage) struct ScannedLog {
     found: Recovered,
     /// The segment that was read last.
     tail: Option<Tail>,
     /// Skipped corrupt ranges, each with the error to return if its repair is not confirmed.
-    passed: Vec<(Gap, Rot)>,
+    skipped: Vec<(Gap, Rot)>,
     /// Ranges whose repair records were reached.
     healed: BTreeSet<Gap>,
 }
 
-impl ReadLog {
-    /// Finishes recovery. `vouched` is true if the replayed state matched the digest in the last repair record.
-    pub(in crate::storage) fn settle<D: Disk>(mut self, disk: &D, vouched: bool) -> Result<Recovered, RecoveryError> {
+impl ScannedLog {
+    /// Finishes recovery. `matches_digest` is true if the replayed state matched the digest in the last repair record.
+    pub(in crate::storage) fn settle<D: Disk>(mut self, disk: &D, matches_digest: bool) -> Result<Recovered, RecoveryError> {
         // A skipped range is an error unless replay confirmed its repair.
-        if let Some((_, rot)) = self.passed.iter().find(|(gap, _)| !vouched || !self.healed.contains(gap)) {
+        if let Some((_, rot)) = self.skipped.iter().find(|(gap, _)| !matches_digest || !self.healed.contains(gap)) {
             return Err(RecoveryError::Rot(Box::new(rot.clone())));
         }
-        self.found.gaps = self.passed.iter().map(|(gap, _)| *gap).collect();
+        self.found.gaps = self.skipped.iter().map(|(gap, _)| *gap).collect();
         if let Some(tail) = self.tail.filter(|_| !is_broken(Rule::TailUnsynced)) {
             tail.rewrite(disk)?;
         }
@@ -214,7 +214,7 @@ impl ReadLog {
 }
 
 /// A segment file and its first LSN, if the first record is an intact mark or seal.
-struct Found {
+struct SegmentHead {
     info: SegmentInfo,
     first: Option<Position>,
     /// True if recycled. Stale data then follows its records, so the size of a torn tail is unknown.
@@ -223,8 +223,8 @@ struct Found {
 
 /// The index of the segment where replay starts: the one containing the record after `reflected`, judging by each segment's first
 /// LSN.
-fn begin(segments: &[Found], reflected: Position) -> usize {
-    let begun = |segment: &Found| segment.first.filter(|first| first.0 > 0);
+fn begin(segments: &[SegmentHead], reflected: Position) -> usize {
+    let begun = |segment: &SegmentHead| segment.first.filter(|first| first.0 > 0);
     if reflected == Position(0) {
         return 0;
     }
@@ -233,7 +233,7 @@ fn begin(segments: &[Found], reflected: Position) -> usize {
 }
 
 /// Reads the header and the first record of every segment, in order.
-fn find_segments<D: Disk>(disk: &D) -> Result<(Vec<Found>, Vec<String>), RecoveryError> {
+fn find_segments<D: Disk>(disk: &D) -> Result<(Vec<SegmentHead>, Vec<String>), RecoveryError> {
     let (mut ids, mut strangers) = (Vec::new(), Vec::new());
     for name in disk.list(LOG_DIR)? {
         match parse_file_name(&name) {
@@ -246,7 +246,7 @@ fn find_segments<D: Disk>(disk: &D) -> Result<(Vec<Found>, Vec<String>), Recover
     Ok((segments, strangers))
 }
 
-fn find_segment<D: Disk>(disk: &D, id: u32) -> Result<Found, RecoveryError> {
+fn find_segment<D: Disk>(disk: &D, id: u32) -> Result<SegmentHead, RecoveryError> {
     let path = segment_path(id);
     let file = disk.open(&path, Mode::Read)?;
     let size = disk.size(&file)?;
@@ -262,19 +262,19 @@ fn find_segment<D: Disk>(disk: &D, id: u32) -> Result<Found, RecoveryError> {
         return Err(RecoveryError::Header { file: path, found });
     }
     let first = head.get(HEADER_BYTES as usize..).and_then(|bytes| frame::read_proof(bytes, info.salt, HEADER_BYTES));
-    Ok(Found { info, first: first.map(|(position, _)| position), is_reused: is_reused(&head) })
+    Ok(SegmentHead { info, first: first.map(|(position, _)| position), is_reused: is_reused(&head) })
 }
 
-struct Replay<'a, D: Disk> {
+struct Scanner<'a, D: Disk> {
     disk: &'a D,
-    show: &'a mut dyn FnMut(Shown<'_>),
+    visit: &'a mut dyn FnMut(ScannedRecord<'_>),
     found: Recovered,
     /// The segment that was replayed last.
     tail: Option<Tail>,
     /// Repair records located after the first corruption; `None` until corruption is encountered.
-    notes: Option<Notes>,
+    markers: Option<RepairMarkers>,
     /// Skipped corrupt ranges, each with the error to return if its repair is not confirmed.
-    passed: Vec<(Gap, Rot)>,
+    skipped: Vec<(Gap, Rot)>,
     /// Ranges whose repair records were reached.
     healed: BTreeSet<Gap>,
 }
@@ -285,7 +285,7 @@ struct Tail {
     /// Where its last record ends.
     end: u64,
     /// Why there is no valid record at `end`.
-    bad: Bad,
+    bad: BadFrame,
     /// The offset from which no mark proves the records durable.
     unproven: u64,
 }
@@ -305,7 +305,7 @@ impl Tail {
     }
 }
 
-impl<D: Disk> Replay<'_, D> {
+impl<D: Disk> Scanner<'_, D> {
     fn is_missing(&self, id: u32) -> bool {
         self.found.segments.binary_search_by_key(&id, |segment| segment.id).is_err()
     }
@@ -314,14 +314,14 @@ impl<D: Disk> Replay<'_, D> {
         Position(self.found.last.0 + 1)
     }
 
-    /// Replays a segment whose first LSN is `first`. `next` is the ID and first LSN of the next segment with records; `silent` are
+    /// Replays a segment whose first LSN is `first`. `next` is the ID and first LSN of the next segment with records; `blank` are
     /// the segments in between, which have no valid first record.
     fn segment(
         &mut self,
         info: SegmentInfo,
         first: Position,
         next: Option<(u32, Position)>,
-        silent: &[Found],
+        blank: &[SegmentHead],
     ) -> Result<(), RecoveryError> {
         if first != self.expected() {
             let found = format!("record {}", first.0);
@@ -341,10 +341,10 @@ impl<D: Disk> Replay<'_, D> {
         let mut marks = Marks::new(first);
         let bad = loop {
             if next.is_some_and(|(_, first)| first == self.expected()) {
-                break Bad::Length(0);
+                break BadFrame::Length(0);
             }
             match read_record(&mut window, info, at, self.expected())? {
-                Err(bad) => match self.pass_over(info, at, bad, next)? {
+                Err(bad) => match self.skip_repaired(info, at, bad, next)? {
                     Some(to) => at = to,
                     None => break bad,
                 },
@@ -358,10 +358,10 @@ impl<D: Disk> Replay<'_, D> {
         if let Some((id, first)) = next
             && first > self.expected()
         {
-            let written = self.refuse_proofs(silent)?;
+            let written = self.check_never_durable(blank)?;
             let proof = format!("{} begins with record {}", segment_path(id), first.0);
             // If this segment simply ends here, the corruption is in the following segment that was written to.
-            if bad == Bad::Length(0)
+            if bad == BadFrame::Length(0)
                 && let Some((info, _)) = written.iter().find(|(_, written)| written.is_some_and(|written| written > 0))
             {
                 return Err(self.rot(info.id, HEADER_BYTES, "no mark".into(), proof));
@@ -396,7 +396,7 @@ impl<D: Disk> Replay<'_, D> {
                 if let Record::Healed { gap, .. } = record {
                     self.healed.insert(gap);
                 }
-                (self.show)(Shown { location: Location::new(info.id, at, bytes.len()), position, record, bytes });
+                (self.visit)(ScannedRecord { location: Location::new(info.id, at, bytes.len()), position, record, bytes });
                 self.found.records += 1;
             }
         }
@@ -406,11 +406,11 @@ impl<D: Disk> Replay<'_, D> {
     }
 
     /// If the bad record starts a repaired corrupt range, returns the offset at which the log resumes.
-    fn pass_over(
+    fn skip_repaired(
         &mut self,
         info: SegmentInfo,
         at: u64,
-        bad: Bad,
+        bad: BadFrame,
         next: Option<(u32, Position)>,
     ) -> Result<Option<u64>, RecoveryError> {
         let position = self.expected();
@@ -419,21 +419,21 @@ impl<D: Disk> Replay<'_, D> {
             (None, Some(mark)) => format!("the mark at byte {mark} shows that it was durable"),
             (None, None) => return Ok(None),
         };
-        if self.notes.is_none() {
+        if self.markers.is_none() {
             let from = self.found.segments.partition_point(|segment| segment.id < info.id);
-            self.notes = Some(find_notes(self.disk, &self.found.segments[from..], at)?);
+            self.markers = Some(find_markers(self.disk, &self.found.segments[from..], at)?);
         }
-        let known = self.notes.as_ref().and_then(|notes| notes.get(&(info.id, at, position)));
+        let known = self.markers.as_ref().and_then(|markers| markers.get(&(info.id, at, position)));
         let Some(gap) = known.copied().filter(|gap| gap.to <= info.size) else { return Ok(None) };
         let RecoveryError::Rot(rot) = self.rot(info.id, at, bad.to_string(), proof) else { return Ok(None) };
-        self.passed.push((gap, *rot));
+        self.skipped.push((gap, *rot));
         self.found.last = Position(gap.next.0 - 1);
         self.found.clean = None;
         Ok(Some(gap.to))
     }
 
     /// Classifies the bytes after the last record. Returns the size of the torn tail, or an error for corruption.
-    fn settle(&mut self, segments: &[Found]) -> Result<u64, RecoveryError> {
+    fn settle(&mut self, segments: &[SegmentHead]) -> Result<u64, RecoveryError> {
         let mut torn = 0;
         let position = self.expected();
         if let Some(Tail { info, end, bad, .. }) = self.tail {
@@ -447,7 +447,7 @@ impl<D: Disk> Replay<'_, D> {
         }
         let last = self.tail.as_ref().map_or(0, |tail| tail.info.id);
         let behind = segments.partition_point(|segment| segment.info.id <= last);
-        for (info, written) in self.refuse_proofs(&segments[behind..])? {
+        for (info, written) in self.check_never_durable(&segments[behind..])? {
             if written == Some(0) {
                 self.found.unused.push(info);
             }
@@ -457,7 +457,7 @@ impl<D: Disk> Replay<'_, D> {
     }
 
     /// Fails if the log ends before an LSN known to have been durable.
-    fn refuse_short(&self, proven: Position) -> Result<(), RecoveryError> {
+    fn check_not_truncated(&self, proven: Position) -> Result<(), RecoveryError> {
         if self.found.last >= proven {
             return Ok(());
         }
@@ -469,8 +469,8 @@ impl<D: Disk> Replay<'_, D> {
 
     /// Fails if one of these segments, which have no valid first record, contains proof that the log continued in it. Otherwise
     /// returns the bytes written to each, where known.
-    fn refuse_proofs(&self, silent: &[Found]) -> Result<Vec<(SegmentInfo, Option<u64>)>, RecoveryError> {
-        let look = |&Found { info, is_reused, .. }: &Found| {
+    fn check_never_durable(&self, blank: &[SegmentHead]) -> Result<Vec<(SegmentInfo, Option<u64>)>, RecoveryError> {
+        let look = |&SegmentHead { info, is_reused, .. }: &SegmentHead| {
             let evidence = self.search(info, HEADER_BYTES, self.expected())?;
             if let Some(at) = evidence.proof {
                 let proof = format!("the mark at byte {at} shows that it was durable");
@@ -478,7 +478,7 @@ impl<D: Disk> Replay<'_, D> {
             }
             Ok((info, (!is_reused).then_some(evidence.end - HEADER_BYTES)))
         };
-        silent.iter().map(look).collect()
+        blank.iter().map(look).collect()
     }
 
     fn search(&self, info: SegmentInfo, from: u64, position: Position) -> Result<Evidence, DiskError> {
@@ -500,10 +500,10 @@ pub(in crate::storage) fn read_record<'w, D: Disk>(
     info: SegmentInfo,
     at: u64,
     expected: Position,
-) -> Result<Result<&'w [u8], Bad>, DiskError> {
+) -> Result<Result<&'w [u8], BadFrame>, DiskError> {
     let head = window.get(at, FRAME_BYTES)?;
     if head.len() < FRAME_BYTES {
-        return Ok(Err(Bad::Length(0)));
+        return Ok(Err(BadFrame::Length(0)));
     }
     let position = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes"));
     let size = match frame::size(head, info.size - at) {
@@ -512,10 +512,10 @@ pub(in crate::storage) fn read_record<'w, D: Disk>(
     };
     let bytes = window.get(at, size)?;
     if bytes.len() < size {
-        return Ok(Err(Bad::Length(size as u32)));
+        return Ok(Err(BadFrame::Length(size as u32)));
     }
     let checked = frame::verify(bytes, info.salt, at);
-    Ok(checked.and(if position == expected.0 { Ok(bytes) } else { Err(Bad::Position(position)) }))
+    Ok(checked.and(if position == expected.0 { Ok(bytes) } else { Err(BadFrame::Position(position)) }))
 }
 
 /// Tracks a segment's marks to find the suffix that none proves durable.

@@ -1,6 +1,6 @@
 //! Storage support for anti-entropy: Merkle hashes, key listings, explicit contexts, and merging another owner's partition clock.
 
-use super::{Store, StoreError, coded};
+use super::{Store, StoreError, encode_dots};
 use crate::limits::LATE_KEYS_MAX;
 use crate::message::Position;
 use crate::ring::PartitionId;
@@ -36,44 +36,44 @@ pub(in crate::storage) type Watches = BTreeMap<u64, Watch>;
 impl Store {
     /// Merkle hashes of the subtrees one nibble below a prefix.
     pub fn children(&self, partition: PartitionId, prefix: &Nibbles) -> Children {
-        self.tables.partition(partition).trie().children(prefix)
+        self.index.partition(partition).trie().children(prefix)
     }
 
     /// The keys below a prefix with the hashes of their states, unless there are more than `count_max`.
     pub fn list_below(&self, partition: PartitionId, prefix: &Nibbles, count_max: usize) -> Option<Vec<(Vec<u8>, u64)>> {
-        self.tables.partition(partition).trie().list(prefix, count_max)
+        self.index.partition(partition).trie().list(prefix, count_max)
     }
 
     /// The longest prefix that all keys below this one share; none if there is no key.
     pub fn common_below(&self, partition: PartitionId, prefix: &Nibbles) -> Option<Nibbles> {
-        self.tables.partition(partition).trie().common(prefix)
+        self.index.partition(partition).trie().common(prefix)
     }
 
     /// Key count and Merkle root hash of a partition.
     pub fn root(&self, partition: PartitionId) -> Summary {
-        self.tables.partition(partition).summary()
+        self.index.partition(partition).summary()
     }
 
     /// The hash of a key's live state; 0 if nothing is live.
     pub fn state_hash(&self, partition: PartitionId, key: &[u8]) -> u64 {
-        self.tables.partition(partition).trie().get(key).map_or(0, |slot| slot.hash)
+        self.index.partition(partition).trie().get(key).map_or(0, |slot| slot.hash)
     }
 
     /// A partition's explicit contexts, stripped of the dots in its clock.
     pub fn explicit_contexts(&mut self, partition: PartitionId) -> &BTreeMap<Bytes, Seen> {
-        let place = self.tables.partition_mut(partition);
+        let place = self.index.partition_mut(partition);
         place.strip_contexts();
         &place.contexts
     }
 
     /// True if a partition exists.
     pub fn has_partition(&self, partition: PartitionId) -> bool {
-        self.tables.has(partition)
+        self.index.has(partition)
     }
 
     /// True if the partition clock and the key's explicit context together contain all of `dots`.
     pub fn has_seen_of(&self, partition: PartitionId, key: &[u8], dots: &Seen) -> bool {
-        let place = self.tables.partition(partition);
+        let place = self.index.partition(partition);
         if dots.is_subset_of(&place.clock) {
             return true;
         }
@@ -97,12 +97,12 @@ impl Store {
     /// on.
     pub fn take_clock(&mut self, partition: PartitionId, clock: &Seen) -> Position {
         if !clock.is_subset_of(self.clock(partition)) {
-            let place = self.tables.partition_mut(partition);
+            let place = self.index.partition_mut(partition);
             place.clock.union_with(clock);
             place.strip_contexts();
-            let whole = coded(&place.clock);
+            let whole = encode_dots(&place.clock);
             let (position, _) = self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &whole });
-            self.tables.partition_mut(partition).clock_at = position;
+            self.index.partition_mut(partition).clock_at = position;
         }
         self.appended()
     }

@@ -8,7 +8,7 @@ use crate::broken::{Rule, is_broken};
 use crate::limits::RECORD_BYTES_MAX;
 use crate::message::Position;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::index::Tables;
+use crate::storage::index::Index;
 use crate::storage::index::hints::{Hint, Place, bytes_of};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
@@ -71,7 +71,7 @@ impl Store {
         let newest = arrived.versions().iter().map(|version| version.time).max().unwrap_or_default();
         // Copy the key to avoid pinning a large buffer.
         let place = (partition, Bytes::copy_from_slice(key));
-        let before = self.tables.hints.get(&place).cloned();
+        let before = self.index.hints.get(&place).cloned();
         let (entry, packed) = match &before {
             // Copy the entry to avoid pinning a large buffer.
             None => (arrived, Bytes::copy_from_slice(incoming)),
@@ -95,7 +95,7 @@ impl Store {
             return Err(StoreError::Unreadable(message.to_string()));
         }
         let bytes = bytes_of(key, &packed, members.len());
-        if self.tables.hints.would_overflow(before.as_ref().map(|hint| hint.bytes), bytes) {
+        if self.index.hints.would_overflow(before.as_ref().map(|hint| hint.bytes), bytes) {
             return Err(StoreError::HintsFull);
         }
         let since_ms = before.as_ref().map_or(wall_ms, |hint| hint.since_ms);
@@ -110,12 +110,12 @@ impl Store {
     /// `Cold` and `Unreadable`.
     pub fn read_hint(&mut self, partition: PartitionId, key: &[u8]) -> Result<Option<(Entry, Position)>, StoreError> {
         let place = (partition, Bytes::copy_from_slice(key));
-        let held = match self.tables.hints.get(&place).map(|hint| hint.location) {
+        let held = match self.index.hints.get(&place).map(|hint| hint.location) {
             Some(location) => Some((self.entry_at(location)?, self.position_of(location))),
             None => None,
         };
         // `Some` only under the mutant `standin_clock`.
-        match self.tables.hints.ghost(partition) {
+        match self.index.hints.ghost(partition) {
             Some(ghost) => {
                 let (mut entry, position) = held.unwrap_or_default();
                 entry.fill(ghost);
@@ -128,7 +128,7 @@ impl Store {
     /// The remaining targets of a key's hint.
     pub fn hint_owed(&self, partition: PartitionId, key: &[u8]) -> Vec<MemberId> {
         let place = (partition, Bytes::copy_from_slice(key));
-        self.tables.hints.get(&place).map(|hint| hint.owed.to_vec()).unwrap_or_default()
+        self.index.hints.get(&place).map(|hint| hint.owed.to_vec()).unwrap_or_default()
     }
 
     /// A key's packed hint for delivery, and the LSN that identifies it. `None` if the hint no longer exists.
@@ -136,7 +136,7 @@ impl Store {
     /// # Errors
     /// `Cold` and `Unreadable`.
     pub fn hint_to_pay(&mut self, partition: PartitionId, key: &Bytes) -> Result<Option<(Bytes, Position)>, StoreError> {
-        let Some(hint) = self.tables.hints.get(&(partition, key.clone())) else { return Ok(None) };
+        let Some(hint) = self.index.hints.get(&(partition, key.clone())) else { return Ok(None) };
         let (location, position) = (hint.location, hint.position);
         Ok(Some((self.packed_at(location)?, position)))
     }
@@ -144,7 +144,7 @@ impl Store {
     /// Records that `member` has durably stored the hint with this LSN, and drops the hint if no target remains. Synced in every
     /// mode. Returns false without writing if `member` is not a target or the hint has since been updated.
     pub fn pay_hint(&mut self, partition: PartitionId, key: &Bytes, member: MemberId, position: Position) -> bool {
-        let (is_paid, needless) = self.tables.hints.pay(&(partition, key.clone()), member, position);
+        let (is_paid, needless) = self.index.hints.mark_delivered(&(partition, key.clone()), member, position);
         if let Some(location) = needless {
             self.cache.remove(location);
         }
@@ -158,7 +158,7 @@ impl Store {
 
     /// A hint's in-memory metadata; `None` if the key has no hint.
     pub fn lost_hint(&self, partition: PartitionId, key: &Bytes) -> Option<LostHint> {
-        let hint = self.tables.hints.get(&(partition, key.clone()))?;
+        let hint = self.index.hints.get(&(partition, key.clone()))?;
         let (live, context) = hint.dots();
         Some(LostHint { location: hint.location, live, context })
     }
@@ -167,13 +167,13 @@ impl Store {
     /// record has since been replaced, no target remains, or the entry is too large for a record.
     pub fn mend_hint(&mut self, partition: PartitionId, key: &Bytes, lost: &LostHint, entry: &Entry) -> Option<Position> {
         let place = (partition, Bytes::copy_from_slice(key));
-        let hint = self.tables.hints.get(&place).filter(|hint| hint.location == lost.location)?;
+        let hint = self.index.hints.get(&place).filter(|hint| hint.location == lost.location)?;
         let (owed, since_ms, packed) = (hint.owed.clone(), hint.since_ms, pack(entry));
         if packed.len() > RECORD_BYTES_MAX / 2 {
             return None;
         }
         let position = self.write_hint(&place, entry, packed, owed, since_ms);
-        self.look_through(lost.location, position);
+        self.schedule_repair_scan(lost.location, position);
         Some(position)
     }
 
@@ -188,52 +188,52 @@ impl Store {
     fn write_hint(&mut self, place: &Place, entry: &Entry, packed: Bytes, owed: Vec<MemberId>, since_ms: u64) -> Position {
         let (partition, key) = place;
         let hint = Hint::new(key, entry, &packed, owed, since_ms);
-        let owed = coded_members(&hint.owed);
+        let owed = encode_targets(&hint.owed);
         let (position, location) =
             self.append(&Record::Hint { partition: partition.0, epoch: 0, since_ms, owed: &owed, key, entry: &packed });
-        let old = self.tables.hints.set(place, Hint { location, position, ..hint }, entry.dots());
-        self.let_go(old);
+        let old = self.index.hints.set(place, Hint { location, position, ..hint }, entry.dots());
+        self.evict(old);
         position
     }
 
     /// The first pending hint for `member` with an LSN above `after`.
     pub fn next_hint_for(&self, member: MemberId, after: Position) -> Option<OwedHint> {
-        let (position, place, hint) = self.tables.hints.owed_to(member, after).next()?;
+        let (position, place, hint) = self.index.hints.pending_for(member, after).next()?;
         Some(OwedHint { partition: place.0, key: place.1.clone(), position, bytes: hint.bytes })
     }
 
     /// Summaries of pending hints per target, ordered by member ID.
     pub fn debts(&self) -> impl Iterator<Item = Debt> {
-        let hints = &self.tables.hints;
-        hints.debtors().map(|(member, debts)| {
-            let since_ms = hints.owed_to(member, Position(0)).next().map_or(0, |(_, _, hint)| hint.since_ms);
+        let hints = &self.index.hints;
+        hints.targets().map(|(member, debts)| {
+            let since_ms = hints.pending_for(member, Position(0)).next().map_or(0, |(_, _, hint)| hint.since_ms);
             Debt { member, hints: debts.count(), bytes: debts.bytes, since_ms }
         })
     }
 
     /// Targets with pending hints, ordered by member ID.
     pub fn debtors(&self) -> impl Iterator<Item = MemberId> {
-        self.tables.hints.debtors().map(|(member, _)| member)
+        self.index.hints.targets().map(|(member, _)| member)
     }
 
     /// Number of stored hints.
     pub fn hints(&self) -> usize {
-        self.tables.hints.len()
+        self.index.hints.len()
     }
 
     /// Approximate total size of the hint records.
     pub fn hint_bytes(&self) -> u64 {
-        self.tables.hints.bytes()
+        self.index.hints.bytes()
     }
 
     /// True if hint storage is full or nearly so.
     pub fn hints_full(&self) -> bool {
-        self.tables.hints.is_full()
+        self.index.hints.is_full()
     }
 
     /// The partitions, in order, with a hint that holds a live dot of `actor` from a generation before `below`.
     pub fn hints_hold(&self, actor: Actor, below: Start) -> Vec<PartitionId> {
-        self.tables.hints.hold(actor, below)
+        self.index.hints.hold(actor, below)
     }
 
     /// Requests a sync up to this LSN regardless of sync mode, because data will be discarded in reliance on it.
@@ -250,18 +250,18 @@ impl Store {
 }
 
 /// Encodes hint targets for a log record.
-pub(in crate::storage) fn coded_members(members: &[MemberId]) -> Vec<u8> {
+pub(in crate::storage) fn encode_targets(members: &[MemberId]) -> Vec<u8> {
     members.iter().flat_map(|member| member.0.to_be_bytes()).collect()
 }
 
-/// Inverse of [`coded_members`]. The list must be nonempty and strictly ascending.
-pub(in crate::storage) fn decoded_members(bytes: &[u8]) -> Option<Vec<MemberId>> {
+/// Inverse of [`encode_targets`]. The list must be nonempty and strictly ascending.
+pub(in crate::storage) fn decode_targets(bytes: &[u8]) -> Option<Vec<MemberId>> {
     let (members, rest) = bytes.as_chunks();
     let members: Vec<MemberId> = members.iter().map(|member| MemberId(u128::from_be_bytes(*member))).collect();
     (rest.is_empty() && !members.is_empty() && members.is_sorted_by(|a, b| a < b)).then_some(members)
 }
 
-impl Tables {
+impl Index {
     /// Replays a hint record.
     pub(in crate::storage) fn replay_hint(
         &mut self,
@@ -272,7 +272,7 @@ impl Tables {
         if is_broken(Rule::HintUnreplayed) {
             return Ok(());
         }
-        let owed = decoded_members(owed).ok_or("its members are not in order")?;
+        let owed = decode_targets(owed).ok_or("its members are not in order")?;
         let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
         let hint = Hint::new(&place.1, &entry, packed, owed, since_ms);
         self.hints.set(&place, Hint { location, position, ..hint }, entry.dots());
@@ -280,7 +280,7 @@ impl Tables {
     }
 
     /// Replays a hint delivery record.
-    pub(in crate::storage) fn replay_hint_paid(&mut self, place: &Place, member: u128, position: Position) {
-        self.hints.pay(place, MemberId(member), position);
+    pub(in crate::storage) fn replay_hint_delivered(&mut self, place: &Place, member: u128, position: Position) {
+        self.hints.mark_delivered(place, MemberId(member), position);
     }
 }

@@ -58,7 +58,7 @@ impl Store {
     /// state depends on is synced in every mode.
     pub fn take_log_write(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
         // The batch may need a new segment.
-        self.is_at_rest = false;
+        self.is_idle = false;
         let due = match self.sync {
             SyncMode::Always => true,
             SyncMode::Interval(interval_ms) => monotonic_ms >= self.synced_ms + u64::from(interval_ms),
@@ -74,8 +74,8 @@ impl Store {
             write => write,
         }?;
         self.written_ms = monotonic_ms;
-        if std::mem::take(&mut self.is_fed) {
-            self.fed_ms = monotonic_ms;
+        if std::mem::take(&mut self.is_active) {
+            self.active_ms = monotonic_ms;
         }
         if write.sync {
             self.synced_ms = monotonic_ms;
@@ -92,7 +92,7 @@ impl Store {
     pub fn next_wake(&self) -> Option<u64> {
         // While partitions are loading, the load's completion wakes compaction instead.
         let compaction = self.compaction.next_wake(self.quiet_from()).filter(|_| self.log.is_running() && !self.is_loading());
-        let rest = self.next_measuring().into_iter().chain(compaction).chain(self.next_scrub());
+        let rest = self.next_measurement().into_iter().chain(compaction).chain(self.next_scrub());
         self.log.next_try().into_iter().chain(self.next_write()).chain(rest).min()
     }
 
@@ -113,18 +113,18 @@ impl Store {
 
     /// Signals that the [`Store::next_wake`] deadline may have passed.
     pub fn on_wake(&mut self) {
-        self.is_at_rest = false;
+        self.is_idle = false;
     }
 
     /// The next job that may run concurrently with all others, such as preparing or scanning a segment, or storing the identity, a
     /// checkpoint file or a manifest. Called on every step, so after finding nothing it searches again only following a write, a
     /// job completion or a timer.
     pub fn take_background_job(&mut self, monotonic_ms: u64, wall_ms: u64) -> Option<DiskJob> {
-        if self.is_at_rest {
+        if self.is_idle {
             return None;
         }
         let job = self.find_background_job(monotonic_ms, wall_ms);
-        self.is_at_rest = job.is_none();
+        self.is_idle = job.is_none();
         job
     }
 
@@ -138,9 +138,9 @@ impl Store {
         if let Some(load) = self.take_load() {
             return Some(DiskJob::Load(load));
         }
-        let survey = self.take_survey().map(DiskJob::Survey);
+        let survey = self.take_repair_scan().map(DiskJob::Survey);
         let job = survey.or_else(|| self.take_prepare(monotonic_ms, wall_ms)).or_else(|| self.take_checkpoint_job());
-        let job = job.or_else(|| self.take_compaction_job(monotonic_ms)).or_else(|| self.take_measuring(monotonic_ms));
+        let job = job.or_else(|| self.take_compaction_job(monotonic_ms)).or_else(|| self.take_measurement(monotonic_ms));
         job.or_else(|| self.take_scrub(monotonic_ms))
     }
 
@@ -154,12 +154,12 @@ impl Store {
 
     /// True if the segment has been dropped. A key that still exists then has a new location.
     fn is_dropped(&self, location: Location) -> bool {
-        self.log.supply.get(location.segment).or(self.compaction.segment(location.segment)).is_none()
+        self.log.pool.get(location.segment).or(self.compaction.segment(location.segment)).is_none()
     }
 
     /// Handles a completed disk job.
     pub fn on_disk(&mut self, done: DiskDone) -> DiskEvent {
-        self.is_at_rest = false;
+        self.is_idle = false;
         let failed = |what: &str, error: &dyn std::fmt::Display| DiskEvent::Failed {
             reason: format!("{what}: {error}. The peer is stopping because the on-disk state is unknown; restart it to recover"),
         };
@@ -192,7 +192,7 @@ impl Store {
                 Ok(partition) => DiskEvent::Loaded { partition },
                 Err(error) => DiskEvent::Lost { reason: format!("the keys of a partition could not be loaded: {error}") },
             },
-            DiskDone::Surveyed(done) if self.mending.scrub.is_under_way => {
+            DiskDone::Surveyed(done) if self.repair.scrub.is_in_flight => {
                 self.on_segment_scrubbed(done);
                 DiskEvent::Progress
             }
@@ -200,7 +200,7 @@ impl Store {
                 self.on_file_scrubbed(done);
                 DiskEvent::Progress
             }
-            DiskDone::Surveyed(done) => DiskEvent::Damage { keys: self.on_surveyed(done) },
+            DiskDone::Surveyed(done) => DiskEvent::Damage { keys: self.on_repair_scanned(done) },
             DiskDone::Gathered(done) => DiskEvent::Damage { keys: self.on_gathered(done) },
             DiskDone::Copied(result) => match self.on_copied(result) {
                 Ok(keys) => DiskEvent::Damage { keys },
@@ -211,7 +211,7 @@ impl Store {
                 Err(error) => failed("an obsolete segment could not be deleted", &error),
             },
             DiskDone::RoomMeasured(free) => {
-                self.on_room_measured(free);
+                self.on_space_measured(free);
                 DiskEvent::Progress
             }
             // The waiting operation retries and finds the new location.
@@ -221,8 +221,8 @@ impl Store {
             DiskDone::Read(read) => {
                 let unread =
                     |error: ReadError| Unread { is_damaged: matches!(error, ReadError::Damaged { .. }), reason: error.to_string() };
-                let senseless = |reason| Unread { is_damaged: false, reason };
-                let result = read.result.map_err(unread).and_then(|bytes| self.warm(read.location, &bytes).map_err(senseless));
+                let invalid = |reason| Unread { is_damaged: false, reason };
+                let result = read.result.map_err(unread).and_then(|bytes| self.warm(read.location, &bytes).map_err(invalid));
                 DiskEvent::Record { ticket: read.ticket, result }
             }
         }
@@ -260,7 +260,7 @@ impl Store {
 
     /// Bytes of all segments on the disk.
     pub fn log_bytes(&self) -> u64 {
-        self.log.supply.bytes() + self.compaction.bytes()
+        self.log.pool.bytes() + self.compaction.bytes()
     }
 
     /// Begins a clean shutdown: appends stop, and the log ends with a clean mark carrying this generation.

@@ -12,19 +12,19 @@ use crate::limits::RECORD_BYTES_MAX;
 use crate::message::{Position, SyncMode};
 use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::cache::Cache;
-use crate::storage::cache::alloc::{ONE_PIECE_BYTES_MAX, in_one_piece};
+use crate::storage::cache::alloc::{SINGLE_ALLOC_BYTES_MAX, shared_copy};
 use crate::storage::cache::budget::Budget;
 use crate::storage::checkpoint::schedule::Checkpoints;
-use crate::storage::index::Tables;
+use crate::storage::index::Index;
 use crate::storage::index::expiry::has_expired;
 use crate::storage::index::partition::Partition;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::{Record, RetryRecord};
 use crate::storage::log::writer::{Appended, Log};
 use crate::storage::maintenance::compaction::Compaction;
-use crate::storage::maintenance::repair::Mending;
-use crate::storage::maintenance::space::Room;
-use crate::storage::maintenance::unload::Unloading;
+use crate::storage::maintenance::repair::Repair;
+use crate::storage::maintenance::space::DiskSpace;
+use crate::storage::maintenance::unload::Unloader;
 use crate::storage::meta::completeness::Fence;
 use crate::storage::meta::identity::Identity;
 use crate::storage::meta::members::Members;
@@ -44,22 +44,22 @@ pub struct Store {
     pub(super) identity: Identity,
     pub(super) sync: SyncMode,
     pub(super) log: Log,
-    pub(super) tables: Tables,
+    pub(super) index: Index,
     pub(super) cache: Cache,
     pub(super) budget: Budget,
     pub(super) retries: Vec<RetryNote>,
     /// Location and LSN of each record that is not yet durable, oldest first. Tracked only in mode `always`, since acks do not wait
     /// in other modes (see [`Store::promise`]).
-    unsettled: VecDeque<((u32, u32), Position)>,
-    /// Keys whose deletion is not yet durable. Like `unsettled`, tracked only in mode `always`.
+    unsynced: VecDeque<((u32, u32), Position)>,
+    /// Keys whose deletion is not yet durable. Like `unsynced`, tracked only in mode `always`.
     pub(super) removed: BTreeMap<(PartitionId, Bytes), Position>,
     /// The log must be synced up to this LSN regardless of sync mode.
     pub(super) sync_wanted: Position,
     /// When the last log write was issued, in monotonic milliseconds. `synced_ms` is the same for syncs.
     pub(super) written_ms: u64,
-    /// Like `written_ms`, but ignoring compaction's own records. `is_fed` is set if any other record has been appended since.
-    pub(super) fed_ms: u64,
-    pub(super) is_fed: bool,
+    /// Like `written_ms`, but ignoring compaction's own records. `is_active` is set if any other record has been appended since.
+    pub(super) active_ms: u64,
+    pub(super) is_active: bool,
     pub(super) synced_ms: u64,
     /// Late-arrival tracking for running pulls.
     pub(super) watches: Watches,
@@ -70,19 +70,19 @@ pub struct Store {
     /// The members' persisted gossip records.
     pub(super) members: Members,
     /// Corruption repair state.
-    pub(super) mending: Mending,
+    pub(super) repair: Repair,
     /// Checkpoints, which bound log replay at startup.
     pub(super) checkpoints: Checkpoints,
     /// Reclaims the space of superseded records.
     pub(super) compaction: Compaction,
     /// Evicts idle partitions from memory and reloads them.
-    pub(super) unloading: Unloading,
+    pub(super) unloader: Unloader,
     /// Disk space state.
-    pub(super) room: Room,
+    pub(super) space: DiskSpace,
     /// Scratch buffer for packing entries, reused to avoid an allocation per write.
     packed: Vec<u8>,
     /// True if the last search found no background job and nothing has since happened that could create one.
-    pub(super) is_at_rest: bool,
+    pub(super) is_idle: bool,
 }
 
 /// A dedup record for a client's write. The coordinator's local replica logs it with the entry.
@@ -177,36 +177,36 @@ impl Store {
         sync: SyncMode,
         log: Log,
         cache_bytes: usize,
-        (tables, checkpoints, compaction): (Tables, Checkpoints, Compaction),
+        (index, checkpoints, compaction): (Index, Checkpoints, Compaction),
     ) -> Store {
         let mut store = Store {
             identity,
             sync,
             log,
-            tables,
+            index,
             cache: Cache::new(cache_bytes),
             budget: Budget::unbounded(cache_bytes),
             retries: Vec::new(),
-            unsettled: VecDeque::new(),
+            unsynced: VecDeque::new(),
             removed: BTreeMap::new(),
             sync_wanted: Position(0),
             written_ms: 0,
-            fed_ms: 0,
-            is_fed: false,
+            active_ms: 0,
+            is_active: false,
             synced_ms: 0,
             watches: Default::default(),
             identity_due: None,
             fences: BTreeMap::new(),
             members: Members::default(),
-            mending: Default::default(),
+            repair: Default::default(),
             checkpoints,
             compaction,
-            unloading: Unloading::default(),
-            room: Default::default(),
+            unloader: Unloader::default(),
+            space: Default::default(),
             packed: Vec::new(),
-            is_at_rest: false,
+            is_idle: false,
         };
-        store.share_out();
+        store.resize_caches();
         store.pace_checkpoints();
         store
     }
@@ -234,7 +234,7 @@ impl Store {
     /// The newest generation of `actor` that appears in any partition clock.
     pub fn newest_start_of(&self, actor: Actor) -> Option<Start> {
         let last = |clock: &Seen| clock.intervals(actor).last().map(|interval| Dot { actor, counter: interval.last }.start());
-        self.tables.partitions.iter().filter_map(|partition| last(&partition.clock)).max()
+        self.index.partitions.iter().filter_map(|partition| last(&partition.clock)).max()
     }
 
     /// The log's sync mode.
@@ -244,7 +244,7 @@ impl Store {
 
     /// The membership list; empty until the cluster is formed.
     pub fn membership(&self) -> &[Change] {
-        &self.tables.membership
+        &self.index.membership
     }
 
     /// Moves the recovered dedup records, oldest first, out of the store for the coordinator.
@@ -254,24 +254,24 @@ impl Store {
 
     /// Logs the first membership change, which takes effect once the returned LSN is durable. Panics if there already is one.
     pub fn append_membership(&mut self, change: &Change) -> Position {
-        assert!(self.tables.membership.is_empty(), "a peer is formed once");
+        assert!(self.index.membership.is_empty(), "a peer is formed once");
         let bytes = rmp_serde::to_vec(change).expect("a change is plain data");
         let (position, _) = self.append(&Record::Membership { index: 0, change: &bytes });
         self.sync_wanted = position;
         let Change::Formed { cluster, .. } = change;
         self.identity_due = Some((position, Identity { cluster: Some(*cluster), ..self.identity }));
-        self.tables.take_membership(change.clone());
+        self.index.take_membership(change.clone());
         position
     }
 
     /// Every dot that has been seen in a partition.
     pub fn clock(&self, partition: PartitionId) -> &Seen {
-        &self.tables.partition(partition).clock
+        &self.index.partition(partition).clock
     }
 
     /// A partition's live key count and Merkle root hash. Equal contents give equal results.
     pub fn summary(&self, partition: PartitionId) -> (u64, u64) {
-        let Summary { count, sum } = self.tables.partition(partition).summary();
+        let Summary { count, sum } = self.index.partition(partition).summary();
         (count, sum)
     }
 
@@ -286,28 +286,28 @@ impl Store {
         if is_broken(Rule::DotsWrap) {
             return true;
         }
-        count <= self.tables.partition(partition).dots_left()
+        count <= self.index.partition(partition).dots_left()
     }
 
     /// Dots that this generation can still issue in its most written partition.
     pub(crate) fn dots_left(&self) -> u32 {
-        self.tables.partitions.iter().map(|partition| partition.dots_left()).min().unwrap_or(u32::MAX)
+        self.index.partitions.iter().map(|partition| partition.dots_left()).min().unwrap_or(u32::MAX)
     }
 
     /// Skips dots until at most `left` remain in each partition.
     pub(crate) fn skip_dots(&mut self, left: u32) {
-        self.tables.partitions.iter_mut().for_each(|partition| partition.skip_dots(left));
+        self.index.partitions.iter_mut().for_each(|partition| partition.skip_dots(left));
     }
 
     /// Issues a run of dots for a write of this store and returns the first. Requires [`Store::can_mint`].
     pub fn mint(&mut self, partition: PartitionId, count: u32) -> Dot {
-        self.tables.mint(partition, self.identity.actor, self.identity.start, count)
+        self.index.mint(partition, self.identity.actor, self.identity.start, count)
     }
 
     /// The last of its own dots that this replica may not have seen: the one before this generation began, or before the partition
     /// was last reset.
     pub fn began_behind(&self, partition: PartitionId) -> Dot {
-        self.tables.partition(partition).began_behind(self.identity.actor, self.identity.start)
+        self.index.partition(partition).began_behind(self.identity.actor, self.identity.start)
     }
 
     /// Applies an entry from any source, such as a coordinator or a repair. Only locally coordinated plain puts bypass this,
@@ -344,7 +344,7 @@ impl Store {
             is_covered |= held.dot.is_some_and(|dot| interval.contains(dot));
         })?;
         let is_new = !clock.contains(plain.dot) || is_broken(Rule::PlainAgain);
-        if !(is_new && is_known && is_covered && self.tables.can_name(plain.dot)) {
+        if !(is_new && is_known && is_covered && self.index.can_alias(plain.dot)) {
             return None;
         }
         let position = self.write_plain(partition, (key, &held), (incoming, &plain), retry);
@@ -366,33 +366,33 @@ impl Store {
         };
         let value = &packed[plain.value.clone()];
         let old = self
-            .tables
-            .index_plain(partition, (key, held.found.as_ref()), plain, value, location)
+            .index
+            .update_plain(partition, (key, held.found.as_ref()), plain, value, location)
             .expect("the author has an alias");
-        self.tables.partition_mut(partition).clock.insert(plain.dot);
+        self.index.partition_mut(partition).clock.insert(plain.dot);
         if !self.watches.is_empty() {
             self.note_arrival(partition, key, &[plain.dot]);
         }
-        self.let_go(old);
+        self.evict(old);
         position
     }
 
     /// The key's state if it qualifies for the fast path: absent or a single plain version, with no explicit context. `found` is a
     /// lookup hint.
     pub fn plain_held(&self, partition: PartitionId, key: &Bytes, found: Whereabouts) -> Option<PlainHeld> {
-        let place = self.tables.partition(partition);
+        let place = self.index.partition(partition);
         if !place.contexts.is_empty() && place.contexts.contains_key(key) {
             return None;
         }
         let Some((slot, found)) = self.slot_at(partition, key, found) else { return Some(PlainHeld { dot: None, found: None }) };
         // After data loss, a surviving dot may be missing from the clock. A context equal to the clock would then not supersede it.
-        let dot = self.tables.dot_of(slot).filter(|dot| place.clock.contains(*dot))?;
+        let dot = self.index.dot_of(slot).filter(|dot| place.clock.contains(*dot))?;
         Some(PlainHeld { dot: Some(dot), found })
     }
 
     /// True if local puts can use the fast path: the local author has an alias or can be assigned one.
     pub fn can_put_plain(&mut self) -> bool {
-        self.tables.can_name(Dot { actor: self.identity.actor, counter: self.identity.start.base() })
+        self.index.can_alias(Dot { actor: self.identity.actor, counter: self.identity.start.base() })
     }
 
     /// Writes a locally coordinated value with a new dot and the partition clock as its context. Returns the dot, the packed entry
@@ -413,7 +413,7 @@ impl Store {
         let mut packed = std::mem::take(&mut self.packed);
         let plain = pack_plain((dot, time), kind, value, self.clock(partition), &mut packed);
         let entry = match packed.len() {
-            0..=ONE_PIECE_BYTES_MAX => in_one_piece(&packed),
+            0..=SINGLE_ALLOC_BYTES_MAX => shared_copy(&packed),
             _ => std::mem::take(&mut packed).into(),
         };
         self.packed = packed;
@@ -448,7 +448,7 @@ impl Store {
         }
         let mut entry = before.clone();
         let claimed = is_broken(Rule::AddContext).then(|| incoming.context().clone());
-        let clock = &mut self.tables.partition_mut(partition).clock;
+        let clock = &mut self.index.partition_mut(partition).clock;
         let gone: Seen = entry.take(incoming, clock).into_iter().collect();
         claimed.into_iter().for_each(|claimed| clock.union_with(&claimed));
         let unchanged = gone.is_empty() && entry.versions() == before.versions() && entry.context() == before.context();
@@ -458,29 +458,29 @@ impl Store {
 
     /// Up to `limit` keys with a version that expired at or before `by_ms` (Unix milliseconds).
     pub fn expired(&self, by_ms: u64, limit: usize) -> Vec<(PartitionId, Bytes)> {
-        let due = self.tables.due().take_while(|due| due.0 <= by_ms).take(limit);
+        let due = self.index.due().take_while(|due| due.0 <= by_ms).take(limit);
         due.map(|(_, partition, key)| (*partition, key.clone())).collect()
     }
 
     /// The entry after `cursor` in the expiry index, which is ordered by expiry time, partition and key.
     pub(crate) fn expiry_after(&self, cursor: &(u64, PartitionId, Bytes)) -> Option<&(u64, PartitionId, Bytes)> {
-        self.tables.due_after(cursor)
+        self.index.due_after(cursor)
     }
 
     /// When the next version expires, in Unix milliseconds.
     pub fn next_expiry(&self) -> Option<u64> {
-        self.tables.due().next().map(|due| due.0)
+        self.index.due().next().map(|due| due.0)
     }
 
     /// Drops a key's versions that expired at or before `by_ms`. Causal history is preserved: their dots stay in the clock and the
     /// key's context is unchanged.
     pub fn expire(&mut self, partition: PartitionId, key: &Bytes, by_ms: u64) -> Result<(), StoreError> {
-        if self.tables.partition(partition).expiries.get(key).is_none_or(|expiry| expiry.first_ms > by_ms) {
+        if self.index.partition(partition).expiries.get(key).is_none_or(|expiry| expiry.first_ms > by_ms) {
             return Ok(());
         }
         // A plain version's dot is in its slot, so it needs no disk read.
         let (entry, _) = self.read_dots(partition, key)?;
-        let is_plain = matches!(self.tables.glance(partition, key), Some((_, Some(_))));
+        let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
         let is_gone = |version: &&Version| is_plain || has_expired(&entry, version, by_ms) || is_broken(Rule::ExpireAll);
         let gone: Seen = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
         let (mut kept, context) = entry.into_parts();
@@ -500,8 +500,8 @@ impl Store {
     ) -> Position {
         let packed = if entry.is_empty() { Bytes::new() } else { pack(entry) };
         let (position, location) = self.append_entry(partition, key, &packed, gone, retry);
-        let old = self.tables.index(partition, key, entry, location);
-        self.let_go(old);
+        let old = self.index.update(partition, key, entry, location);
+        self.evict(old);
         if entry.versions().is_empty() && self.sync == SyncMode::Always {
             self.removed.insert((partition, Bytes::copy_from_slice(key)), position);
         }
@@ -516,8 +516,8 @@ impl Store {
         gone: &Seen,
         retry: Option<&RetryNote>,
     ) -> (Position, Location) {
-        let gone = coded(gone);
-        let covered = retry.map(|retry| coded(&retry.covered)).unwrap_or_default();
+        let gone = encode_dots(gone);
+        let covered = retry.map(|retry| encode_dots(&retry.covered)).unwrap_or_default();
         let retry = retry.map(|retry| retry.record(&covered));
         if let Some(retry) = &retry {
             self.checkpoints.retries.push(partition, retry);
@@ -529,29 +529,29 @@ impl Store {
     #[inline]
     fn append_plain(&mut self, partition: PartitionId, key: &[u8], entry: WithoutContext<'_>) -> (Position, Location) {
         let appended = self.log.append_entry(partition.0, key, entry.pieces()).expect(BOUNDED);
-        self.is_fed = true;
+        self.is_active = true;
         self.checkpoints.note_part(usize::from(partition.0) + 1, appended.position);
         self.on_appended(appended)
     }
 
     pub(super) fn append(&mut self, record: &Record<'_>) -> (Position, Location) {
         let appended = self.log.append(record).expect(BOUNDED);
-        self.is_fed |= !matches!(record, Record::Moved { .. });
+        self.is_active |= !matches!(record, Record::Moved { .. });
         self.checkpoints.note(record, appended.position);
         self.on_appended(appended)
     }
 
     #[inline]
     fn on_appended(&mut self, appended: Appended) -> (Position, Location) {
-        self.is_at_rest = false;
+        self.is_idle = false;
         if self.sync == SyncMode::Always {
-            self.unsettled.push_back((place(appended.location), appended.position));
+            self.unsynced.push_back((place(appended.location), appended.position));
         }
         (appended.position, appended.location)
     }
 
     /// Evicts a superseded record from the cache.
-    pub(super) fn let_go(&mut self, old: Option<Location>) {
+    pub(super) fn evict(&mut self, old: Option<Location>) {
         if let Some(old) = old {
             self.cache.remove(old);
         }
@@ -564,11 +564,11 @@ impl Store {
     /// The LSN of a record that is not yet durable; otherwise 0.
     pub(super) fn position_of(&self, location: Location) -> Position {
         // Most records are older than every unsynced one.
-        if self.unsettled.front().is_none_or(|oldest| place(location) < oldest.0) {
+        if self.unsynced.front().is_none_or(|oldest| place(location) < oldest.0) {
             return Position(0);
         }
-        match self.unsettled.binary_search_by_key(&place(location), |record| record.0) {
-            Ok(at) => self.unsettled[at].1,
+        match self.unsynced.binary_search_by_key(&place(location), |record| record.0) {
+            Ok(at) => self.unsynced[at].1,
             Err(_) => Position(0),
         }
     }
@@ -576,41 +576,41 @@ impl Store {
     /// Stops tracking records that have become durable.
     pub(super) fn settle(&mut self) {
         let durable = self.durable();
-        while self.unsettled.front().is_some_and(|record| record.1 <= durable) {
-            self.unsettled.pop_front();
+        while self.unsynced.front().is_some_and(|record| record.1 <= durable) {
+            self.unsynced.pop_front();
         }
         self.removed.retain(|_, position| *position > durable);
     }
 
     /// Approximate memory used to track records that are not yet durable.
-    pub(super) fn unsettled_bytes(&self) -> usize {
+    pub(super) fn unsynced_bytes(&self) -> usize {
         const REMOVED_BYTES: usize = 128;
-        self.unsettled.capacity() * size_of::<((u32, u32), Position)>() + self.removed.len() * REMOVED_BYTES
+        self.unsynced.capacity() * size_of::<((u32, u32), Position)>() + self.removed.len() * REMOVED_BYTES
     }
 
     /// Live keys.
     pub fn keys(&self) -> u64 {
-        self.tables.partitions.iter().map(|partition| partition.summary().count).sum()
+        self.index.partitions.iter().map(|partition| partition.summary().count).sum()
     }
 
     /// Keys with at least one version that has an expiry time.
     pub fn expiring_keys(&self) -> u64 {
-        self.tables.partitions.iter().map(|partition| partition.expiries.len() as u64).sum()
+        self.index.partitions.iter().map(|partition| partition.expiries.len() as u64).sum()
     }
 
     /// Keys with an explicit context.
     pub fn contexts(&self) -> u64 {
-        self.tables.partitions.iter().map(|partition| partition.contexts.len() as u64).sum()
+        self.index.partitions.iter().map(|partition| partition.contexts.len() as u64).sum()
     }
 
     /// Bytes of memory taken by the tries.
     pub fn trie_bytes(&self) -> usize {
-        self.tables.partitions.iter().map(|partition| partition.trie_bytes()).sum()
+        self.index.partitions.iter().map(|partition| partition.trie_bytes()).sum()
     }
 
     /// Removes from all explicit contexts the dots that the partition clocks now contain.
     pub fn strip_contexts(&mut self) {
-        self.tables.partitions.iter_mut().for_each(Partition::strip_contexts);
+        self.index.partitions.iter_mut().for_each(Partition::strip_contexts);
     }
 }
 
@@ -627,7 +627,7 @@ fn place(location: Location) -> (u32, u32) {
     (location.segment, location.offset)
 }
 
-pub(super) fn coded(seen: &Seen) -> Vec<u8> {
+pub(super) fn encode_dots(seen: &Seen) -> Vec<u8> {
     let mut bytes = Vec::new();
     if !seen.is_empty() {
         encode_seen(seen, &mut bytes);
@@ -635,7 +635,7 @@ pub(super) fn coded(seen: &Seen) -> Vec<u8> {
     bytes
 }
 
-/// Inverse of [`coded`].
-pub(super) fn decoded(mut bytes: &[u8]) -> Result<Seen, PackError> {
+/// Inverse of [`encode_dots`].
+pub(super) fn decode_dots(mut bytes: &[u8]) -> Result<Seen, PackError> {
     if bytes.is_empty() { Ok(Seen::new()) } else { decode_seen(&mut bytes) }
 }

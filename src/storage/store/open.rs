@@ -1,6 +1,6 @@
 //! Opening a store: the log is replayed into tries and clocks.
 
-use super::{RetryNote, Store, coded};
+use super::{RetryNote, Store, encode_dots};
 use crate::broken::{Rule, is_broken};
 use crate::limits::{
     CHECKPOINT_BYTES_MIN, COMPACTION_BYTES_MIN, COMPACTION_PIECE_BYTES, HINT_BYTES_MAX, HINTS_MAX, LOG_PENDING_BYTES_FULL,
@@ -10,11 +10,11 @@ use crate::message::{Position, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::checkpoint::reader::sweep;
 use crate::storage::checkpoint::schedule::Checkpoints;
-use crate::storage::index::Tables;
+use crate::storage::index::Index;
 use crate::storage::io::disk::Disk;
 use crate::storage::log::segment::is_cold;
 use crate::storage::maintenance::compaction::{ColdSegment, Compaction, cold};
-use crate::storage::maintenance::repair::Mending;
+use crate::storage::maintenance::repair::Repair;
 use crate::storage::recovery::open_log::{OpenError, OpenOptions, begin, complete};
 use crate::storage::recovery::rebuild::quarantine;
 use crate::storage::recovery::replay::{Replayed, replay_log};
@@ -117,32 +117,32 @@ impl Store {
     /// Opens a store: starts a new generation and replays the log. Blocks.
     pub fn open<D: Disk>(disk: &D, options: &StoreOptions) -> Result<(Store, Found), StoreOpenError> {
         let begun = begin(disk, &options.log)?;
-        let Replayed { mut replay, recovered, manifest, wear, is_checkpoint_hurt } =
+        let Replayed { mut replay, recovered, manifest, corruption, is_checkpoint_hurt } =
             replay_log(disk, &begun.identity).map_err(OpenError::from)?;
         let opened = complete(disk, &options.log, begun, recovered)?;
-        if let Some(reason) = replay.senseless {
+        if let Some(reason) = replay.invalid {
             return Err(StoreOpenError::Senseless(reason));
         }
-        if opened.identity.cluster.is_some() && replay.tables.is_none() {
+        if opened.identity.cluster.is_some() && replay.index.is_none() {
             return Err(StoreOpenError::ForeignLog(opened.identity.member));
         }
         let identity = opened.identity;
-        quarantine(disk, identity.start, &wear.files).map_err(OpenError::from)?;
-        let next = sweep(disk, manifest.as_ref(), !wear.manifest).map_err(OpenError::from)?;
-        let tables = replay.tables.unwrap_or_default();
+        quarantine(disk, identity.start, &corruption.files).map_err(OpenError::from)?;
+        let next = sweep(disk, manifest.as_ref(), !corruption.manifest).map_err(OpenError::from)?;
+        let index = replay.index.unwrap_or_default();
         let has_images = manifest.is_some();
-        let images = manifest.map(|manifest| wear.usable_images(manifest)).unwrap_or_default();
+        let images = manifest.map(|manifest| corruption.usable_images(manifest)).unwrap_or_default();
         // Use a different random stream from the one that opening the log derives from this seed.
         let seed = options.log.seed.rotate_left(32) ^ u64::from_le_bytes(*b"HENGECHK");
         let checkpoints = Checkpoints::new(images, replay.lags, (next, opened.recovered.bytes, seed));
-        let compaction = Compaction::new(cold_segments(disk, &tables).map_err(OpenError::from)?, !seed);
-        let mut store = Store::new(identity, options.sync, opened.log, options.cache_bytes, (tables, checkpoints, compaction));
+        let compaction = Compaction::new(cold_segments(disk, &index).map_err(OpenError::from)?, !seed);
+        let mut store = Store::new(identity, options.sync, opened.log, options.cache_bytes, (index, checkpoints, compaction));
         replay.retries.retain(|(partition, _)| !replay.lost.contains_key(partition));
         store.remember(replay.retries, options.log.wall_ms);
         store.fences = replay.fences;
         store.members = replay.members;
         let noted = if opened.recovered.gaps.is_empty() { Position(0) } else { opened.recovered.last };
-        store.mending = Mending::new(replay.healed, noted);
+        store.repair = Repair::new(replay.healed, noted);
         if !opened.recovered.gaps.is_empty() {
             let gaps = opened.recovered.gaps.len();
             tracing::warn!(gaps, "skipped corrupt log regions whose live records were already rewritten");
@@ -152,17 +152,17 @@ impl Store {
         }
         store.strip_contexts();
         if is_broken(Rule::NoStart) {
-            store.tables.partitions.iter_mut().for_each(|partition| partition.go_on(identity.actor, identity.start));
+            store.index.partitions.iter_mut().for_each(|partition| partition.resume_counter(identity.actor, identity.start));
         }
-        if wear.tables {
-            store.checkpoints.renew(0, Position(store.appended().0 + 1));
+        if corruption.tables {
+            store.checkpoints.rewrite(0, Position(store.appended().0 + 1));
         }
         let lost_partitions = replay.lost.len();
-        for (partition, remains) in replay.lost {
-            store.checkpoints.renew(usize::from(partition.0) + 1, Position(store.appended().0 + 1));
-            store.begin_with(partition, remains);
+        for (partition, partial) in replay.lost {
+            store.checkpoints.rewrite(usize::from(partition.0) + 1, Position(store.appended().0 + 1));
+            store.restore_partial(partition, partial);
         }
-        store.note_fullness(false);
+        store.on_space_changed(false);
         let (records, cut_bytes) = (opened.recovered.records, opened.recovered.cut_bytes);
         let was_clean = opened.stopped_cleanly;
         Ok((store, Found { records, cut_bytes, was_clean, has_images, is_checkpoint_hurt, lost_partitions }))
@@ -174,7 +174,7 @@ impl Store {
             if note.wall_ms.saturating_add(RETRY_MEMORY_MS) > wall_ms {
                 // The actor cannot be inferred from the entry's dots, since other actors may use the same counter.
                 note.first.actor = self.identity.actor;
-                let covered = coded(&note.covered);
+                let covered = encode_dots(&note.covered);
                 self.checkpoints.retries.push(partition, &note.record(&covered));
                 self.retries.push(note);
             }
@@ -183,21 +183,21 @@ impl Store {
 
     /// Overrides the default limits.
     pub fn set_bounds(&mut self, bounds: StoreBounds) {
-        self.tables.hints.set_bounds(bounds.hint_bytes_max, bounds.hints_max);
-        self.room.waiting_bytes_max = bounds.waiting_bytes_full;
+        self.index.hints.set_bounds(bounds.hint_bytes_max, bounds.hints_max);
+        self.space.waiting_bytes_max = bounds.waiting_bytes_full;
         self.set_checkpoint_bytes_min(bounds.checkpoint_bytes_min);
         self.compaction.set_bounds(bounds.compaction_bytes_min, bounds.compaction_piece_bytes);
-        self.mending.scrub.set_pause_ms_max(bounds.scrub_pause_ms_max);
-        self.unloading.set_bounds(bounds.unload_after_ms, bounds.unload_bytes_min);
+        self.repair.scrub.set_pause_ms_max(bounds.scrub_pause_ms_max);
+        self.unloader.set_bounds(bounds.unload_after_ms, bounds.unload_bytes_min);
         self.set_memory(bounds.memory_bytes);
     }
 }
 
 /// The store's cold segments, including referenced ones whose files are missing. Reads from those report corruption.
-fn cold_segments<D: Disk>(disk: &D, tables: &Tables) -> Result<Vec<ColdSegment>, RecoveryError> {
+fn cold_segments<D: Disk>(disk: &D, index: &Index) -> Result<Vec<ColdSegment>, RecoveryError> {
     let mut found = cold::find(disk)?;
     let is_missing = |id: &u32| is_cold(*id) && found.iter().all(|segment| segment.info.id != *id);
-    let missing: BTreeSet<u32> = tables.segments().filter(is_missing).collect();
+    let missing: BTreeSet<u32> = index.segments().filter(is_missing).collect();
     found.extend(missing.into_iter().map(ColdSegment::missing));
     Ok(found)
 }

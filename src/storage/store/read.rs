@@ -27,7 +27,7 @@ pub struct Whereabouts {
 
 /// A key that is looked up.
 #[derive(Clone, Copy)]
-struct Sought<'a> {
+struct Lookup<'a> {
     partition: Option<PartitionId>,
     trie: &'a Trie,
     key: &'a [u8],
@@ -39,21 +39,21 @@ impl Store {
     /// Prefetches a batch of keys, and the values of those flagged, into the CPU cache. Returns one lookup hint per item: an empty
     /// one for `None`, and only the partition for an empty key.
     pub fn look_ahead<'a>(&'a self, of: impl Iterator<Item = Option<(PartitionId, &'a [u8], bool)>>) -> Vec<Whereabouts> {
-        let nowhere = Sought { partition: None, trie: const { &Trie::new() }, key: &[], is_read: false };
+        let nowhere = Lookup { partition: None, trie: const { &Trie::new() }, key: &[], is_read: false };
         let sought = |(partition, key, is_read): (PartitionId, &'a [u8], bool)| {
-            let trie = if key.is_empty() { nowhere.trie } else { self.tables.partition(partition).at_hand() };
-            Sought { partition: Some(partition), trie, key, is_read }
+            let trie = if key.is_empty() { nowhere.trie } else { self.index.partition(partition).trie_for_prefetch() };
+            Lookup { partition: Some(partition), trie, key, is_read }
         };
-        let mut keys: SmallVec<[Sought<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
+        let mut keys: SmallVec<[Lookup<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
         keys.extend(of.map(|key| key.map_or(nowhere, sought)));
         keys.iter().for_each(|key| key.trie.fetch());
         // Fill in place; `collect` would cost an extra move.
         let mut walks: SmallVec<[Walk<'a>; INPUTS_PER_TURN_MAX]> = SmallVec::new();
-        walks.extend(keys.iter().map(|Sought { trie, key, .. }| trie.walk_to(key)));
+        walks.extend(keys.iter().map(|Lookup { trie, key, .. }| trie.walk_to(key)));
         go_together(&mut walks);
         let mut locations: SmallVec<[(Location, bool); INPUTS_PER_TURN_MAX]> = SmallVec::new();
         let mut found = Vec::with_capacity(walks.len());
-        for (walk, Sought { partition, is_read, .. }) in walks.iter().zip(&keys) {
+        for (walk, Lookup { partition, is_read, .. }) in walks.iter().zip(&keys) {
             let end = walk.end();
             found.push(Whereabouts { partition: *partition, place: end.and_then(|(_, place)| place) });
             if let Some((slot, _)) = end {
@@ -80,7 +80,7 @@ impl Store {
         key: &[u8],
         found: Whereabouts,
     ) -> Option<(Slot, Option<Place>)> {
-        let trie = self.tables.partition(partition).trie();
+        let trie = self.index.partition(partition).trie();
         match found.place.and_then(|place| Some((trie.at(&place)?, Some(place)))) {
             Some(known) => Some(known),
             None => trie.look_up(key),
@@ -95,13 +95,13 @@ impl Store {
         let mut value = self.packed_at(location).ok()?;
         let plain = plain(&value)?;
         value.advance(plain.value.start);
-        Some((plain, value, self.relied_on(partition, location)))
+        Some((plain, value, self.read_barrier(partition, location)))
     }
 
     /// A record's bytes from the record cache or the log tail cache.
     fn in_memory(&self, location: Location) -> Option<&[u8]> {
-        let recent = || self.log.recent.at(location).map(|rest| &rest[..rest.len().min(location.bytes_max())]);
-        self.cache.peek(location).or_else(recent)
+        let tail = || self.log.tail.at(location).map(|rest| &rest[..rest.len().min(location.bytes_max())]);
+        self.cache.peek(location).or_else(tail)
     }
 
     /// A key's entry and the LSN that must be durable before responding. The context is explicit, not filled from the clock.
@@ -111,7 +111,7 @@ impl Store {
 
     /// Like `read`, but also returns the hash of the live state (`vclock::leaf_hash`), or 0 if the key is absent.
     pub fn read_with_hash(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Position, u64), StoreError> {
-        let Some(slot) = self.tables.partition(partition).trie().get(key) else {
+        let Some(slot) = self.index.partition(partition).trie().get(key) else {
             let (entry, position) = self.absent(partition, key);
             return Ok((entry, position, 0));
         };
@@ -121,16 +121,16 @@ impl Store {
             StoreError::Unreadable(format!("the record at {location:?} has a valid checksum but cannot be decoded: {error}"))
         };
         let (versions, _) = unpack(&packed).map_err(undecodable)?.into_parts();
-        Ok((Entry::new(versions, self.tables.context(partition, key)), self.relied_on(partition, location), slot.hash))
+        Ok((Entry::new(versions, self.index.context(partition, key)), self.read_barrier(partition, location), slot.hash))
     }
 
     /// Like `read`, but omits the value where that avoids reading the record.
     pub fn read_dots(&mut self, partition: PartitionId, key: &[u8]) -> Result<(Entry, Position), StoreError> {
-        match self.tables.glance(partition, key) {
+        match self.index.locate_with_dot(partition, key) {
             None => Ok(self.absent(partition, key)),
             Some((_, None)) => self.read(partition, key),
             Some((location, Some(dot))) => {
-                Ok((Entry::new([bare(dot)], self.tables.context(partition, key)), self.relied_on(partition, location)))
+                Ok((Entry::new([bare(dot)], self.index.context(partition, key)), self.read_barrier(partition, location)))
             }
         }
     }
@@ -141,8 +141,8 @@ impl Store {
         if hash == 0 {
             return None;
         }
-        let slot = self.tables.partition(partition).trie().get(key).filter(|slot| slot.hash == hash)?;
-        Some(self.relied_on(partition, location_of(slot)))
+        let slot = self.index.partition(partition).trie().get(key).filter(|slot| slot.hash == hash)?;
+        Some(self.read_barrier(partition, location_of(slot)))
     }
 
     /// Lists up to `limit` keys with `prefix` after `after`, in order across `partitions`, and whether more follow. Includes
@@ -170,8 +170,8 @@ impl Store {
         mut wants_more: impl FnMut(&[Listed]) -> bool,
     ) -> (Vec<Listed>, bool) {
         let after = (!after.is_empty()).then_some(after);
-        let partitions = partitions.iter().map(|partition| PartitionId(*partition)).filter(|partition| self.tables.has(*partition));
-        let places: Vec<_> = partitions.map(|partition| self.tables.partition(partition)).collect();
+        let partitions = partitions.iter().map(|partition| PartitionId(*partition)).filter(|partition| self.index.has(*partition));
+        let places: Vec<_> = partitions.map(|partition| self.index.partition(partition)).collect();
         let mut scans: Vec<_> = places.iter().map(|place| place.trie().scan(prefix, after)).collect();
         // A min-heap of each partition's next key.
         let next = |scan: &mut Scan<'_>, at| scan.next_key().map(|(key, slot)| Reverse((key.to_vec(), at, slot.hash)));
@@ -197,13 +197,13 @@ impl Store {
             true => None,
             false => self.removed.get(&(partition, Bytes::copy_from_slice(key))).copied(),
         };
-        let position = position.unwrap_or_default().max(self.tables.partition(partition).clock_at);
-        (Entry::new(Vec::new(), self.tables.context(partition, key)), position)
+        let position = position.unwrap_or_default().max(self.index.partition(partition).clock_at);
+        (Entry::new(Vec::new(), self.index.context(partition, key)), position)
     }
 
     /// The LSN at which both a key's record and the clock that completes its context are durable.
-    fn relied_on(&self, partition: PartitionId, location: Location) -> Position {
-        self.position_of(location).max(self.tables.partition(partition).clock_at)
+    fn read_barrier(&self, partition: PartitionId, location: Location) -> Position {
+        self.position_of(location).max(self.index.partition(partition).clock_at)
     }
 
     pub(in crate::storage) fn packed_at(&mut self, location: Location) -> Result<Bytes, StoreError> {

@@ -6,10 +6,10 @@
 use crate::message::Position;
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use crate::storage::checkpoint::{
-    FileKind, HEADER_BYTES as IMAGE_HEADER_BYTES, Header, Manifest, Named, Part, RetryLog, TablesView, encode_partition,
+    DedupLog, FileKind, HEADER_BYTES as IMAGE_HEADER_BYTES, Header, Manifest, ManifestEntry, Part, TablesView, encode_partition,
     encode_tables,
 };
-use crate::storage::index::Tables;
+use crate::storage::index::Index;
 use crate::storage::index::hints::Hint;
 use crate::storage::log::corrupt_range::Gap;
 use crate::storage::log::frame::{place, put_unplaced, size, verify};
@@ -197,10 +197,10 @@ fn blocks(examples: &mut BTreeMap<&'static str, Vec<u8>>, file: &[u8], names: &[
 
 /// Adds the checkpoint file and manifest examples. The `checkpoint` tests cover decoding.
 fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
-    let (partition, key, mut tables) = (PartitionId(PARTITION), Bytes::from_static(b"user7"), Tables::default());
+    let (partition, key, mut tables) = (PartitionId(PARTITION), Bytes::from_static(b"user7"), Index::default());
     tables.take_membership(change());
     let location = Location { segment: 7, offset: 512, class: 1 };
-    tables.index(partition, &key, &entry_with_context(), location);
+    tables.update(partition, &key, &entry_with_context(), location);
     tables.partition_mut(partition).clock = some_dots();
     let packed = pack(&plain_entry());
     let hint = Hint { location, position: Position(41), ..Hint::new(&key, &plain_entry(), &packed, vec![MEMBER], WALL_MS) };
@@ -210,7 +210,7 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     blocks(examples, &image, &["image-facts", "image-chunks", "image-contexts", "image-expiries", "image-hints"]);
     examples.insert("image-end", image[image.len() - 24..].to_vec());
 
-    let mut retries = RetryLog::default();
+    let mut retries = DedupLog::default();
     let covered = coded(&[dot(BOB, 2)].into_iter().collect());
     let retry = RetryRecord {
         session: 0x1122_3344_5566_7788,
@@ -229,7 +229,7 @@ fn checkpoint(examples: &mut BTreeMap<&'static str, Vec<u8>>) {
     let image = encode_tables(&image_header(FileKind::Tables, 10), &view);
     blocks(examples, &image, &["image-fences", "image-retries", "image-gaps"]);
 
-    let named = |number, reflects| Named { number, bytes: 1_000, position: Position(42), reflects: Position(reflects) };
+    let named = |number, reflects| ManifestEntry { number, bytes: 1_000, position: Position(42), reflects: Position(reflects) };
     let images = [(Part::Tables, named(10, 42)), (Part::Partition(PARTITION), named(9, 50))].into();
     let manifest = Manifest { header: image_header(FileKind::Manifest, 11), images }.encode();
     blocks(examples, &manifest, &["manifest-images"]);

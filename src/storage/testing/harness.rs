@@ -18,13 +18,13 @@ pub const THIRD: MemberId = MemberId(78);
 pub const WALL_MS: u64 = 1_700_000_000_000;
 
 /// A store with its disk.
-pub struct Machine {
+pub struct Harness {
     pub disk: MemoryDisk,
     pub files: OpenFiles<MemoryDisk>,
     /// Background jobs issued but not yet executed.
-    under_way: Vec<DiskJob>,
+    in_flight: Vec<DiskJob>,
     /// Maximum number of outstanding background jobs.
-    pub side_by_side: usize,
+    pub concurrency: usize,
     pub store: Store,
     pub ms: u64,
     seed: u64,
@@ -49,9 +49,9 @@ pub fn copy(disk: &MemoryDisk) -> MemoryDisk {
     copy
 }
 
-impl Machine {
-    pub fn new(seed: u64) -> Machine {
-        let (mut machine, _) = Machine::on(MemoryDisk::default(), seed);
+impl Harness {
+    pub fn new(seed: u64) -> Harness {
+        let (mut harness, _) = Harness::on(MemoryDisk::default(), seed);
         let founder = |member, name: &str| Founder {
             member,
             name: name.into(),
@@ -65,11 +65,11 @@ impl Machine {
             partitions: 4,
             replicas: 3,
             placement_rule: 1,
-            founders: vec![founder(machine.store.member(), "one"), founder(OTHER, "other"), founder(THIRD, "third")],
+            founders: vec![founder(harness.store.member(), "one"), founder(OTHER, "other"), founder(THIRD, "third")],
         };
-        machine.store.append_membership(&change);
-        machine.settle();
-        machine
+        harness.store.append_membership(&change);
+        harness.settle();
+        harness
     }
 
     /// Sets the garbage threshold for compaction, and makes compaction work in small pieces.
@@ -97,7 +97,7 @@ impl Machine {
             self.ms += 1_000;
             self.store.unload_unused(self.ms, true);
         }
-        self.store.tables.partitions.iter().filter(|partition| !partition.is_loaded()).count()
+        self.store.index.partitions.iter().filter(|partition| !partition.is_loaded()).count()
     }
 
     /// Loads all partitions.
@@ -114,14 +114,14 @@ impl Machine {
     }
 
     /// Opens a store on the given disk.
-    pub fn on(disk: MemoryDisk, seed: u64) -> (Machine, Found) {
+    pub fn on(disk: MemoryDisk, seed: u64) -> (Harness, Found) {
         let (store, found) = open(&disk, seed);
         (
-            Machine {
+            Harness {
                 disk,
                 files: OpenFiles::default(),
-                under_way: Vec::new(),
-                side_by_side: 1,
+                in_flight: Vec::new(),
+                concurrency: 1,
                 store,
                 ms: 0,
                 seed,
@@ -142,13 +142,13 @@ impl Machine {
     pub fn work(&mut self, jobs: usize) {
         for _ in 0..jobs {
             self.ms += 1_000;
-            let more = self.side_by_side - self.under_way.len();
-            self.under_way.extend(std::iter::from_fn(|| self.store.take_background_job(self.ms, 0)).take(more));
+            let more = self.concurrency - self.in_flight.len();
+            self.in_flight.extend(std::iter::from_fn(|| self.store.take_background_job(self.ms, 0)).take(more));
             let job = match self.store.take_log_write(self.ms) {
                 Some(write) => write,
-                None if self.under_way.is_empty() => return,
+                None if self.in_flight.is_empty() => return,
                 // Complete jobs out of order, in an aperiodic pattern that cannot starve the oldest.
-                None => self.under_way.remove((self.ms / 1_000).count_ones() as usize % 2 % self.under_way.len()),
+                None => self.in_flight.remove((self.ms / 1_000).count_ones() as usize % 2 % self.in_flight.len()),
             };
             self.store.on_disk(execute(&self.disk, &mut self.files, job));
         }
@@ -179,7 +179,7 @@ impl Machine {
     pub fn restart(&mut self) -> Found {
         self.seed += 1;
         self.files = OpenFiles::default();
-        self.under_way.clear();
+        self.in_flight.clear();
         let (store, found) = open(&self.disk, self.seed);
         self.store = store;
         self.store.set_bounds(self.bounds);
@@ -276,8 +276,8 @@ impl Machine {
 
 /// A dump of the store's state that does not depend on which parts were loaded from a checkpoint.
 pub fn state(store: &Store) -> String {
-    let mut text = format!("{:?}\n", store.tables.membership);
-    for (index, place) in store.tables.partitions.iter().enumerate() {
+    let mut text = format!("{:?}\n", store.index.membership);
+    for (index, place) in store.index.partitions.iter().enumerate() {
         place.trie().check().expect("the trie is sound");
         let contexts: Vec<_> = place
             .contexts
@@ -291,22 +291,22 @@ pub fn state(store: &Store) -> String {
         writeln!(text, "{index}: {:?} {:?} {contexts:?} {:?}", place.clock, place.standing, place.expiries)
             .expect("it is a string");
         for (key, slot) in place.trie().scan(&[], None) {
-            let glance = store.tables.glance(PartitionId(index as u16), &key);
-            writeln!(text, "  {key:?} {:x} {glance:?}", slot.hash).expect("it is a string");
+            let located = store.index.locate_with_dot(PartitionId(index as u16), &key);
+            writeln!(text, "  {key:?} {:x} {located:?}", slot.hash).expect("it is a string");
         }
     }
-    let hints: Vec<_> = store.tables.hints.iter().collect();
-    let due: Vec<_> = store.tables.due().collect();
+    let hints: Vec<_> = store.index.hints.iter().collect();
+    let due: Vec<_> = store.index.due().collect();
     let members: Vec<_> = store.members.iter().collect();
     let fences: Vec<_> = store.fences.iter().map(|(actor, fence)| (actor, fence.member, fence.below)).collect();
     let debts: Vec<_> = store.debts().collect();
     writeln!(text, "{hints:?} {debts:?} {due:?} {members:?} {fences:?}").expect("it is a string");
     let retries: Vec<_> = store.checkpoints.retries.coded().collect();
-    writeln!(text, "{retries:?} {:?} {}", store.mending.healed(), store.digest()).expect("it is a string");
+    writeln!(text, "{retries:?} {:?} {}", store.repair.healed(), store.digest()).expect("it is a string");
     text
 }
 
-pub fn law<S: Strategy>(cases: u32, strategy: &S, test: impl Fn(S::Value) -> Result<(), TestCaseError>) {
+pub fn check_property<S: Strategy>(cases: u32, strategy: &S, test: impl Fn(S::Value) -> Result<(), TestCaseError>) {
     let config = Config { cases, failure_persistence: None, max_shrink_iters: 2_000, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     if let Err(failure) = runner.run(strategy, test) {
@@ -319,12 +319,12 @@ pub fn steps(count: usize) -> impl Strategy<Value = Vec<(u8, u8, u16)>> {
 }
 
 /// A store with a complete checkpoint and further records after it.
-pub fn with_images() -> Machine {
-    let mut machine = Machine::new(3);
+pub fn with_checkpoint() -> Harness {
+    let mut harness = Harness::new(3);
     for number in 0..400u16 {
-        machine.step(((number % 16) as u8, (number * 7 % 256) as u8, number));
-        machine.work(2);
+        harness.step(((number % 16) as u8, (number * 7 % 256) as u8, number));
+        harness.work(2);
     }
-    machine.settle();
-    machine
+    harness.settle();
+    harness
 }

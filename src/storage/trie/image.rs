@@ -44,7 +44,7 @@ impl Trie {
 }
 
 /// Builds a trie from serialized chunks.
-pub(in crate::storage) struct TrieInMaking {
+pub(in crate::storage) struct TrieDecoder {
     root: Handle,
     slabs: Slabs,
     /// Per chunk, the allocated slots.
@@ -67,9 +67,9 @@ fn mark(slots: &mut Slots, slot: usize) -> bool {
     !was
 }
 
-impl TrieInMaking {
-    pub(in crate::storage) fn new() -> TrieInMaking {
-        TrieInMaking { root: Handle::NULL, slabs: Slabs::new(), used: Vec::new(), reached: Vec::new() }
+impl TrieDecoder {
+    pub(in crate::storage) fn new() -> TrieDecoder {
+        TrieDecoder { root: Handle::NULL, slabs: Slabs::new(), used: Vec::new(), reached: Vec::new() }
     }
 
     /// Decodes the next chunk.
@@ -122,7 +122,7 @@ impl TrieInMaking {
     fn each_used(
         &mut self,
         chunk: usize,
-        mut visit: impl FnMut(&mut TrieInMaking, Handle) -> Result<(), BadTrie>,
+        mut visit: impl FnMut(&mut TrieDecoder, Handle) -> Result<(), BadTrie>,
     ) -> Result<(), BadTrie> {
         let Some(kind) = self.slabs.kind(chunk) else { return Ok(()) };
         let used = self.used[chunk];
@@ -140,11 +140,11 @@ impl TrieInMaking {
             }
         }
         for chunk in 0..self.used.len() {
-            self.each_used(chunk, |making, handle| {
+            self.each_used(chunk, |decoder, handle| {
                 if handle.kind().is_leaf() {
-                    show(making.slabs.leaf_slot(handle));
+                    show(decoder.slabs.leaf_slot(handle));
                 }
-                making.check_slot(handle)
+                decoder.check_slot(handle)
             })?;
         }
         if self.used == self.reached { Ok(()) } else { Err(BadTrie("allocated slots are unreachable")) }
@@ -153,9 +153,9 @@ impl TrieInMaking {
     /// Maps each leaf's value through `change`, preserving its hash.
     pub(in crate::storage) fn change_slots(&mut self, mut change: impl FnMut(Slot) -> Slot) {
         for chunk in 0..self.used.len() {
-            self.each_used(chunk, |making, handle| {
+            self.each_used(chunk, |decoder, handle| {
                 if handle.kind().is_leaf() {
-                    let bytes = making.slabs.get_mut(handle);
+                    let bytes = decoder.slabs.get_mut(handle);
                     let old = leaf::read(bytes);
                     leaf::write(bytes, Slot { hash: old.hash, ..change(old) });
                 }

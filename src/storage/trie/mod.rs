@@ -39,7 +39,7 @@ use slab::Slabs;
 
 pub use check::Contradiction;
 pub use compare::Children;
-pub(in crate::storage) use image::TrieInMaking;
+pub(in crate::storage) use image::TrieDecoder;
 pub use nibbles::Nibbles;
 pub use scan::Scan;
 

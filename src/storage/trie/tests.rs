@@ -417,13 +417,13 @@ fn check_detects_wrong_summaries_and_leaked_slots() {
 fn imaged(trie: &Trie) -> Trie {
     let mut out = bytes::BytesMut::new();
     (0..trie.chunks()).for_each(|chunk| trie.put_chunk(chunk, &mut out));
-    let mut making = super::TrieInMaking::new();
+    let mut decoder = super::TrieDecoder::new();
     let mut reader = crate::storage::io::varint::Reader::new(&out);
     while !reader.is_empty() {
-        making.take_chunk(&mut reader).unwrap();
+        decoder.take_chunk(&mut reader).unwrap();
     }
-    making.check(trie.root_bits(), |_| {}).unwrap();
-    making.finish()
+    decoder.check(trie.root_bits(), |_| {}).unwrap();
+    decoder.finish()
 }
 
 #[test]

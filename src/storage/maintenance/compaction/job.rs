@@ -99,8 +99,8 @@ pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, jo
     disk.begin_read(file, job.from + bytes.len() as u64, PIECES_AHEAD * job.bytes);
     let mut at = 0;
     while job.from + (at as u64) < job.to {
-        match look(&bytes[at..], job, job.from + at as u64) {
-            Found::Whole(size, position) => {
+        match probe(&bytes[at..], job, job.from + at as u64) {
+            Probe::Whole(size, position) => {
                 let is_seal = bytes[at + FRAME_BYTES - 1] == kind::SEAL;
                 piece.records.push((at as u32, size as u32));
                 at += size;
@@ -108,7 +108,7 @@ pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, jo
                     break;
                 }
             }
-            Found::Cut(_) if at > 0 => {
+            Probe::Cut(_) if at > 0 => {
                 let has_enough = piece.records.len() >= job.bytes / BYTES_PER_RECORD || bytes.len() >= READS_MAX * job.bytes;
                 if has_enough || read_on(disk, file, job, &mut bytes, job.bytes)? == 0 {
                     piece.next = Some(job.from + at as u64);
@@ -116,18 +116,18 @@ pub(in crate::storage) fn gather<D: Disk>(disk: &D, files: &mut OpenFiles<D>, jo
                 }
             }
             // The first record is larger than the piece, which is not an error.
-            Found::Cut(size) if bytes.len() < size && !bytes.is_empty() => {
+            Probe::Cut(size) if bytes.len() < size && !bytes.is_empty() => {
                 let missing = size - bytes.len();
                 if read_on(disk, file, job, &mut bytes, missing)? < missing {
                     piece.is_damaged = true;
                     at += UNIT;
                 }
             }
-            Found::Cut(_) => {
+            Probe::Cut(_) => {
                 piece.is_damaged = true;
                 break;
             }
-            Found::Bad => {
+            Probe::BadFrame => {
                 piece.is_damaged = true;
                 at += UNIT;
             }
@@ -154,26 +154,26 @@ const BYTES_PER_RECORD: usize = 512;
 const PIECES_AHEAD: usize = 4;
 
 /// The result of parsing at an offset.
-enum Found {
+enum Probe {
     /// An intact record's size and LSN.
     Whole(usize, Position),
     /// The buffer is too short; this many bytes are needed.
     Cut(usize),
     /// No record.
-    Bad,
+    BadFrame,
 }
 
-fn look(bytes: &[u8], job: &GatherRecords, place: u64) -> Found {
-    let Some(head) = bytes.get(..FRAME_BYTES) else { return Found::Cut(FRAME_BYTES) };
+fn probe(bytes: &[u8], job: &GatherRecords, place: u64) -> Probe {
+    let Some(head) = bytes.get(..FRAME_BYTES) else { return Probe::Cut(FRAME_BYTES) };
     let position = Position(u64::from_le_bytes(head[8..16].try_into().expect("eight bytes")));
     let size = match frame::size(head, job.to - place) {
         Ok(size) if position <= job.last => size,
-        _ => return Found::Bad,
+        _ => return Probe::BadFrame,
     };
     match bytes.get(..size) {
-        None => Found::Cut(size),
-        Some(record) if frame::verify(record, job.segment.salt, place).is_ok() => Found::Whole(size, position),
-        Some(_) => Found::Bad,
+        None => Probe::Cut(size),
+        Some(record) if frame::verify(record, job.segment.salt, place).is_ok() => Probe::Whole(size, position),
+        Some(_) => Probe::BadFrame,
     }
 }
 

@@ -21,7 +21,7 @@
 //! WAL growth ([`rate`]). Garbage that only awaits a checkpoint does not trigger compaction under load: those segments only get
 //! emptier, and compacting others instead would copy much for little gain. An idle store forces a checkpoint.
 //!
-//! **A full disk** disables the garbage threshold, since writes are waiting for space. Copies use reserved space (`room`). The
+//! **A full disk** disables the garbage threshold, since writes are waiting for space. Copies use reserved space (`allocate`). The
 //! segment with the fewest live bytes goes first, as it needs the least space and frees some for the next. It is copied in a single
 //! job, so a copy that runs out of space leaves nothing behind.
 
@@ -50,10 +50,10 @@ use crate::storage::meta::identity::Identity;
 use crate::storage::store::Store;
 use crate::storage::trie::LOOKED_FOR;
 use bytes::{Bytes, BytesMut};
-use picker::Look;
+use picker::Evaluation;
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
-use rate::{Due, Pace};
+use rate::{Due, Rate};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +65,7 @@ pub(in crate::storage) struct Compaction {
     target: Option<u32>,
     victim: Option<Victim>,
     /// Live records from the victim that are waiting to be copied.
-    found: Found,
+    found: LiveRecords,
     /// The current copy. It overlaps with scanning: both wait on the disk, so this halves the total time.
     copying: Option<Copying>,
     stage: Stage,
@@ -80,12 +80,12 @@ pub(in crate::storage) struct Compaction {
     /// Bytes per scan at full speed.
     piece_bytes: usize,
     /// The rate chosen at the last evaluation of all segments.
-    pace: Pace,
+    rate: Rate,
     /// When the next piece is due.
     next: Due,
     /// The last copy failed because the disk was full.
     is_full: bool,
-    looked: Option<Look>,
+    evaluation: Option<Evaluation>,
     copied_bytes: u64,
     random: ChaCha8Rng,
 }
@@ -105,8 +105,8 @@ struct Victim {
 /// The job in flight, apart from any copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    Resting,
-    Gathering,
+    Idle,
+    Scanning,
     Dropping,
 }
 
@@ -124,14 +124,14 @@ struct Copying {
 
 /// Live records buffered across pieces, because a sync per piece would cost far more than copying its few live records.
 #[derive(Debug, Default)]
-struct Found {
+struct LiveRecords {
     places: Vec<Location>,
     source: BytesMut,
     /// Offset and length of each record in `source`.
     records: Vec<(u32, u32)>,
 }
 
-impl Found {
+impl LiveRecords {
     fn push(&mut self, place: Location, record: &[u8]) {
         self.places.push(place);
         self.records.push((self.source.len() as u32, record.len() as u32));
@@ -150,17 +150,17 @@ impl Compaction {
             cold: cold.into_iter().map(|segment| (segment.info.id, segment)).collect(),
             target: None,
             victim: None,
-            found: Found::default(),
+            found: LiveRecords::default(),
             copying: None,
-            stage: Stage::Resting,
+            stage: Stage::Idle,
             damaged: BTreeSet::new(),
             empty: BTreeMap::new(),
             bytes_min: COMPACTION_BYTES_MIN,
             piece_bytes: COMPACTION_PIECE_BYTES,
-            pace: Pace::Full,
+            rate: Rate::Full,
             next: Due::default(),
             is_full: false,
-            looked: None,
+            evaluation: None,
             copied_bytes: 0,
             random: ChaCha8Rng::seed_from_u64(seed),
         }
@@ -173,17 +173,17 @@ impl Compaction {
     /// True if enough is buffered to justify a copy and its sync before the scan ends.
     fn has_enough(&self) -> bool {
         let has_pieces = |count: usize| self.found.source.len() >= count * self.piece();
-        let has_records = self.found.records.len() >= RECORDS_PER_COPY / self.pace.part();
+        let has_records = self.found.records.len() >= RECORDS_PER_COPY / self.rate.divisor();
         has_pieces(PIECES_PER_COPY) && (has_records || has_pieces(PIECES_PER_COPY_MAX))
     }
 
     /// Bytes per scan at the current rate.
     fn piece(&self) -> usize {
-        self.piece_bytes / self.pace.part()
+        self.piece_bytes / self.rate.divisor()
     }
 
     /// Makes the next step due immediately, because writes are waiting for space.
-    pub fn hurry(&mut self) {
+    pub fn expedite(&mut self) {
         self.next = Due::default();
     }
 
@@ -199,8 +199,8 @@ impl Compaction {
 
     /// The first closed cold segment at or after `id` with no known corruption.
     pub fn full_from(&self, id: u32) -> Option<ColdSegment> {
-        let is_meant = |id: &u32| Some(*id) != self.target && !self.damaged.contains(id) && !self.suspect.contains(id);
-        self.cold.range(id..).find(|(id, _)| is_meant(id)).map(|(_, segment)| *segment)
+        let is_match = |id: &u32| Some(*id) != self.target && !self.damaged.contains(id) && !self.suspect.contains(id);
+        self.cold.range(id..).find(|(id, _)| is_match(id)).map(|(_, segment)| *segment)
     }
 
     /// Bytes of all cold segments.
@@ -212,7 +212,7 @@ impl Compaction {
     pub fn suspect(&mut self, id: u32) {
         if !self.damaged.contains(&id) {
             self.suspect.insert(id);
-            self.looked = None;
+            self.evaluation = None;
         }
     }
 
@@ -223,10 +223,10 @@ impl Compaction {
 
     /// The next wake-up time (monotonic milliseconds), given that the store becomes idle at `quiet_from`.
     pub fn next_wake(&self, quiet_from: u64) -> Option<u64> {
-        let waits_for_quiet = self.looked.is_some_and(|look| look.waits_for_quiet());
+        let waits_for_quiet = self.evaluation.is_some_and(|look| look.waits_for_quiet());
         match self.stage {
-            Stage::Resting if self.next_piece().is_some() => Some(self.next.ms),
-            Stage::Resting if waits_for_quiet => Some(self.next.ms.max(quiet_from)),
+            Stage::Idle if self.next_piece().is_some() => Some(self.next.ms),
+            Stage::Idle if waits_for_quiet => Some(self.next.ms.max(quiet_from)),
             _ => None,
         }
     }
@@ -239,7 +239,7 @@ impl Compaction {
 
     /// Finds space for `bytes` in a cold segment. Returns the segment, the offset, and whether the file must be created. `fresh`
     /// supplies the number and size of a new segment.
-    fn room(&mut self, bytes: u64, fresh: impl FnOnce() -> (u32, u64)) -> (SegmentInfo, u64, bool) {
+    fn allocate(&mut self, bytes: u64, fresh: impl FnOnce() -> (u32, u64)) -> (SegmentInfo, u64, bool) {
         let has_room = |segment: &ColdSegment| segment.end + bytes <= segment.info.size;
         if let Some(open) = self.target.and_then(|id| self.cold.get(&id)).filter(|segment| has_room(segment)) {
             return (open.info, open.end, false);
@@ -267,7 +267,7 @@ impl Store {
         if let Some(job) = self.compaction.copying.as_mut().and_then(|copying| copying.job.take()) {
             return Some(DiskJob::Copy(job));
         }
-        if self.compaction.stage != Stage::Resting || !self.log.is_running() || self.tables.partitions.is_empty() {
+        if self.compaction.stage != Stage::Idle || !self.log.is_running() || self.index.partitions.is_empty() {
             return None;
         }
         if std::mem::take(&mut self.compaction.is_full) {
@@ -275,7 +275,7 @@ impl Store {
         }
         let is_due = self.compaction.next.is_over(monotonic_ms, self.log.appended_bytes());
         if is_due {
-            self.look_at_segments(monotonic_ms);
+            self.evaluate_segments(monotonic_ms);
         }
         if let Some(job) = self.drop_empty() {
             self.compaction.stage = Stage::Dropping;
@@ -288,7 +288,7 @@ impl Store {
         if !self.ensure_all_loaded() {
             return None;
         }
-        self.compaction.stage = Stage::Gathering;
+        self.compaction.stage = Stage::Scanning;
         Some(DiskJob::Gather(GatherRecords { segment: info, from: at, to, last, bytes: self.compaction.piece() }))
     }
 
@@ -328,10 +328,10 @@ impl Store {
             self.compaction.empty.remove(&id);
             self.compaction.suspect.remove(&id);
             self.compaction.damaged.remove(&id);
-            self.mending.forget(id);
+            self.repair.forget(id);
             let is_kept = match is_cold(id) {
                 true => self.compaction.cold.remove(&id).is_none(),
-                false => self.log.supply.release(id, !is_damaged && !self.is_full()),
+                false => self.log.pool.release(id, !is_damaged && !self.is_full()),
             };
             if !is_kept {
                 job.segments.push(id);
@@ -343,7 +343,7 @@ impl Store {
 
     /// Completes a scan and buffers its live records for copying. Returns the keys whose records are corrupt.
     pub(in crate::storage) fn on_gathered(&mut self, done: Gathered) -> Damaged {
-        self.compaction.stage = Stage::Resting;
+        self.compaction.stage = Stage::Idle;
         if self.compaction.victim.is_none_or(|victim| victim.info.id != done.segment) {
             // The victim was abandoned during the scan because a copy ran out of space.
             return Vec::new();
@@ -352,7 +352,7 @@ impl Store {
             Ok(piece) => piece,
             Err(error) => {
                 tracing::warn!(%error, "cannot read a whole segment for compaction; leaving its live records in place");
-                (self.compaction.victim, self.compaction.found) = (None, Found::default());
+                (self.compaction.victim, self.compaction.found) = (None, LiveRecords::default());
                 self.compaction.damaged.insert(done.segment);
                 return Vec::new();
             }
@@ -362,7 +362,7 @@ impl Store {
             let bytes = &piece.bytes[*at as usize..][..*size as usize];
             let location = Location::new(done.segment, piece.from + u64::from(*at), bytes.len());
             match Record::read(bytes) {
-                Ok((_, Record::Entry { partition, key, .. })) if self.tables.has(PartitionId(partition)) => {
+                Ok((_, Record::Entry { partition, key, .. })) if self.index.has(PartitionId(partition)) => {
                     keys.push((PartitionId(partition), key));
                     places.push((location, bytes));
                 }
@@ -375,7 +375,7 @@ impl Store {
         self.compaction.next = self.next_due(piece.bytes.len() as u64);
         // Most records are dead, so look up only their locations.
         for (keys, places) in keys.chunks(LOOKED_FOR).zip(places.chunks(LOOKED_FOR)) {
-            let live = self.tables.locations(keys).into_iter().zip(places).filter(|(live, (location, _))| *live == Some(*location));
+            let live = self.index.locations(keys).into_iter().zip(places).filter(|(live, (location, _))| *live == Some(*location));
             live.for_each(|(_, (location, bytes))| self.compaction.found.push(*location, bytes));
         }
         if self.log.is_running() {
@@ -384,13 +384,13 @@ impl Store {
         if let Some(victim) = &mut self.compaction.victim {
             victim.at = piece.next.filter(|next| *next < victim.to);
         }
-        self.go_on()
+        self.advance()
     }
 
     /// Rewrites a live hint to the WAL rather than a cold segment, since hints are short-lived.
     fn move_hint(&mut self, partition: PartitionId, key: &Bytes, location: Location, piece: &Piece) {
         let place = (partition, Bytes::copy_from_slice(key));
-        let Some(hint) = self.tables.hints.get(&place).filter(|hint| hint.location == location).cloned() else { return };
+        let Some(hint) = self.index.hints.get(&place).filter(|hint| hint.location == location).cloned() else { return };
         let at = (location.byte() - piece.from) as usize;
         if let Ok((_, Record::Hint { entry, .. })) = Record::read(&piece.bytes[at..]) {
             self.rewrite_hint(&place, Bytes::copy_from_slice(entry), hint);
@@ -407,7 +407,7 @@ impl Store {
             Ok(copied) => copied,
             Err(error) if error.reason == Reason::Full => {
                 self.compaction.close_target();
-                (self.compaction.victim, self.compaction.looked, self.compaction.is_full) = (None, None, true);
+                (self.compaction.victim, self.compaction.evaluation, self.compaction.is_full) = (None, None, true);
                 return Ok(Vec::new());
             }
             Err(error) => return Err(error),
@@ -426,9 +426,9 @@ impl Store {
                 // Prefetch the cache and index entries about to be updated.
                 let some = number..keys.len().min(number + LOOKED_FOR);
                 places[some.clone()].iter().for_each(|place| self.cache.fetch(*place));
-                self.tables.locations(&keys[some]);
+                self.index.locations(&keys[some]);
             }
-            if self.tables.relocate(*partition, key, (from.segment, from.offset), to) {
+            if self.index.relocate(*partition, key, (from.segment, from.offset), to) {
                 Moves::push(&mut moves, (*partition, key), *from, to);
                 self.cache.rename(*from, to);
             }
@@ -437,11 +437,11 @@ impl Store {
             let from = places[0].segment;
             self.append(&Record::Moved { from, to: target, moves: Moves::new(&moves).expect("the records were encoded by push") });
         }
-        Ok(self.go_on())
+        Ok(self.advance())
     }
 
     /// Advances the victim: keeps scanning, starts a copy, or finishes. Returns the keys left behind as corrupt.
-    fn go_on(&mut self) -> Damaged {
+    fn advance(&mut self) -> Damaged {
         let Some(victim) = self.compaction.victim.filter(|_| self.compaction.copying.is_none()) else { return Vec::new() };
         let bytes = self.compaction.found.source.len() as u64;
         let is_full = self.is_full();
@@ -450,9 +450,9 @@ impl Store {
                 // Use a new segment, which is removed entirely if the copy runs out of space.
                 self.compaction.close_target();
             }
-            let Found { places, source, records } = std::mem::take(&mut self.compaction.found);
+            let LiveRecords { places, source, records } = std::mem::take(&mut self.compaction.found);
             let Store { compaction, log, .. } = self;
-            let (target, at, is_new) = compaction.room(bytes, || (log.supply.take_number(), log.supply.bytes_max()));
+            let (target, at, is_new) = compaction.allocate(bytes, || (log.pool.take_number(), log.pool.bytes_max()));
             let source = source.freeze();
             let job = CopyRecords { target, at, is_new, source: source.clone(), records: records.clone() };
             compaction.copying = Some(Copying { places, source, records, job: Some(job) });
@@ -462,9 +462,9 @@ impl Store {
             return Vec::new();
         }
         let id = victim.info.id;
-        (self.compaction.victim, self.compaction.looked) = (None, None);
+        (self.compaction.victim, self.compaction.evaluation) = (None, None);
         self.compaction.suspect.remove(&id);
-        if self.tables.bytes_of(id) == 0 {
+        if self.index.bytes_of(id) == 0 {
             self.note_empty(id);
             return Vec::new();
         }
@@ -476,7 +476,7 @@ impl Store {
 
     /// Completes a drop job.
     pub(in crate::storage) fn on_dropped(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
-        self.compaction.stage = Stage::Resting;
+        self.compaction.stage = Stage::Idle;
         result
     }
 }

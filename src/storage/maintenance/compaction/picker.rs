@@ -1,6 +1,6 @@
 //! Compaction policy: the garbage threshold and victim selection.
 
-use super::{Found, Pace, Victim, job};
+use super::{LiveRecords, Rate, Victim, job};
 use crate::broken::{Rule, is_broken};
 use crate::limits::{COMPACTION_GARBAGE_SHARE, COMPACTION_GARBAGE_SHARE_AT_REST, TIDYING_PERCENT};
 use crate::message::Position;
@@ -9,7 +9,7 @@ use crate::storage::store::Store;
 
 /// The conditions at the last evaluation of all segments.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Look {
+pub(super) struct Evaluation {
     /// Bytes appended to the WAL.
     appended: u64,
     /// The checkpoint LSN.
@@ -17,13 +17,13 @@ pub(super) struct Look {
     /// The store was idle.
     is_quiet: bool,
     /// Garbage exceeded the threshold for an idle store.
-    is_too_much: bool,
+    exceeds_threshold: bool,
 }
 
-impl Look {
+impl Evaluation {
     /// True if there is work to do once the store becomes idle.
     pub fn waits_for_quiet(&self) -> bool {
-        self.is_too_much && !self.is_quiet
+        self.exceeds_threshold && !self.is_quiet
     }
 }
 
@@ -32,26 +32,26 @@ impl Store {
     pub fn garbage(&self) -> u64 {
         let full: u64 = self.log.full_segments().map(|(segment, _)| segment.size - job::BEGIN).sum();
         let cold: u64 = self.compaction.cold.values().map(|segment| segment.end - job::BEGIN).sum();
-        (full + cold).saturating_sub(self.tables.live_bytes())
+        (full + cold).saturating_sub(self.index.live_bytes())
     }
 
     /// The garbage threshold in bytes.
-    fn garbage_allowed(&self, is_quiet: bool) -> u64 {
-        let share = if is_quiet && self.may_tidy() { COMPACTION_GARBAGE_SHARE_AT_REST } else { COMPACTION_GARBAGE_SHARE };
-        let times = if is_quiet { 1 } else { WHILE_WRITTEN_TO };
-        (self.tables.live_bytes() / share).max(self.compaction.bytes_min.saturating_mul(times))
+    fn garbage_threshold(&self, is_quiet: bool) -> u64 {
+        let share = if is_quiet && self.has_spare_io() { COMPACTION_GARBAGE_SHARE_AT_REST } else { COMPACTION_GARBAGE_SHARE };
+        let times = if is_quiet { 1 } else { UNDER_LOAD_FACTOR };
+        (self.index.live_bytes() / share).max(self.compaction.bytes_min.saturating_mul(times))
     }
 
     /// True if checkpoints and compaction have written little enough, relative to the WAL, to allow optional work when idle.
-    pub(in crate::storage) fn may_tidy(&self) -> bool {
-        let spent = self.checkpoints.made_bytes() + self.compaction.copied_bytes;
+    pub(in crate::storage) fn has_spare_io(&self) -> bool {
+        let spent = self.checkpoints.written_bytes() + self.compaction.copied_bytes;
         spent <= self.log.appended_bytes() / 100 * TIDYING_PERCENT
     }
 
     /// Dead bytes in segments that the checkpoint has not passed yet.
-    fn waits_for_images(&self) -> u64 {
+    fn garbage_awaiting_checkpoint(&self) -> u64 {
         let unknown = self.log.full_segments().filter(|(_, last)| !self.is_reflected(*last));
-        unknown.map(|(segment, _)| (segment.size - job::BEGIN).saturating_sub(self.tables.bytes_of(segment.id))).sum()
+        unknown.map(|(segment, _)| (segment.size - job::BEGIN).saturating_sub(self.index.bytes_of(segment.id))).sum()
     }
 
     /// True if there have been no recent writes.
@@ -61,19 +61,19 @@ impl Store {
 
     /// When the store becomes idle if no more writes arrive (monotonic milliseconds).
     pub(in crate::storage) fn quiet_from(&self) -> u64 {
-        self.fed_ms + if self.may_tidy() { QUIET_MS } else { QUIET_MS_MAX }
+        self.active_ms + if self.has_spare_io() { QUIET_MS } else { QUIET_MS_MAX }
     }
 
     /// If garbage exceeds the threshold, marks empty segments for dropping and picks the victim with the best cost-benefit score,
     /// unless one is in progress. A small store keeps all its segments, so it can recover without a checkpoint.
-    pub(super) fn look_at_segments(&mut self, monotonic_ms: u64) {
+    pub(super) fn evaluate_segments(&mut self, monotonic_ms: u64) {
         let (appended, reflected, is_quiet) =
             (self.log.appended_bytes(), self.checkpoints.reflected(), self.is_quiet(monotonic_ms));
-        let is_known = |look: Look| {
+        let is_known = |look: Evaluation| {
             let is_as_then = (look.reflected, look.is_quiet) == (reflected, is_quiet);
-            is_as_then && appended - look.appended < self.compaction.bytes_min / LOOKS_PER_GARBAGE
+            is_as_then && appended - look.appended < self.compaction.bytes_min / EVALUATIONS_PER_THRESHOLD
         };
-        if self.compaction.looked.is_some_and(is_known) && !self.is_full() {
+        if self.compaction.evaluation.is_some_and(is_known) && !self.is_full() {
             return;
         }
         let current = self.log.current_segment();
@@ -82,17 +82,17 @@ impl Store {
         let cold = self.compaction.cold.values().filter(|segment| Some(segment.info.id) != self.compaction.target);
         let cold = cold.map(|cold| Victim { info: cold.info, at: Some(job::BEGIN), to: cold.end, last: self.log.last() });
         let (mut empty, mut best) = (Vec::new(), None);
-        let (garbage, allowed) = (self.garbage(), self.garbage_allowed(is_quiet));
+        let (garbage, allowed) = (self.garbage(), self.garbage_threshold(is_quiet));
         // Garbage that can be reclaimed now.
-        let mut within_reach = 0;
+        let mut reclaimable = 0;
         for victim in of_log.chain(cold) {
             let (id, size) = (victim.info.id, victim.to - job::BEGIN);
-            let used = self.tables.bytes_of(id);
+            let used = self.index.bytes_of(id);
             if used == 0 {
                 empty.push(id);
                 continue;
             }
-            within_reach += size.saturating_sub(used);
+            reclaimable += size.saturating_sub(used);
             let share = used as f64 / size as f64;
             let age = f64::from(current.saturating_sub(segment::number(id)) + 1);
             let score = match self.compaction.suspect.contains(&id) {
@@ -105,7 +105,7 @@ impl Store {
                 best = Some((score, victim));
             }
         }
-        let is_worth_it = |(score, _): &(f64, Victim)| *score == f64::INFINITY || within_reach > allowed || self.is_full();
+        let is_worth_it = |(score, _): &(f64, Victim)| *score == f64::INFINITY || reclaimable > allowed || self.is_full();
         let best = best.filter(is_worth_it);
         if garbage > allowed || self.is_full() {
             empty.into_iter().for_each(|id| self.note_empty(id));
@@ -114,38 +114,38 @@ impl Store {
         // must force a round, at the cost of extra writes. Force only one at a time: moved records dirty their partitions again, so
         // the rounds would never end.
         let is_hurried = is_quiet && garbage > allowed && !self.checkpoints.are_due() && {
-            let is_worth_it = self.waits_for_images() > self.checkpoint_bytes() / 2;
-            is_worth_it && (garbage / 2 > allowed || self.may_tidy())
+            let is_worth_it = self.garbage_awaiting_checkpoint() > self.checkpoint_bytes() / 2;
+            is_worth_it && (garbage / 2 > allowed || self.has_spare_io())
         };
         if is_hurried || self.is_full() {
-            self.checkpoints.hurry();
+            self.checkpoints.expedite();
         }
-        let is_too_much = garbage > self.garbage_allowed(true);
-        self.compaction.looked = Some(Look { appended, reflected, is_quiet, is_too_much });
-        self.compaction.pace = match is_quiet || self.is_full() {
-            true => Pace::Full,
-            false => Pace::for_excess(within_reach.saturating_sub(allowed) / (allowed / 100).max(1)),
+        let exceeds_threshold = garbage > self.garbage_threshold(true);
+        self.compaction.evaluation = Some(Evaluation { appended, reflected, is_quiet, exceeds_threshold });
+        self.compaction.rate = match is_quiet || self.is_full() {
+            true => Rate::Full,
+            false => Rate::for_excess(reclaimable.saturating_sub(allowed) / (allowed / 100).max(1)),
         };
         if self.compaction.victim.is_none_or(|victim| self.compaction.empty.contains_key(&victim.info.id)) {
             self.compaction.victim = best.map(|(_, victim)| victim);
-            self.compaction.found = Found::default();
+            self.compaction.found = LiveRecords::default();
         }
     }
 
     /// True if startup no longer needs the WAL up to `last`.
     fn is_reflected(&self, last: Position) -> bool {
         let reflected = self.checkpoints.reflected();
-        (last <= reflected && self.mending.is_settled(reflected)) || is_broken(Rule::FreedEarly)
+        (last <= reflected && self.repair.is_settled(reflected)) || is_broken(Rule::FreedEarly)
     }
 }
 
 /// Multiplier for the minimum garbage threshold under write load. If a few keys are overwritten repeatedly, the oldest segments are
 /// fully dead by then and need no scan.
-const WHILE_WRITTEN_TO: u64 = 4;
+const UNDER_LOAD_FACTOR: u64 = 4;
 /// Segments with a higher live fraction are not worth compacting.
 const FULL_SHARE: f64 = 0.9;
 /// Segments are re-evaluated each time the WAL grows by the minimum garbage threshold divided by this.
-const LOOKS_PER_GARBAGE: u64 = 64;
+const EVALUATIONS_PER_THRESHOLD: u64 = 64;
 /// Time without writes after which the store is idle.
 const QUIET_MS: u64 = 1_000;
 /// Replaces `QUIET_MS` when write amplification is already high, so that short pauses do not trigger unprofitable work.

@@ -8,24 +8,24 @@ use crate::storage::store::Store;
 
 /// The compaction rate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Pace {
+pub(super) enum Rate {
     /// Unthrottled.
     Full,
     /// Proportional to WAL growth. `excess` is the percentage by which garbage exceeds the threshold.
-    InStep { excess: u64 },
+    Proportional { excess: u64 },
 }
 
-impl Pace {
+impl Rate {
     /// The rate under write load when garbage is `excess` percent over the threshold.
-    pub fn for_excess(excess: u64) -> Pace {
-        if excess > EXCESS_MAX { Pace::Full } else { Pace::InStep { excess: excess.max(1) } }
+    pub fn for_excess(excess: u64) -> Rate {
+        if excess > EXCESS_MAX { Rate::Full } else { Rate::Proportional { excess: excess.max(1) } }
     }
 
     /// The divisor applied to scan and copy sizes.
-    pub fn part(self) -> usize {
+    pub fn divisor(self) -> usize {
         match self {
-            Pace::Full => 1,
-            Pace::InStep { .. } => PART_IN_STEP,
+            Rate::Full => 1,
+            Rate::Proportional { .. } => THROTTLED_DIVISOR,
         }
     }
 }
@@ -53,9 +53,9 @@ impl Due {
 impl Store {
     /// When the next piece is due after scanning `bytes`.
     pub(super) fn next_due(&self, bytes: u64) -> Due {
-        match self.compaction.pace {
-            Pace::Full => Due::default(),
-            Pace::InStep { excess } => {
+        match self.compaction.rate {
+            Rate::Full => Due::default(),
+            Rate::Proportional { excess } => {
                 Due { ms: self.quiet_from(), appended: self.log.appended_bytes() + bytes * EXCESS_PER_LOG / excess }
             }
         }
@@ -67,4 +67,4 @@ const EXCESS_PER_LOG: u64 = 10;
 /// Above this percentage of excess garbage, compaction is unthrottled.
 const EXCESS_MAX: u64 = 60;
 /// Keeps the core's work per throttled scan or copy well under a millisecond. Smaller steps would cost too many syncs.
-const PART_IN_STEP: usize = 8;
+const THROTTLED_DIVISOR: usize = 8;
