@@ -256,7 +256,10 @@ pub(super) fn prepare_segment<D: Disk>(disk: &D, prepare: &PrepareSegment) -> Re
     }
     written?;
     disk.rename(&temporary, &segment_path(id))?;
-    if is_broken(Rule::DirUnsynced) { Ok(()) } else { disk.sync_dir(LOG_DIR) }
+    if is_broken(Rule::DirUnsynced) {
+        return Ok(());
+    }
+    disk.sync_dir(LOG_DIR)
 }
 
 /// Recycles a segment file. The removal of its old name must be durable before the header changes.

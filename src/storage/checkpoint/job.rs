@@ -54,7 +54,10 @@ pub(in crate::storage) fn store_image<D: Disk>(disk: &D, job: &StoreImage) -> Re
         store(disk, (&temporary(&path), &path), spare, true)?;
     }
     let written = temporary(&image_path(job.over.unwrap_or(job.number)));
-    store(disk, (&written, &image_path(job.number)), &job.bytes, !is_broken(Rule::ImageUnsynced))
+    if is_broken(Rule::ImageUnsynced) {
+        return store(disk, (&written, &image_path(job.number)), &job.bytes, false);
+    }
+    store(disk, (&written, &image_path(job.number)), &job.bytes, true)
 }
 
 /// Writes both copies of the manifest in sequence, then sets obsolete files aside. At every point, one copy is intact and all the

@@ -324,12 +324,11 @@ impl Store {
                 }
             }
         }
-        match self.checkpoints.stage {
-            Stage::Waiting { until } if until <= self.durable() || is_broken(Rule::ManifestAhead) => {
-                Some(DiskJob::StoreManifest(self.make_manifest(parts)))
-            }
-            _ => None,
+        let Stage::Waiting { mut until } = self.checkpoints.stage else { return None };
+        if is_broken(Rule::ManifestAhead) {
+            until = Position(0);
         }
+        (until <= self.durable()).then(|| DiskJob::StoreManifest(self.make_manifest(parts)))
     }
 
     fn make_image(&mut self, part: usize, (bytes, images): (u64, usize), parts: usize) -> StoreImage {
@@ -367,7 +366,10 @@ impl Store {
     }
 
     fn make_manifest(&mut self, parts: usize) -> StoreManifest {
-        let durable = if is_broken(Rule::ManifestAhead) { self.log.last() } else { self.durable() };
+        let mut durable = self.durable();
+        if is_broken(Rule::ManifestAhead) {
+            durable = self.log.last();
+        }
         let writer = (self.identity.actor, self.identity.start);
         let header = self.checkpoints.header(FileKind::Manifest, writer, durable);
         let checkpoints = &mut self.checkpoints;
@@ -376,8 +378,10 @@ impl Store {
                 Some(pending) => (pending.named, pending.dirty_from),
                 None => (checkpoints.named(part), checkpoints.lags.of(part)),
             };
-            let reflects = dirty_from
-                .map_or(durable, |dirty_from| Position(dirty_from.0 - u64::from(!is_broken(Rule::ReflectsMore))).min(durable));
+            let mut reflects = dirty_from.map_or(durable, |dirty_from| Position(dirty_from.0 - 1).min(durable));
+            if is_broken(Rule::ReflectsMore) {
+                reflects = dirty_from.unwrap_or(durable).min(durable);
+            }
             let name = part.checked_sub(1).map_or(Part::Tables, |partition| Part::Partition(partition as u16));
             (name, ManifestEntry { reflects, ..named })
         });
@@ -426,7 +430,10 @@ impl Store {
             }
             let old = std::mem::replace(&mut checkpoints.named[part], pending.named);
             checkpoints.image_bytes = checkpoints.image_bytes - old.bytes + pending.named.bytes;
-            checkpoints.lags.set(part, pending.dirty_from.filter(|_| !is_broken(Rule::LagForgotten)));
+            checkpoints.lags.set(part, pending.dirty_from);
+            if is_broken(Rule::LagForgotten) {
+                checkpoints.lags.set(part, None);
+            }
         }
         self.pace_checkpoints();
         Ok(())

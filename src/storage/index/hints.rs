@@ -169,7 +169,10 @@ impl Hints {
         self.bytes -= hint.bytes;
         self.usage.remove(hint.location);
         self.memory_bytes -= place.1.len() + hint.dots.len();
-        for author in hint.authors.iter().filter(|_| !is_broken(Rule::AuthorsStay)) {
+        for author in &hint.authors {
+            if is_broken(Rule::AuthorsStay) {
+                break;
+            }
             if let Slot::Occupied(mut partitions) = self.authors.entry(*author) {
                 if let Slot::Occupied(mut count) = partitions.get_mut().entry(place.0) {
                     *count.get_mut() -= 1;
@@ -261,7 +264,10 @@ impl Hints {
 
     /// The clock from which the mutant `standin_clock` fills hint contexts.
     pub fn ghost(&self, partition: PartitionId) -> Option<&Seen> {
-        if is_broken(Rule::StandInClock) { self.ghosts.get(&partition) } else { None }
+        if is_broken(Rule::StandInClock) {
+            return self.ghosts.get(&partition);
+        }
+        None
     }
 }
 

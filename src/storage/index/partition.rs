@@ -135,7 +135,10 @@ impl Partition {
 
     /// Resets everything except the dot counter: issued dots may survive elsewhere, and a dot must identify one value.
     pub fn clear(&mut self) {
-        let issued = if is_broken(Rule::DropCounter) { 0 } else { self.issued };
+        let mut issued = self.issued;
+        if is_broken(Rule::DropCounter) {
+            issued = 0;
+        }
         let mut trie = Trie::new();
         trie.succeed(&self.trie);
         *self = Partition { trie, issued, issued_before: issued, ..Partition::default() };

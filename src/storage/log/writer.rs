@@ -241,9 +241,11 @@ impl Log {
     pub fn on_write_done(&mut self, done: LogDone) -> Result<Progress, DiskError> {
         let flight = self.in_flight.take().expect("a batch is in flight");
         assert!(flight.last == done.last && flight.sync == done.sync, "the completed batch must be the one in flight");
-        if let Err(error) = done.result
-            && !is_broken(Rule::FailureIgnored)
-        {
+        let mut result = done.result;
+        if is_broken(Rule::FailureIgnored) {
+            result = Ok(());
+        }
+        if let Err(error) = result {
             self.failed = true;
             self.in_flight = Some(flight);
             return Err(error);

@@ -100,7 +100,10 @@ impl Standing {
 /// The number of complete owners to pull from: any N − W + 1 of N owners intersect every write quorum of W, where W is a majority.
 fn needed(owners: usize) -> usize {
     let majority = owners / 2 + 1;
-    if is_broken(Rule::WholeAfterOne) { 1 } else { owners - majority + 1 }
+    if is_broken(Rule::WholeAfterOne) {
+        return 1;
+    }
+    owners - majority + 1
 }
 
 /// A durable commitment to reject messages from an actor's ended generations.

@@ -180,10 +180,11 @@ fn advance_generation<D: Disk>(
             None => new_identity(random),
         },
     };
-    let start = match loaded {
-        Some(known) if is_broken(Rule::NoStart) => known.start,
-        _ => next_start(identity.start, options.wall_ms).ok_or(OpenError::Starts)?,
-    };
+    let mut start = next_start(identity.start, options.wall_ms);
+    if is_broken(Rule::NoStart) && loaded.is_some() {
+        start = Some(identity.start);
+    }
+    let start = start.ok_or(OpenError::Starts)?;
     let identity = if exists(disk, REFUSED_FILE)? { identity.begin_after_refusal(start) } else { identity.begin(start) };
     let identity = store_identity(disk, identity)?;
     Ok((loaded.map(|identity| identity.start), identity))

@@ -292,8 +292,10 @@ impl Replay {
                 }
                 Ok(())
             }
-            Record::Clock { .. } if is_broken(Rule::ClockUnreplayed) => Ok(()),
             Record::Clock { partition, clock, .. } => {
+                if is_broken(Rule::ClockUnreplayed) {
+                    return Ok(());
+                }
                 let clock = decode_dots(clock).map_err(|error| error.to_string())?;
                 self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).clock.union_with(&clock);
                 Ok(())
@@ -323,8 +325,10 @@ impl Replay {
                 self.fences.insert(*actor, fence);
                 Ok(())
             }
-            Record::Standing { .. } if is_broken(Rule::StandingUnreplayed) => Ok(()),
             Record::Standing { partition, incomplete, compared, .. } => {
+                if is_broken(Rule::StandingUnreplayed) {
+                    return Ok(());
+                }
                 let standing = Standing::decoded(*incomplete, compared);
                 self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).standing = standing;
                 Ok(())
@@ -347,14 +351,18 @@ impl Replay {
                 self.healed.insert(*gap);
                 Ok(())
             }
-            Record::Moved { .. } if is_broken(Rule::MovedUnreplayed) => Ok(()),
-            Record::Moved { from, to, moves } => moves.iter().try_for_each(|moved| {
-                if lacks(&self.reflects, usize::from(moved.partition.0) + 1, position) {
-                    let to = Location { segment: *to, offset: moved.to, class: moved.class };
-                    self.index(moved.partition)?.relocate(moved.partition, moved.key, (*from, moved.from), to);
+            Record::Moved { from, to, moves } => {
+                if is_broken(Rule::MovedUnreplayed) {
+                    return Ok(());
                 }
-                Ok(())
-            }),
+                moves.iter().try_for_each(|moved| {
+                    if lacks(&self.reflects, usize::from(moved.partition.0) + 1, position) {
+                        let to = Location { segment: *to, offset: moved.to, class: moved.class };
+                        self.index(moved.partition)?.relocate(moved.partition, moved.key, (*from, moved.from), to);
+                    }
+                    Ok(())
+                })
+            }
             Record::Batch(batch) => self.on_batch(location, position, batch),
             Record::Mark { .. } | Record::Seal { .. } => Ok(()),
         }
@@ -385,9 +393,11 @@ impl Replay {
             };
             let clock = &mut index.partition_mut(partition).clock;
             entry.dots().for_each(|dot| clock.insert(dot));
-            if !(packed.is_empty() && is_broken(Rule::RemovalUnreplayed)) {
-                index.update(partition, &Bytes::copy_from_slice(key), &entry, location);
+            if is_broken(Rule::RemovalUnreplayed) && packed.is_empty() {
+                clock.union_with(&gone);
+                return Ok(());
             }
+            index.update(partition, &Bytes::copy_from_slice(key), &entry, location);
         }
         if !is_broken(Rule::GoneUnreplayed) {
             index.partition_mut(partition).clock.union_with(&gone);

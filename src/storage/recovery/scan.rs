@@ -206,7 +206,10 @@ impl ScannedLog {
             return Err(RecoveryError::Rot(Box::new(rot.clone())));
         }
         self.found.gaps = self.skipped.iter().map(|(gap, _)| *gap).collect();
-        if let Some(tail) = self.tail.filter(|_| !is_broken(Rule::TailUnsynced)) {
+        if is_broken(Rule::TailUnsynced) {
+            self.tail = None;
+        }
+        if let Some(tail) = self.tail {
             tail.rewrite(disk)?;
         }
         Ok(self.found)

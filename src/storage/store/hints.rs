@@ -77,7 +77,10 @@ impl Store {
             None => (arrived, Bytes::copy_from_slice(incoming)),
             Some(hint) => {
                 let held = self.entry_at(hint.location)?;
-                let mut merged = if is_broken(Rule::HintOverwritten) { Entry::default() } else { held.clone() };
+                let mut merged = held.clone();
+                if is_broken(Rule::HintOverwritten) {
+                    merged = Entry::default();
+                }
                 merged.merge(arrived);
                 let is_new = merged.versions() != held.versions() || merged.context() != held.context();
                 if !is_new && owed.iter().all(|member| hint.owed.contains(member)) {

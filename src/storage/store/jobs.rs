@@ -98,7 +98,11 @@ impl Store {
 
     /// The next timer deadline for a log write. A write blocked on disk space needs none; it resumes when a segment is ready.
     fn next_write(&self) -> Option<u64> {
-        if self.log.is_writing() || (self.log.waits_for_segment() && !is_broken(Rule::FullSpins)) {
+        let mut is_blocked = self.log.waits_for_segment();
+        if is_broken(Rule::FullSpins) {
+            is_blocked = false;
+        }
+        if self.log.is_writing() || is_blocked {
             return None;
         }
         let progress = self.log.progress();
@@ -250,7 +254,10 @@ impl Store {
 
     /// The LSN that an ack depending on `position` must wait for: `position` in mode `always`, otherwise 0.
     pub fn promise(&self, position: Position) -> Position {
-        if self.sync == SyncMode::Always && !is_broken(Rule::AckEarly) { position } else { Position(0) }
+        if is_broken(Rule::AckEarly) {
+            return Position(0);
+        }
+        if self.sync == SyncMode::Always { position } else { Position(0) }
     }
 
     /// Log bytes queued or being written.

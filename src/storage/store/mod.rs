@@ -338,12 +338,18 @@ impl Store {
     ) -> Option<Taken> {
         let held = self.plain_held(partition, key, found)?;
         let clock = self.clock(partition);
-        let (mut is_known, mut is_covered) = (true, held.dot.is_none() || is_broken(Rule::PlainOverwrites));
+        let (mut is_known, mut is_covered) = (true, held.dot.is_none());
+        if is_broken(Rule::PlainOverwrites) {
+            is_covered = true;
+        }
         let plain = plain_with_context(incoming, |interval| {
             is_known &= clock.covers(&interval);
             is_covered |= held.dot.is_some_and(|dot| interval.contains(dot));
         })?;
-        let is_new = !clock.contains(plain.dot) || is_broken(Rule::PlainAgain);
+        let mut is_new = !clock.contains(plain.dot);
+        if is_broken(Rule::PlainAgain) {
+            is_new = true;
+        }
         if !(is_new && is_known && is_covered && self.index.can_alias(plain.dot)) {
             return None;
         }
@@ -447,7 +453,10 @@ impl Store {
             self.note_arrival(partition, key, &new);
         }
         let mut entry = before.clone();
-        let claimed = is_broken(Rule::AddContext).then(|| incoming.context().clone());
+        let mut claimed = None;
+        if is_broken(Rule::AddContext) {
+            claimed = Some(incoming.context().clone());
+        }
         let clock = &mut self.index.partition_mut(partition).clock;
         let gone: Seen = entry.take(incoming, clock).into_iter().collect();
         claimed.into_iter().for_each(|claimed| clock.union_with(&claimed));
@@ -481,8 +490,11 @@ impl Store {
         // A plain version's dot is in its slot, so it needs no disk read.
         let (entry, _) = self.read_dots(partition, key)?;
         let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
-        let is_gone = |version: &&Version| is_plain || has_expired(&entry, version, by_ms) || is_broken(Rule::ExpireAll);
-        let gone: Seen = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
+        let is_gone = |version: &&Version| is_plain || has_expired(&entry, version, by_ms);
+        let mut gone: Seen = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
+        if is_broken(Rule::ExpireAll) {
+            gone = entry.versions().iter().map(|version| version.dot).collect();
+        }
         let (mut kept, context) = entry.into_parts();
         kept.retain(|version| !gone.contains(version.dot));
         self.put(partition, key, &Entry::new(kept, context), &gone, None);

@@ -193,10 +193,13 @@ impl Store {
     }
 
     fn absent(&self, partition: PartitionId, key: &[u8]) -> (Entry, Position) {
-        let position = match self.removed.is_empty() || is_broken(Rule::AbsentEarly) {
+        let mut position = match self.removed.is_empty() {
             true => None,
             false => self.removed.get(&(partition, Bytes::copy_from_slice(key))).copied(),
         };
+        if is_broken(Rule::AbsentEarly) {
+            position = None;
+        }
         let position = position.unwrap_or_default().max(self.index.partition(partition).clock_at);
         (Entry::new(Vec::new(), self.index.context(partition, key)), position)
     }

@@ -311,7 +311,10 @@ impl Store {
         if !self.log.is_begun() {
             return None;
         }
-        let durable = if is_broken(Rule::FreedEarly) { self.log.last() } else { self.durable() };
+        let mut durable = self.durable();
+        if is_broken(Rule::FreedEarly) {
+            durable = self.log.last();
+        }
         let ready: Vec<u32> = self.compaction.empty.iter().filter(|(_, last)| **last <= durable).map(|(id, _)| *id).collect();
         let mut job = DropSegments { segments: Vec::new(), aside: None };
         for id in ready {
@@ -433,7 +436,10 @@ impl Store {
                 self.cache.rename(*from, to);
             }
         }
-        if !moves.is_empty() && !is_broken(Rule::MovedUntold) {
+        if is_broken(Rule::MovedUntold) {
+            moves.clear();
+        }
+        if !moves.is_empty() {
             let from = places[0].segment;
             self.append(&Record::Moved { from, to: target, moves: Moves::new(&moves).expect("the records were encoded by push") });
         }

@@ -134,8 +134,11 @@ impl Store {
 
     /// True if startup no longer needs the WAL up to `last`.
     fn is_reflected(&self, last: Position) -> bool {
+        if is_broken(Rule::FreedEarly) {
+            return true;
+        }
         let reflected = self.checkpoints.reflected();
-        (last <= reflected && self.repair.is_settled(reflected)) || is_broken(Rule::FreedEarly)
+        last <= reflected && self.repair.is_settled(reflected)
     }
 }
 
