@@ -1,23 +1,17 @@
 //! Disk jobs: the sans-I/O core's I/O requests as plain data, and their executor.
 
-use crate::broken::{Rule, is_broken};
-use crate::limits::SEGMENT_FILES_OPEN_MAX;
-use crate::message::Position;
 use crate::storage::checkpoint::{StoreImage, StoreManifest, store_image, store_manifest};
-use crate::storage::io::disk::{Call, Disk, DiskError, Mode, Reason};
+use crate::storage::io::disk::{Disk, DiskError};
 use crate::storage::log::corrupt_range::{SegmentSurveyed, SurveySegment, survey};
-use crate::storage::log::frame::{self, FRAME_BYTES};
-use crate::storage::log::location::Location;
-use crate::storage::log::segment::{HEADER_BYTES, LOG_DIR, SegmentInfo, TMP_DIR, encode_header, segment_path, temporary_path};
+use crate::storage::log::job::{
+    LogDone, LogWrite, OpenFiles, PrepareSegment, ReadRecord, RecordRead, SegmentPrepared, prepare_segment, read_record, run_write,
+};
 use crate::storage::maintenance::compaction::{
     Copied, CopyRecords, DropSegments, GatherRecords, Gathered, copy, drop_segments, gather,
 };
 use crate::storage::maintenance::scrub::{FileScrubbed, ScrubFile, scrub_file};
 use crate::storage::maintenance::unload::{LoadPartition, PartitionLoaded, load};
 use crate::storage::meta::identity::{Identity, store_identity};
-use bytes::{Bytes, BytesMut};
-use std::collections::BTreeMap;
-use std::ops::Range;
 
 /// An I/O request from the core. A job may run concurrently with any other unless its variant states otherwise.
 #[derive(Clone, PartialEq, Debug)]
@@ -81,131 +75,6 @@ pub enum DiskDone {
     RoomMeasured(u64),
 }
 
-/// A log batch to write to one segment.
-#[derive(Clone, PartialEq, Debug)]
-pub struct LogWrite {
-    /// The segment ID.
-    pub segment: u32,
-    /// Byte offset in the segment.
-    pub offset: u64,
-    /// The records.
-    pub bytes: Bytes,
-    /// LSN of the last record.
-    pub last: Position,
-    /// Whether to sync after writing.
-    pub sync: bool,
-}
-
-/// The result of a log write. A failed write is never retried: the state of the disk is unknown, so the peer stops.
-#[derive(Clone, PartialEq, Debug)]
-pub struct LogDone {
-    /// LSN of the batch's last record.
-    pub last: Position,
-    /// Whether the batch was synced.
-    pub sync: bool,
-    /// The outcome of the write and sync.
-    pub result: Result<(), DiskError>,
-}
-
-/// A job that allocates a segment, writes its header, syncs it and renames it into place.
-#[derive(Clone, PartialEq, Debug)]
-pub struct PrepareSegment {
-    /// The segment.
-    pub segment: SegmentInfo,
-    /// Creation time in Unix milliseconds, or 0 if unknown. Informational only.
-    pub wall_ms: u64,
-    /// An obsolete segment of the same size to recycle, which avoids zero-filling.
-    pub of: Option<u32>,
-    /// Bytes that must remain free afterwards, or the job fails. Ignored when recycling, which takes no space.
-    pub leaves: u64,
-    /// Whether to zero-fill the file. Later syncs then need no metadata update and are faster, but every byte is written twice.
-    pub with_zeros: bool,
-}
-
-/// The result of preparing a segment.
-#[derive(Clone, PartialEq, Debug)]
-pub struct SegmentPrepared {
-    /// The segment ID.
-    pub id: u32,
-    /// Whether it is ready.
-    pub result: Result<(), DiskError>,
-}
-
-/// A job that reads one record.
-#[derive(Clone, PartialEq, Debug)]
-pub struct ReadRecord {
-    /// Caller-chosen ID, echoed in the result.
-    pub ticket: u64,
-    /// The record's location.
-    pub location: Location,
-    /// The segment containing it.
-    pub segment: SegmentInfo,
-}
-
-/// The result of a record read.
-#[derive(Clone, PartialEq, Debug)]
-pub struct RecordRead {
-    /// As in the job.
-    pub ticket: u64,
-    /// As in the job.
-    pub location: Location,
-    /// The whole record with its checksum verified, for [`Record::read`](crate::storage::Record::read).
-    pub result: Result<Bytes, ReadError>,
-}
-
-/// Why a record could not be read.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum ReadError {
-    /// An I/O error.
-    #[error(transparent)]
-    Disk(#[from] DiskError),
-    /// The record is corrupt.
-    #[error("{file} is damaged at byte {offset}: {found}")]
-    Damaged {
-        /// The file, relative to the data directory.
-        file: String,
-        /// The record's byte offset.
-        offset: u64,
-        /// A description of the corruption.
-        found: String,
-    },
-}
-
-/// A per-thread LRU cache of open segment files.
-pub struct OpenFiles<D: Disk> {
-    files: BTreeMap<u32, (u64, D::File)>,
-    /// Access counter for LRU eviction.
-    uses: u64,
-}
-
-impl<D: Disk> Default for OpenFiles<D> {
-    fn default() -> Self {
-        OpenFiles { files: BTreeMap::new(), uses: 0 }
-    }
-}
-
-impl<D: Disk> OpenFiles<D> {
-    pub(super) fn get(&mut self, disk: &D, segment: u32) -> Result<&D::File, DiskError> {
-        self.uses += 1;
-        if !self.files.contains_key(&segment) {
-            let file = disk.open(&segment_path(segment), Mode::Write)?;
-            if self.files.len() >= SEGMENT_FILES_OPEN_MAX {
-                let oldest = self.files.iter().min_by_key(|(_, (used, _))| *used).map(|(id, _)| *id);
-                self.files.remove(&oldest.expect("there are open files"));
-            }
-            self.files.insert(segment, (self.uses, file));
-        }
-        let (used, file) = self.files.get_mut(&segment).expect("the file was just inserted");
-        *used = self.uses;
-        Ok(file)
-    }
-
-    /// Closes a file that is not needed any more.
-    pub(super) fn forget(&mut self, segment: u32) {
-        self.files.remove(&segment);
-    }
-}
-
 /// Runs a job, blocking until it completes.
 pub fn execute<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: DiskJob) -> DiskDone {
     match job {
@@ -233,70 +102,6 @@ pub fn execute<D: Disk>(disk: &D, files: &mut OpenFiles<D>, job: DiskJob) -> Dis
     }
 }
 
-fn run_write<D: Disk>(disk: &D, files: &mut OpenFiles<D>, write: &LogWrite) -> Result<(), DiskError> {
-    let file = files.get(disk, write.segment)?;
-    disk.write_at(file, write.offset, &write.bytes)?;
-    if write.sync { disk.sync(file) } else { Ok(()) }
-}
-
-/// Write size for zero-filling: large enough for disk throughput without using much memory.
-const ZEROS_BYTES: usize = 256 << 10;
-
-/// Creates or recycles a segment. Its directory entry is durable on return.
-pub(super) fn prepare_segment<D: Disk>(disk: &D, prepare: &PrepareSegment) -> Result<(), DiskError> {
-    let id = prepare.segment.id;
-    let temporary = temporary_path(id);
-    let written = match prepare.of {
-        None => make_new(disk, &temporary, prepare),
-        Some(old) => reuse(disk, &segment_path(old), &temporary, prepare),
-    };
-    if written.is_err() {
-        // Free the partial file, since the disk may be full. Only the original error is reported.
-        let _ = disk.remove(&temporary);
-    }
-    written?;
-    disk.rename(&temporary, &segment_path(id))?;
-    if is_broken(Rule::DirUnsynced) {
-        return Ok(());
-    }
-    disk.sync_dir(LOG_DIR)
-}
-
-/// Recycles a segment file. The removal of its old name must be durable before the header changes.
-fn reuse<D: Disk>(disk: &D, old: &str, path: &str, prepare: &PrepareSegment) -> Result<(), DiskError> {
-    disk.rename(old, path)?;
-    disk.sync_dir(LOG_DIR)?;
-    disk.sync_dir(TMP_DIR)?;
-    let file = disk.open(path, Mode::Write)?;
-    disk.write_at(&file, 0, &encode_header(prepare.segment, prepare.wall_ms, true))?;
-    disk.sync(&file)
-}
-
-fn make_new<D: Disk>(disk: &D, path: &str, prepare: &PrepareSegment) -> Result<(), DiskError> {
-    let size = prepare.segment.size;
-    if prepare.leaves > 0 && disk.free() < size.saturating_add(prepare.leaves) {
-        let message = "the remaining space is reserved for deletes and compaction".to_string();
-        return Err(DiskError { call: Call::Write, path: path.to_string(), reason: Reason::Full, message });
-    }
-    let file = disk.open(path, Mode::Create)?;
-    disk.write_at(&file, 0, &encode_header(prepare.segment, prepare.wall_ms, false))?;
-    if prepare.with_zeros || !disk.set_aside(&file, size)? {
-        write_zeros(disk, &file, HEADER_BYTES..size)?;
-    }
-    disk.sync(&file)
-}
-
-fn write_zeros<D: Disk>(disk: &D, file: &D::File, range: Range<u64>) -> Result<(), DiskError> {
-    let zeros = vec![0; ZEROS_BYTES.min(usize::try_from(range.end).unwrap_or(usize::MAX))];
-    let mut at = range.start;
-    while at < range.end {
-        let count = (range.end - at).min(zeros.len() as u64);
-        disk.write_at(file, at, &zeros[..count as usize])?;
-        at += count;
-    }
-    Ok(())
-}
-
 /// Reads a small record from the page cache without blocking, which is faster than a thread handoff. Returns `None` if the record
 /// is large or not cached, or on any error; [`execute`] reports the error.
 pub fn read_at_once<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadRecord) -> Option<DiskDone> {
@@ -307,40 +112,5 @@ pub fn read_at_once<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadReco
     Some(DiskDone::Read(RecordRead { ticket: read.ticket, location: read.location, result: Ok(bytes) }))
 }
 
-/// Starts readahead for a record.
-pub fn begin_read<D: Disk>(disk: &D, files: &mut OpenFiles<D>, read: &ReadRecord) {
-    // Errors are reported by the read itself.
-    if let Ok(file) = files.get(disk, read.segment.id) {
-        disk.begin_read(file, read.location.byte(), read.location.bytes_max());
-    }
-}
-
 /// The largest record read inline. Copying more would stall other requests.
 const INLINE_READ_BYTES_MAX: usize = 64 << 10;
-
-fn read_record<D: Disk>(
-    disk: &D,
-    files: &mut OpenFiles<D>,
-    read: &ReadRecord,
-    read_at: impl Fn(&D, &D::File, u64, &mut [u8]) -> Result<usize, DiskError>,
-) -> Result<Bytes, ReadError> {
-    let offset = read.location.byte();
-    let damaged = |found: String| ReadError::Damaged { file: segment_path(read.segment.id), offset, found };
-    let missing = |error: DiskError| match error.reason {
-        Reason::NotFound if error.call == Call::Open => damaged("the file is missing".into()),
-        _ => ReadError::Disk(error),
-    };
-    let room = read.segment.size.saturating_sub(offset);
-    let count = usize::try_from(room).unwrap_or(usize::MAX).min(read.location.bytes_max());
-    let file = files.get(disk, read.segment.id).map_err(missing)?;
-    let mut bytes = BytesMut::zeroed(count);
-    let found = read_at(disk, file, offset, &mut bytes)?;
-    bytes.truncate(found);
-    if bytes.len() < FRAME_BYTES {
-        return Err(damaged("unexpected end of file".into()));
-    }
-    let size = frame::size(&bytes, bytes.len() as u64).map_err(|bad| damaged(bad.to_string()))?;
-    bytes.truncate(size);
-    frame::verify(&bytes, read.segment.salt, offset).map_err(|bad| damaged(bad.to_string()))?;
-    Ok(bytes.freeze())
-}

@@ -1,4 +1,22 @@
 //! The storage engine: the write-ahead log, its segments and records, recovery, and the disk interface.
+//!
+//! Outside tests, a module imports only those above it:
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `io` | The `Disk` trait and byte-level helpers |
+//! | `trie` | The Merkle trie of one partition |
+//! | `log` | Records, segments, the WAL writer and its flush policy |
+//! | `meta` | Identity, member records, completeness, fences |
+//! | `coded` | Public codecs for the on-disk structures |
+//! | `index` | Partitions, hints, expiries and live bytes |
+//! | `cache` | The record cache and the memory budget |
+//! | `checkpoint` | Checkpoint files and their schedule |
+//! | `maintenance` | Compaction, scrubbing, repair, disk space, unloading |
+//! | `job` | Disk jobs and their executor |
+//! | `recovery` | Log scan, replay, salvage |
+//! | `check` | Offline verification |
+//! | `store` | [`Store`], which composes the rest |
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -23,11 +41,10 @@ pub use check::{CheckError, Checked, CheckedSegment, Finding, Holds, check, repa
 pub use checkpoint::{BlockPlace, StoreImage, StoreManifest};
 pub use index::expiry::{Expiry, has_expired};
 pub use io::disk::{Call, Disk, DiskError, Mode, Reason};
-pub use job::{
-    DiskDone, DiskJob, LogDone, LogWrite, OpenFiles, PrepareSegment, ReadError, ReadRecord, RecordRead, SegmentPrepared,
-    begin_read, execute, read_at_once,
-};
+pub use job::{DiskDone, DiskJob, execute, read_at_once};
 pub use log::corrupt_range::{Gap, Reached, SegmentSurveyed, SurveySegment, Surveyed};
+pub use log::error::{RecoveryError, Rot};
+pub use log::job::{LogDone, LogWrite, OpenFiles, PrepareSegment, ReadError, ReadRecord, RecordRead, SegmentPrepared, begin_read};
 pub use log::location::Location;
 pub use log::moves::{Move, Moves};
 pub use log::record::{Batch, Malformed, MemberNote, Record, RetryRecord};
@@ -38,15 +55,16 @@ pub use maintenance::repair::Lost;
 pub use maintenance::scrub::{FileScrubbed, ScrubFile, Scrubbed};
 pub use maintenance::unload::{LoadPartition, PartitionLoaded};
 pub use meta::completeness::{Fence, Progress as Completeness, Standing};
+pub use meta::dedup::RetryNote;
 pub use meta::identity::{Identity, IdentityError, load_identity, store_identity};
 pub use recovery::open_log::{OpenError, OpenOptions, Opened, open};
 pub use recovery::rebuild::{REFUSED_FILE, replace, store_refusal};
-pub use recovery::scan::{Recovered, RecoveryError, Rot};
+pub use recovery::scan::Recovered;
 pub use store::exchange::{Late, clock_digest};
 pub use store::hints::{Debt, LostHint, OwedHint};
 pub use store::jobs::{DiskEvent, Unread};
 pub use store::open::{Found, StoreBounds, StoreOpenError, StoreOptions};
 pub use store::read::Whereabouts;
-pub use store::{Held, Listed, RetryNote, Store, StoreError, Taken};
+pub use store::{Held, Listed, Store, StoreError, Taken};
 #[cfg(test)]
 pub(crate) use testing::memory_disk;

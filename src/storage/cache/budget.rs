@@ -7,9 +7,6 @@
 //! further headroom.
 
 use crate::limits::{LOG_PENDING_BYTES_MAX, PARTITION_BYTES_MAX};
-use crate::ring::PartitionId;
-use crate::storage::index::partition::Partition;
-use crate::storage::store::Store;
 
 /// Memory limits and the usage at the last accounting pass, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,13 +57,53 @@ impl Budget {
         self.usable_bytes().saturating_sub(self.held).min(self.cache_bytes_max).min(self.cache_bytes_fit)
     }
 
-    fn is_short(&self) -> bool {
+    pub fn is_short(&self) -> bool {
         self.held > self.usable_bytes() - self.bytes_max / REPAIR_SHARE || self.largest_partition > PARTITION_BYTES_MAX
     }
 
-    fn is_exhausted(&self) -> bool {
+    pub fn is_exhausted(&self) -> bool {
         self.held > self.usable_bytes()
             || self.largest_partition > PARTITION_BYTES_MAX.saturating_add(PARTITION_BYTES_MAX / REPAIR_SHARE)
+    }
+
+    pub fn has_oversized_partition(&self) -> bool {
+        self.largest_partition > PARTITION_BYTES_MAX
+    }
+
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        (self.bytes_max, self.accounting_at) = (bytes_max, 0);
+    }
+
+    pub fn is_accounting_due(&self, appended_bytes: u64) -> bool {
+        appended_bytes >= self.accounting_at
+    }
+
+    /// Records the result of an accounting pass and schedules the next.
+    pub fn account(&mut self, held: usize, largest_partition: usize, appended_bytes: u64) {
+        (self.held, self.largest_partition) = (held, largest_partition);
+        self.accounting_at = appended_bytes + (self.bytes_max / ACCOUNTING_SHARE) as u64;
+    }
+
+    /// The limits of the record cache and the log tail cache.
+    pub fn cache_limits(&self) -> (usize, usize) {
+        let bytes = self.cache_bytes();
+        let tail = (bytes / TAIL_SHARE).min(TAIL_BYTES_MAX);
+        (bytes - tail, tail)
+    }
+
+    /// Limits the caches so that the process's resident size stays within the budget.
+    pub fn fit_cache(&mut self, cached: usize, resident: usize) {
+        let most = self.bytes_max - self.bytes_max / FREE_SHARE;
+        self.cache_bytes_fit = cached.saturating_add(most).saturating_sub(resident);
+    }
+
+    pub fn memory(&self, cached: usize) -> Memory {
+        Memory { bytes_max: self.bytes_max, held: self.held, cached }
+    }
+
+    /// The limit of the log's write backlog.
+    pub fn pending_bytes_max(&self) -> usize {
+        LOG_PENDING_BYTES_MAX.min(self.bytes_max / PENDING_SHARE)
     }
 }
 
@@ -84,89 +121,6 @@ const PENDING_SHARE: usize = 8;
 const REPAIR_SHARE: usize = 16;
 /// Accounting reruns at the latest when the log has grown by 1/n of the budget; a key takes about as much memory as its record.
 const ACCOUNTING_SHARE: usize = 512;
-
-impl Store {
-    /// Sets the memory limit for the whole process.
-    pub(in crate::storage) fn set_memory(&mut self, bytes_max: usize) {
-        self.budget.bytes_max = bytes_max;
-        self.budget.accounting_at = 0;
-    }
-
-    /// True if the log has grown enough that another memory accounting pass is due.
-    pub fn is_to_be_weighed(&self) -> bool {
-        self.log.appended_bytes() >= self.budget.accounting_at
-    }
-
-    /// Recomputes memory usage and gives the remainder to the cache. `beside` is the process's usage outside the store, in bytes.
-    pub fn weigh(&mut self, beside: usize) {
-        let sizes = self.index.partitions.iter().map(Partition::bytes);
-        let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
-        self.budget.largest_partition = largest;
-        let index = partitions + self.index.expiry_bytes() + self.index.hints.memory_bytes();
-        let waiting = self.log.buffer_bytes() + self.unsynced_bytes();
-        self.budget.held = index + waiting + self.checkpoints.retries.bytes() + beside;
-        self.budget.accounting_at = self.log.appended_bytes() + (self.budget.bytes_max / ACCOUNTING_SHARE) as u64;
-        self.resize_caches();
-    }
-
-    /// Divides the available memory between the record cache and the log tail cache.
-    pub(in crate::storage) fn resize_caches(&mut self) {
-        let bytes = self.budget.cache_bytes();
-        let tail = (bytes / TAIL_SHARE).min(TAIL_BYTES_MAX);
-        self.log.tail.set_bytes_max(tail);
-        self.cache.set_bytes_max(bytes - tail);
-    }
-
-    fn cached_bytes(&self) -> usize {
-        self.cache.bytes() + self.log.tail.bytes()
-    }
-
-    /// Resizes the cache given the process's resident size in bytes. Any excess over tracked usage is allocator fragmentation,
-    /// which can reach a quarter of the cache after value sizes change. The cache shrinks to compensate. New keys are not rejected
-    /// because of it, since they fill the holes.
-    pub fn fit_cache(&mut self, resident: usize) {
-        let most = self.budget.bytes_max - self.budget.bytes_max / FREE_SHARE;
-        self.budget.cache_bytes_fit = self.cached_bytes().saturating_add(most).saturating_sub(resident);
-        self.resize_caches();
-    }
-
-    /// Memory usage at the last accounting pass.
-    pub fn memory(&self) -> Memory {
-        Memory { bytes_max: self.budget.bytes_max, held: self.budget.held, cached: self.cached_bytes() }
-    }
-
-    /// True if the log's write backlog is too large to admit more work.
-    pub fn has_much_to_write(&self) -> bool {
-        self.pending_bytes() >= LOG_PENDING_BYTES_MAX.min(self.budget.bytes_max / PENDING_SHARE)
-    }
-
-    /// True if clients' new keys must be rejected; the remaining memory is reserved for repair.
-    pub fn is_short_of_memory(&self) -> bool {
-        self.budget.is_short()
-    }
-
-    /// True if new keys are refused because one partition has reached [`PARTITION_BYTES_MAX`], which more memory does not cure.
-    pub(crate) fn has_oversized_partition(&self) -> bool {
-        self.budget.largest_partition > PARTITION_BYTES_MAX
-    }
-
-    /// True if new keys must be rejected from every source.
-    pub fn is_out_of_memory(&self) -> bool {
-        self.budget.is_exhausted()
-    }
-
-    /// True if the key has a value or a hint here, so that overwriting it needs no more memory. Also true if its partition is
-    /// unloaded.
-    pub fn knows(&self, partition: PartitionId, key: &bytes::Bytes) -> bool {
-        self.index.partition(partition).loaded().is_none_or(|trie| trie.get(key).is_some())
-            || self.index.hints.get(&(partition, key.clone())).is_some()
-    }
-
-    /// True if any version of the key has an expiry time.
-    pub fn expires(&self, partition: PartitionId, key: &[u8]) -> bool {
-        self.index.partition(partition).expiries.contains_key(key)
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -12,6 +12,7 @@ use crate::ring::PartitionId;
 use crate::storage::checkpoint::images;
 use crate::storage::index::Index;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
+use crate::storage::log::error::RecoveryError;
 use crate::storage::log::frame;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
@@ -24,7 +25,6 @@ use crate::storage::recovery::open_log::{OpenError, OpenOptions, begin};
 use crate::storage::recovery::rebuild::REFUSED_FILE;
 use crate::storage::recovery::replay::{Replayed, replay_log};
 use crate::storage::recovery::salvage::{entry_of, hint_of};
-use crate::storage::recovery::scan::RecoveryError;
 use read_only::ReadOnlyDisk;
 use std::collections::BTreeMap;
 

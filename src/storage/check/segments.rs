@@ -4,13 +4,13 @@ use crate::message::Position;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
 use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES, UNIT};
+use crate::storage::log::reader::read_record;
 use crate::storage::log::record::Record;
 use crate::storage::log::segment::{
     HEADER_BYTES, LOG_DIR, SegmentInfo, cold_segments, decode_header, header_copies, number, parse_file_name, segment_path,
 };
 use crate::storage::maintenance::compaction::ColdSegment;
 use crate::storage::maintenance::compaction::cold::read_through;
-use crate::storage::recovery::scan::read_record;
 use crate::storage::recovery::torn_write::search;
 
 /// The result of scanning a segment.

@@ -34,10 +34,10 @@
 //! has passed every such record.
 
 mod dedup;
-mod file;
-mod global;
+pub(super) mod file;
+pub(super) mod global;
 mod job;
-mod manifest;
+pub(super) mod manifest;
 mod partition;
 pub(super) mod reader;
 pub(super) mod schedule;
@@ -63,4 +63,4 @@ pub(super) use {
 /// The directory of the checkpoint files and the manifest.
 pub(super) const CHECKPOINT_DIR: &str = "checkpoint";
 /// The two copies of the manifest.
-const MANIFEST_PATHS: [&str; 2] = ["checkpoint/MANIFEST.0", "checkpoint/MANIFEST.1"];
+pub(super) const MANIFEST_PATHS: [&str; 2] = ["checkpoint/MANIFEST.0", "checkpoint/MANIFEST.1"];

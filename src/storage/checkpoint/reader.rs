@@ -1,92 +1,16 @@
-//! Loads the checkpoint at startup.
+//! Reads and verifies checkpoint files, and removes obsolete ones at startup.
 
 use super::file::{BadFile, FileKind, Header, damaged, read_file};
 use super::global::take_block;
 use super::job::{StoreManifest, store_manifest};
 use super::manifest::{Copies, Manifest, ManifestEntry, Part, image_path, parse_image_name, spare_path};
-use super::partition::PartitionDecoder;
-use super::{CHECKPOINT_DIR, MANIFEST_PATHS};
-use crate::message::Position;
+use super::{CHECKPOINT_DIR, MANIFEST_PATHS, PartitionDecoder};
 use crate::ring::PartitionId;
-use crate::storage::io::disk::{Call, Disk, DiskError, Mode, Reason};
+use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::log::record::Record;
-use crate::storage::meta::identity::Identity;
-use crate::storage::recovery::replay::Replay;
-use crate::storage::recovery::scan::RecoveryError;
 use crate::vclock::Actor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
-
-/// A loaded checkpoint.
-pub(in crate::storage) struct Loaded {
-    /// The restored state, ready for replay of the rest of the WAL.
-    pub replay: Replay,
-    /// The manifest that was used.
-    pub manifest: Manifest,
-    /// Files to rewrite or quarantine.
-    pub corruption: Corruption,
-}
-
-/// Corruption in a checkpoint that is still usable.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(in crate::storage) struct Corruption {
-    /// The manifest's two copies differ.
-    pub manifest: bool,
-    /// The store-wide tables were read from their spare copy.
-    pub tables: bool,
-    /// Partitions whose checkpoint files are unreadable.
-    pub partitions: Vec<PartitionId>,
-    /// Paths of the corrupt files.
-    pub files: Vec<String>,
-}
-
-impl Corruption {
-    /// The manifest's entries indexed by part, with those of unreadable partitions cleared.
-    pub(in crate::storage) fn usable_images(&self, manifest: Manifest) -> Vec<ManifestEntry> {
-        let is_lost =
-            |part: &Part| matches!(part, Part::Partition(partition) if self.partitions.contains(&PartitionId(*partition)));
-        manifest.images.into_iter().map(|(part, named)| if is_lost(&part) { ManifestEntry::default() } else { named }).collect()
-    }
-}
-
-/// The result of loading a checkpoint.
-#[derive(Default)]
-pub(in crate::storage) struct LoadOutcome {
-    /// The LSN up to which the manifest proves that the WAL was durable.
-    pub proven: Position,
-    /// `None` if the checkpoint is missing or unusable.
-    pub loaded: Option<Box<Loaded>>,
-    /// The corrupt files of an unusable checkpoint.
-    pub refused: Vec<String>,
-}
-
-/// Loads a store's checkpoint. Corrupt files are logged and ignored.
-///
-/// # Errors
-/// A file was written by a newer version of henge, or opening it failed with an I/O error, which is no evidence of corruption.
-pub(in crate::storage) fn load<D: Disk>(disk: &D, identity: &Identity) -> Result<LoadOutcome, RecoveryError> {
-    let copies = Copies::read(disk);
-    let mut refused = Vec::new();
-    for (path, bad) in copies.bad {
-        report(&path, bad, "using the other copy of the manifest if it is intact")?;
-        refused.push(path);
-    }
-    // A manifest with a different actor belongs to an abandoned WAL.
-    let Some(manifest) = copies.manifest.filter(|manifest| manifest.header.actor == identity.actor) else {
-        return Ok(LoadOutcome { refused, ..LoadOutcome::default() });
-    };
-    let proven = manifest.proven();
-    let corruption = Corruption { manifest: !copies.are_same, files: refused.clone(), ..Corruption::default() };
-    match Loaded::read(disk, manifest, corruption) {
-        Ok(Some(loaded)) => Ok(LoadOutcome { proven, loaded: Some(Box::new(loaded)), refused: Vec::new() }),
-        Ok(None) => Ok(LoadOutcome { proven, loaded: None, refused }),
-        Err((path, bad)) => {
-            report(&path, bad, "replaying the whole log and rebuilding the checkpoint")?;
-            refused.push(path);
-            Ok(LoadOutcome { proven, loaded: None, refused })
-        }
-    }
-}
 
 /// Verifies the checkpoint files and returns the path, size in bytes and error of each. Omits files that the next startup removes:
 /// those left out of the manifest by a crash, and those of an abandoned WAL, which have a different actor.
@@ -139,124 +63,12 @@ pub(in crate::storage) fn salvage_tables<D: Disk>(disk: &D, mut take: impl FnMut
     }
 }
 
-/// Logs a corrupt file and the consequence. Returns errors other than corruption.
-fn report(path: &str, bad: BadFile, consequence: &str) -> Result<(), RecoveryError> {
-    match bad {
-        BadFile::Version(_) => Err(RecoveryError::Newer { file: path.to_string(), offset: 0, found: bad.to_string() }),
-        BadFile::Disk(error) if !is_corruption(&error) => Err(error.into()),
-        BadFile::Damaged(_) | BadFile::Disk(_) => {
-            tracing::warn!("{path} cannot be used ({bad}): {consequence}");
-            Ok(())
-        }
-    }
-}
-
-/// True if the file is missing or partly unreadable, which is treated as corruption.
-fn is_corruption(error: &DiskError) -> bool {
-    error.reason == Reason::NotFound || error.call == Call::Read
-}
-
 /// Retries once after an I/O error: discarding a checkpoint file is too costly a response to a transient failure.
-fn retry_once<T>(mut read: impl FnMut() -> Result<T, (String, BadFile)>) -> Result<T, (String, BadFile)> {
+pub(in crate::storage) fn retry_once<T>(mut read: impl FnMut() -> Result<T, (String, BadFile)>) -> Result<T, (String, BadFile)> {
     match read() {
         Err((_, BadFile::Disk(error))) if error.reason != Reason::NotFound => read(),
         done => done,
     }
-}
-
-impl Loaded {
-    /// Loads the manifest's files. Returns `None` if they would save no replay, and an error with the path if an essential file is
-    /// unusable.
-    fn read<D: Disk>(disk: &D, manifest: Manifest, mut corruption: Corruption) -> Result<Option<Loaded>, (String, BadFile)> {
-        let tables = manifest.images.get(&Part::Tables).copied().unwrap_or_default();
-        if manifest.from() == Position(0) || tables.number == 0 {
-            return Ok(None);
-        }
-        let take = |replay: &mut Replay, header: &Header, kind: u8, body: &[u8]| apply_tables_block(replay, header, (kind, body));
-        let whole = retry_once(|| {
-            let mut replay = Replay::default();
-            read_image(disk, manifest.header.actor, (Part::Tables, tables), |header, kind, body| {
-                take(&mut replay, header, kind, body)
-            })?;
-            Ok(replay)
-        });
-        let mut replay = match whole {
-            Ok(replay) => replay,
-            Err((path, bad @ (BadFile::Damaged(_) | BadFile::Disk(_)))) => {
-                tracing::warn!("{path} cannot be used ({bad}): rebuilding it from redundant data");
-                let mut replay = Replay::default();
-                read_spare(disk, manifest.header.actor, tables, |header, kind, body| take(&mut replay, header, kind, body))?;
-                corruption.tables = true;
-                corruption.files.push(path);
-                replay
-            }
-            Err(newer) => return Err(newer),
-        };
-        let partitions = replay.index.as_ref().map_or(0, |index| index.partitions.len());
-        if manifest.images.len() != partitions + 1
-            || (0..partitions).any(|at| !manifest.images.contains_key(&Part::Partition(at as u16)))
-        {
-            return Err((MANIFEST_PATHS[0].to_string(), damaged("its partitions do not match the cluster's")));
-        }
-        replay.reflects = manifest.images.values().map(|named| named.reflects).collect();
-        let actor = manifest.header.actor;
-        let read = |(partition, named): (PartitionId, ManifestEntry)| {
-            (partition, named.number, read_partition(disk, actor, (partition, named)))
-        };
-        let mut refused = None;
-        let mut put = |(partition, number, read): (PartitionId, u64, Result<PartitionDecoder, (String, BadFile)>)| {
-            let index = replay.index.as_mut().expect("there are partitions");
-            match read.and_then(|decoder| decoder.finish(index).map_err(|bad| (image_path(number), bad))) {
-                Ok(()) => {}
-                Err((path, bad @ BadFile::Damaged(_))) => lose(&mut replay, &mut corruption, (partition, path, bad)),
-                Err((path, BadFile::Disk(error))) if is_corruption(&error) => {
-                    lose(&mut replay, &mut corruption, (partition, path, error.into()));
-                }
-                Err(other) => refused = refused.take().or(Some(other)),
-            }
-        };
-        let images: Vec<(PartitionId, ManifestEntry)> = manifest
-            .images
-            .iter()
-            .filter_map(|(part, named)| match part {
-                Part::Partition(partition) if named.number > 0 => Some((PartitionId(*partition), *named)),
-                _ => None,
-            })
-            .collect();
-        // Load in parallel: the producer reads the first file of each pair and the consumer the second.
-        disk.pipe(
-            |hand_over| images.chunks(2).for_each(|two| hand_over((read(two[0]), two.get(1).copied()))),
-            |(first, second)| {
-                put(first);
-                second.into_iter().for_each(|second| put(read(second)));
-            },
-        );
-        if let Some(refused) = refused {
-            return Err(refused);
-        }
-        Ok(Some(Loaded { replay, manifest, corruption }))
-    }
-}
-
-/// Records that a partition's checkpoint file is unreadable.
-fn lose(replay: &mut Replay, corruption: &mut Corruption, (partition, path, bad): (PartitionId, String, BadFile)) {
-    tracing::warn!(partition = partition.0, "checkpoint file {path} cannot be used ({bad})");
-    replay.lose(partition);
-    corruption.partitions.push(partition);
-    corruption.files.push(path);
-}
-
-fn apply_tables_block(replay: &mut Replay, header: &Header, block: (u8, &[u8])) -> Result<(), BadFile> {
-    let mut healed = BTreeSet::new();
-    take_block(block, &mut healed, |record| match record {
-        Record::Membership { .. } | Record::Fence { .. } | Record::Member(_) => {
-            replay.apply_from_checkpoint(header.position, record)
-        }
-        Record::Entry { partition, retry: Some(retry), key: [], entry: [], .. } => replay.on_retry(PartitionId(*partition), retry),
-        _ => Err("it contains a record of an unexpected kind".to_string()),
-    })?;
-    replay.healed.extend(healed);
-    Ok(())
 }
 
 /// Reads and validates a partition's checkpoint file.
@@ -273,7 +85,7 @@ pub(in crate::storage) fn read_partition<D: Disk>(
     })
 }
 
-fn read_image<D: Disk>(
+pub(in crate::storage) fn read_image<D: Disk>(
     disk: &D,
     actor: Actor,
     (part, named): (Part, ManifestEntry),
@@ -287,7 +99,7 @@ fn read_image<D: Disk>(
 }
 
 /// Reads the spare copy of the store-wide tables.
-fn read_spare<D: Disk>(
+pub(in crate::storage) fn read_spare<D: Disk>(
     disk: &D,
     actor: Actor,
     tables: ManifestEntry,

@@ -13,13 +13,18 @@ use crate::limits::{
 };
 use crate::message::Position;
 use crate::ring::PartitionId;
+use crate::storage::index::Index;
 use crate::storage::io::disk::{DiskError, Reason};
-use crate::storage::job::DiskJob;
+use crate::storage::log::corrupt_range::Gap;
+use crate::storage::log::flush::FlushPolicy;
 use crate::storage::log::record::Record;
-use crate::storage::store::Store;
+use crate::storage::log::writer::Log;
+use crate::storage::meta::completeness::Fence;
+use crate::storage::meta::members::Members;
+use crate::vclock::{Actor, Start};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Calls `each` with the parts that a record modifies. Part 0 is the store-wide tables; part n is partition n − 1.
 pub(in crate::storage) fn parts_of(record: &Record<'_>, each: &mut impl FnMut(usize)) {
@@ -53,7 +58,7 @@ pub(in crate::storage) struct DirtyParts(Vec<Option<Position>>);
 impl DirtyParts {
     /// Marks a part dirty as of `position`, unless it already is.
     #[inline]
-    pub(in crate::storage) fn note(&mut self, part: usize, position: Position) {
+    pub fn note(&mut self, part: usize, position: Position) {
         if part >= self.0.len() {
             self.0.resize(part + 1, None);
         }
@@ -96,6 +101,16 @@ enum Stage {
     WritingManifest,
 }
 
+/// The store's state as of one LSN.
+pub(in crate::storage) struct Snapshot<'a> {
+    pub writer: (Actor, Start),
+    pub position: Position,
+    pub index: &'a Index,
+    pub fences: &'a BTreeMap<Actor, Fence>,
+    pub members: &'a Members,
+    pub healed: &'a BTreeSet<Gap>,
+}
+
 /// The checkpoints of a store.
 #[derive(Debug)]
 pub(in crate::storage) struct Checkpoints {
@@ -130,17 +145,13 @@ pub(in crate::storage) struct Checkpoints {
     written_bytes: u64,
     /// The minimum reflected LSN of the durable manifest, and of the manifest in flight.
     reflected: (Position, Position),
-    pub(in crate::storage) retries: DedupLog,
+    pub retries: DedupLog,
     random: ChaCha8Rng,
 }
 
 impl Checkpoints {
     /// Creates the state after recovery, which loaded `images` and replayed `read_bytes` of WAL.
-    pub(in crate::storage) fn new(
-        images: Vec<ManifestEntry>,
-        lags: DirtyParts,
-        (next, read_bytes, seed): (u64, u64, u64),
-    ) -> Checkpoints {
+    pub fn new(images: Vec<ManifestEntry>, lags: DirtyParts, (next, read_bytes, seed): (u64, u64, u64)) -> Checkpoints {
         Checkpoints {
             image_bytes: images.iter().map(|named| named.bytes).sum(),
             reflected: (images.iter().map(|named| named.reflects).min().unwrap_or_default(), Position(0)),
@@ -165,7 +176,7 @@ impl Checkpoints {
     }
 
     /// Tracks a record appended to the WAL.
-    pub(in crate::storage) fn note(&mut self, record: &Record<'_>, position: Position) {
+    pub fn note(&mut self, record: &Record<'_>, position: Position) {
         parts_of(record, &mut |part| self.note_part(part, position));
         match record {
             // The writes that these dedup entries refer to may have been dropped with the partition.
@@ -182,7 +193,7 @@ impl Checkpoints {
 
     /// Tracks an appended record that modifies `part`.
     #[inline(always)]
-    pub(in crate::storage) fn note_part(&mut self, part: usize, position: Position) {
+    pub fn note_part(&mut self, part: usize, position: Position) {
         self.lags.note(part, position);
         if part >= self.last.len() {
             self.last.resize(part + 1, Position(0));
@@ -194,33 +205,33 @@ impl Checkpoints {
     }
 
     /// The part's last LSN in this generation, or 0 if there is none.
-    pub(in crate::storage) fn last(&self, part: usize) -> Position {
+    pub fn last(&self, part: usize) -> Position {
         self.last.get(part).copied().unwrap_or_default()
     }
 
     /// Schedules an immediate rewrite of a part whose file is corrupt or missing. `next` is the WAL's next LSN.
-    pub(in crate::storage) fn rewrite(&mut self, part: usize, next: Position) {
+    pub fn rewrite(&mut self, part: usize, next: Position) {
         self.lags.note(part, next);
         self.expedite();
     }
 
     /// Makes the next round due immediately.
-    pub(in crate::storage) fn expedite(&mut self) {
+    pub fn expedite(&mut self) {
         self.backlog = u64::MAX / 2;
     }
 
     /// True while a batch is due, including after `expedite`.
-    pub(in crate::storage) fn are_due(&self) -> bool {
+    pub fn are_due(&self) -> bool {
         self.backlog >= self.step_bytes(self.named.len())
     }
 
     /// True while a manifest write is in flight.
-    pub(in crate::storage) fn is_writing_manifest(&self) -> bool {
+    pub fn is_writing_manifest(&self) -> bool {
         self.stage == Stage::WritingManifest
     }
 
     /// Maps each file that must exist to its part. The manifest counts as part 0, since rewriting the tables rewrites it too.
-    pub(in crate::storage) fn files(&self) -> BTreeMap<String, usize> {
+    pub fn files(&self) -> BTreeMap<String, usize> {
         let named = self.named.iter().enumerate().filter(|(_, named)| named.number > 0);
         let images = named.clone().map(|(part, named)| (image_path(named.number), part));
         let spares = named.filter(|(part, _)| *part == 0).map(|(part, named)| (spare_path(named.number), part));
@@ -229,22 +240,22 @@ impl Checkpoints {
     }
 
     /// The LSN up to which startup no longer needs the WAL.
-    pub(in crate::storage) fn reflected(&self) -> Position {
+    pub fn reflected(&self) -> Position {
         self.reflected.0
     }
 
     /// The manifest entry for a part.
-    pub(in crate::storage) fn named(&self, part: usize) -> ManifestEntry {
+    pub fn named(&self, part: usize) -> ManifestEntry {
         self.named.get(part).copied().unwrap_or_default()
     }
 
     /// True if the part's file in the manifest is up to date and no replacement is pending.
-    pub(in crate::storage) fn is_clean(&self, part: usize) -> bool {
+    pub fn is_clean(&self, part: usize) -> bool {
         self.named(part).number > 0 && self.lags.of(part).is_none() && !self.pending.contains_key(&part)
     }
 
     /// Checkpoint bytes written since startup.
-    pub(in crate::storage) fn written_bytes(&self) -> u64 {
+    pub fn written_bytes(&self) -> u64 {
         self.written_bytes
     }
 
@@ -270,113 +281,100 @@ impl Checkpoints {
         replaced.chain(self.superseded.iter().copied()).collect()
     }
 
-    fn header(&mut self, kind: FileKind, store: (crate::vclock::Actor, crate::vclock::Start), position: Position) -> Header {
+    fn header(&mut self, kind: FileKind, store: (Actor, Start), position: Position) -> Header {
         let number = self.next;
         self.next += 1;
         Header { kind, number, salt: self.random.next_u64(), actor: store.0, start: store.1, position }
     }
-}
 
-impl Store {
     /// Sets the minimum number of WAL bytes per checkpoint round.
-    pub(in crate::storage) fn set_checkpoint_bytes_min(&mut self, bytes: u64) {
-        self.checkpoints.round_bytes_min = bytes;
-        self.pace_checkpoints();
+    pub fn set_bytes_min(&mut self, index: &Index, bytes: u64) {
+        self.round_bytes_min = bytes;
+        self.update_round(index);
     }
 
     /// Recomputes the round length, trading write amplification against replay time at startup.
-    pub(in crate::storage) fn pace_checkpoints(&mut self) {
-        let keys = self.index.partitions.iter().map(|partition| partition.summary().count).sum::<u64>().max(1);
-        let replay_limit = (self.index.live_bytes() / keys).saturating_mul(CHECKPOINT_RECORDS_MAX);
-        let checkpoints = &mut self.checkpoints;
-        let amplification_target = checkpoints.image_bytes.saturating_mul(CHECKPOINT_LOG_PER_IMAGE);
-        checkpoints.round_bytes = amplification_target.min(replay_limit).max(checkpoints.round_bytes_min);
+    pub fn update_round(&mut self, index: &Index) {
+        let keys = index.partitions.iter().map(|partition| partition.summary().count).sum::<u64>().max(1);
+        let replay_limit = (index.live_bytes() / keys).saturating_mul(CHECKPOINT_RECORDS_MAX);
+        let amplification_target = self.image_bytes.saturating_mul(CHECKPOINT_LOG_PER_IMAGE);
+        self.round_bytes = amplification_target.min(replay_limit).max(self.round_bytes_min);
     }
 
-    /// Returns the next checkpoint job, if one is due and none is in flight.
-    pub(in crate::storage) fn take_checkpoint_job(&mut self) -> Option<DiskJob> {
-        let parts = self.index.partitions.len() + 1;
-        if parts == 1 || !self.log.is_running() {
-            return None;
-        }
-        if self.checkpoints.stage == Stage::Idle {
-            let appended = self.log.appended_bytes();
-            let checkpoints = &mut self.checkpoints;
-            checkpoints.backlog = (checkpoints.backlog + (appended - checkpoints.counted)).min(checkpoints.round_bytes);
-            checkpoints.counted = appended;
-            let step = checkpoints.step_bytes(parts);
-            if checkpoints.backlog < step {
+    /// The part to write next, if one is due, and the batch's remaining bytes and files. Requests a sync when the batch ends.
+    pub fn next_file(&mut self, log: &Log, flush: &mut FlushPolicy, parts: usize) -> Option<(usize, (u64, usize))> {
+        if self.stage == Stage::Idle {
+            let appended = log.appended_bytes();
+            self.backlog = (self.backlog + (appended - self.counted)).min(self.round_bytes);
+            self.counted = appended;
+            let step = self.step_bytes(parts);
+            if self.backlog < step {
                 return None;
             }
-            checkpoints.backlog -= step;
-            checkpoints.stage = Stage::Encoding { bytes: CHECKPOINT_BATCH_BYTES, images: CHECKPOINT_BATCH_IMAGES };
+            self.backlog -= step;
+            self.stage = Stage::Encoding { bytes: CHECKPOINT_BATCH_BYTES, images: CHECKPOINT_BATCH_IMAGES };
         }
-        if let Stage::Encoding { bytes, images } = self.checkpoints.stage {
-            match self.checkpoints.next_part(parts).filter(|_| bytes > 0 && images > 0) {
-                // Only metadata changed since the partition was unloaded, but its checkpoint needs the keys too.
-                Some(part) if part > 0 && !self.ensure_loaded(PartitionId(part as u16 - 1)) => return None,
-                Some(part) => return Some(DiskJob::StoreImage(self.make_image(part, (bytes, images), parts))),
-                None if self.checkpoints.pending.is_empty() => self.checkpoints.stage = Stage::Idle,
+        if let Stage::Encoding { bytes, images } = self.stage {
+            match self.next_part(parts).filter(|_| bytes > 0 && images > 0) {
+                Some(part) => return Some((part, (bytes, images))),
+                None if self.pending.is_empty() => self.stage = Stage::Idle,
                 None => {
-                    let until = self.log.last();
-                    self.want_sync(until);
-                    self.checkpoints.stage = Stage::Waiting { until };
+                    let until = log.last();
+                    flush.want_sync(until);
+                    self.stage = Stage::Waiting { until };
                 }
             }
         }
-        let Stage::Waiting { mut until } = self.checkpoints.stage else { return None };
+        None
+    }
+
+    /// The manifest job, once the WAL is durable up to the LSN that the new files reflect.
+    pub fn take_manifest(&mut self, log: &Log, writer: (Actor, Start), parts: usize) -> Option<StoreManifest> {
+        let Stage::Waiting { mut until } = self.stage else { return None };
         if is_broken(Rule::ManifestAhead) {
             until = Position(0);
         }
-        (until <= self.durable()).then(|| DiskJob::StoreManifest(self.make_manifest(parts)))
+        (until <= log.progress().durable).then(|| self.make_manifest(log, writer, parts))
     }
 
-    fn make_image(&mut self, part: usize, (bytes, images): (u64, usize), parts: usize) -> StoreImage {
-        let position = self.log.last();
-        let writer = (self.identity.actor, self.identity.start);
+    /// Encodes the file that [`Checkpoints::next_file`] chose.
+    pub fn make_image(&mut self, snapshot: Snapshot<'_>, part: usize, (bytes, images): (u64, usize)) -> StoreImage {
+        let Snapshot { writer, position, index, fences, members, healed } = snapshot;
+        let parts = index.partitions.len() + 1;
         let (header, image, spare) = match part.checked_sub(1) {
             None => {
-                let header = self.checkpoints.header(FileKind::Tables, writer, position);
-                let view = TablesView {
-                    membership: &self.index.membership,
-                    fences: &self.fences,
-                    members: &self.members,
-                    healed: self.repair.healed(),
-                    retries: &self.checkpoints.retries,
-                };
+                let header = self.header(FileKind::Tables, writer, position);
+                let view = TablesView { membership: &index.membership, fences, members, healed, retries: &self.retries };
                 let spare = encode_tables(&header, &TablesView { retries: &DedupLog::default(), ..view });
                 (header, encode_tables(&header, &view), Some(spare))
             }
             Some(partition) => {
-                let header = self.checkpoints.header(FileKind::Partition(partition as u16), writer, position);
-                (header, encode_partition(&header, &self.index, PartitionId(partition as u16)), None)
+                let header = self.header(FileKind::Partition(partition as u16), writer, position);
+                (header, encode_partition(&header, index, PartitionId(partition as u16)), None)
             }
         };
         let size = image.len() as u64;
-        let checkpoints = &mut self.checkpoints;
-        checkpoints.cursor = (part + 1) % parts;
-        checkpoints.written_bytes += size;
-        checkpoints.overshoot = size.saturating_sub(bytes);
-        checkpoints.stage = Stage::Storing { part, bytes: bytes.saturating_sub(size), images: images - 1 };
+        self.cursor = (part + 1) % parts;
+        self.written_bytes += size;
+        self.overshoot = size.saturating_sub(bytes);
+        self.stage = Stage::Storing { part, bytes: bytes.saturating_sub(size), images: images - 1 };
         let named = ManifestEntry { number: header.number, bytes: size, position, reflects: position };
-        if let Some(old) = checkpoints.pending.insert(part, PendingFile { named, dirty_from: None }) {
-            checkpoints.superseded.push(old.named.number);
+        if let Some(old) = self.pending.insert(part, PendingFile { named, dirty_from: None }) {
+            self.superseded.push(old.named.number);
         }
-        StoreImage { number: header.number, over: checkpoints.reusable.pop(), bytes: image, spare }
+        StoreImage { number: header.number, over: self.reusable.pop(), bytes: image, spare }
     }
 
-    fn make_manifest(&mut self, parts: usize) -> StoreManifest {
-        let mut durable = self.durable();
+    fn make_manifest(&mut self, log: &Log, writer: (Actor, Start), parts: usize) -> StoreManifest {
+        let mut durable = log.progress().durable;
         if is_broken(Rule::ManifestAhead) {
-            durable = self.log.last();
+            durable = log.last();
         }
-        let writer = (self.identity.actor, self.identity.start);
-        let header = self.checkpoints.header(FileKind::Manifest, writer, durable);
-        let checkpoints = &mut self.checkpoints;
+        let header = self.header(FileKind::Manifest, writer, durable);
         let images = (0..parts).map(|part| {
-            let (named, dirty_from) = match checkpoints.pending.get(&part) {
+            let (named, dirty_from) = match self.pending.get(&part) {
                 Some(pending) => (pending.named, pending.dirty_from),
-                None => (checkpoints.named(part), checkpoints.lags.of(part)),
+                None => (self.named(part), self.lags.of(part)),
             };
             let mut reflects = dirty_from.map_or(durable, |dirty_from| Position(dirty_from.0 - 1).min(durable));
             if is_broken(Rule::ReflectsMore) {
@@ -386,22 +384,20 @@ impl Store {
             (name, ManifestEntry { reflects, ..named })
         });
         let manifest = Manifest { header, images: images.collect() };
-        let needless = checkpoints.obsolete_files();
-        checkpoints.stage = Stage::WritingManifest;
-        checkpoints.reflected.1 = manifest.from();
+        let needless = self.obsolete_files();
+        self.stage = Stage::WritingManifest;
+        self.reflected.1 = manifest.from();
         StoreManifest { bytes: manifest.encode(), needless }
     }
 
     /// Completes a checkpoint file write. A full disk is not an error: the write is retried after the WAL has grown.
-    pub(in crate::storage) fn on_image_stored(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
-        let Stage::Storing { part, bytes, images } = self.checkpoints.stage else {
-            panic!("a checkpoint file write must be in progress")
-        };
+    pub fn on_image_stored(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
+        let Stage::Storing { part, bytes, images } = self.stage else { panic!("a checkpoint file write must be in progress") };
         match result {
-            Ok(()) => self.checkpoints.stage = Stage::Encoding { bytes, images },
+            Ok(()) => self.stage = Stage::Encoding { bytes, images },
             Err(error) if error.reason == Reason::Full => {
-                self.checkpoints.pending.remove(&part);
-                (self.checkpoints.stage, self.checkpoints.backlog) = (Stage::Idle, 0);
+                self.pending.remove(&part);
+                (self.stage, self.backlog) = (Stage::Idle, 0);
             }
             Err(error) => return Err(error),
         }
@@ -409,45 +405,44 @@ impl Store {
     }
 
     /// Completes a manifest write.
-    pub(in crate::storage) fn on_manifest_stored(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
-        let checkpoints = &mut self.checkpoints;
-        checkpoints.stage = Stage::Idle;
+    pub fn on_manifest_stored(&mut self, index: &Index, result: Result<(), DiskError>) -> Result<(), DiskError> {
+        self.stage = Stage::Idle;
         match result {
             Ok(()) => {}
             Err(error) if error.reason == Reason::Full => {
-                checkpoints.backlog = 0;
+                self.backlog = 0;
                 return Ok(());
             }
             Err(error) => return Err(error),
         }
-        let reusable = checkpoints.obsolete_files();
-        checkpoints.reusable.extend(reusable);
-        checkpoints.superseded.clear();
-        checkpoints.reflected.0 = checkpoints.reflected.1;
-        for (part, pending) in std::mem::take(&mut checkpoints.pending) {
-            if part >= checkpoints.named.len() {
-                checkpoints.named.resize(part + 1, ManifestEntry::default());
+        let reusable = self.obsolete_files();
+        self.reusable.extend(reusable);
+        self.superseded.clear();
+        self.reflected.0 = self.reflected.1;
+        for (part, pending) in std::mem::take(&mut self.pending) {
+            if part >= self.named.len() {
+                self.named.resize(part + 1, ManifestEntry::default());
             }
-            let old = std::mem::replace(&mut checkpoints.named[part], pending.named);
-            checkpoints.image_bytes = checkpoints.image_bytes - old.bytes + pending.named.bytes;
-            checkpoints.lags.set(part, pending.dirty_from);
+            let old = std::mem::replace(&mut self.named[part], pending.named);
+            self.image_bytes = self.image_bytes - old.bytes + pending.named.bytes;
+            self.lags.set(part, pending.dirty_from);
             if is_broken(Rule::LagForgotten) {
-                checkpoints.lags.set(part, None);
+                self.lags.set(part, None);
             }
         }
-        self.pace_checkpoints();
+        self.update_round(index);
         Ok(())
     }
 
-    /// Total size of the checkpoint files in the manifest, in bytes.
-    pub fn checkpoint_bytes(&self) -> u64 {
-        self.checkpoints.image_bytes
+    /// A lower bound on the number of WAL records that a restart would replay now.
+    pub fn lag(&self, log: &Log, index: &Index) -> u64 {
+        let parts = index.partitions.len() + 1;
+        let lags = (0..parts).filter_map(|part| self.lags.of(part));
+        lags.map(|first| log.last().0 + 1 - first.0).max().unwrap_or(0)
     }
 
-    /// A lower bound on the number of WAL records that a restart would replay now.
-    pub fn checkpoint_lag(&self) -> u64 {
-        let parts = self.index.partitions.len() + 1;
-        let lags = (0..parts).filter_map(|part| self.checkpoints.lags.of(part));
-        lags.map(|first| self.log.last().0 + 1 - first.0).max().unwrap_or(0)
+    /// Total size of the files in the manifest.
+    pub fn bytes(&self) -> u64 {
+        self.image_bytes
     }
 }

@@ -7,14 +7,16 @@ pub(super) mod partition;
 pub(super) mod usage;
 
 use crate::broken::{Rule, is_broken};
-use crate::ring::{Change, PartitionId};
+use crate::message::Position;
+use crate::ring::{Change, MemberId, PartitionId};
+use crate::storage::log::fields::decode_targets;
 use crate::storage::log::location::Location;
 use crate::storage::trie::{LOOKED_FOR, Place, Slot, Walk, go_together};
-use crate::vclock::{Actor, Dot, Entry, Plain, Seen, Start, leaf_hash, plain_leaf_hash};
+use crate::vclock::{Actor, Dot, Entry, Plain, Seen, Start, leaf_hash, plain_leaf_hash, unpack};
 use aliases::AuthorAliases;
 use bytes::Bytes;
 use expiry::Expiry;
-use hints::Hints;
+use hints::{Hint, Hints};
 use partition::Partition;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -276,6 +278,44 @@ impl Index {
             return slot(location, hash, author, only.dot, PLAIN);
         }
         slot(location, hash, 0, Dot { actor: Actor(0), counter: 0 }, 0)
+    }
+
+    /// Replays a hint record.
+    pub fn replay_hint(
+        &mut self,
+        place: hints::Place,
+        (since_ms, owed, packed): (u64, &[u8], &[u8]),
+        (location, position): (Location, Position),
+    ) -> Result<(), String> {
+        if is_broken(Rule::HintUnreplayed) {
+            return Ok(());
+        }
+        let owed = decode_targets(owed).ok_or("its members are not in order")?;
+        let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
+        let hint = Hint::new(&place.1, &entry, packed, owed, since_ms);
+        self.hints.set(&place, Hint { location, position, ..hint }, entry.dots());
+        Ok(())
+    }
+
+    /// Replays a hint delivery record.
+    pub fn replay_hint_delivered(&mut self, place: &hints::Place, member: u128, position: Position) {
+        self.hints.mark_delivered(place, MemberId(member), position);
+    }
+
+    /// The keys whose entry or hint location matches. Scans the whole index, which is acceptable because it is rare.
+    pub fn keys_at(&self, is_match: impl Fn(Location) -> bool) -> Vec<(PartitionId, Bytes)> {
+        let hints = self.hints.iter().filter(|(_, hint)| is_match(hint.location));
+        let mut found: Vec<(PartitionId, Bytes)> = hints.map(|(place, _)| place.clone()).collect();
+        for (index, partition) in (0u16..).zip(&self.partitions) {
+            let mut scan = partition.trie().scan(&[], None);
+            while let Some((key, slot)) = scan.next_key() {
+                let location = Location { segment: slot.segment, offset: slot.offset, class: slot.class };
+                if is_match(location) {
+                    found.push((PartitionId(index), Bytes::copy_from_slice(key)));
+                }
+            }
+        }
+        found
     }
 }
 

@@ -5,12 +5,12 @@
 
 use super::frame::{self, FRAME_BYTES, MARK_BYTES, UNIT};
 use super::location::Location;
+use super::reader::read_record;
 use super::record::kind;
 use super::segment::{HEADER_BYTES, SegmentInfo, header_copies, segment_path};
 use crate::message::Position;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::io::window::Window;
-use crate::storage::recovery::scan::read_record;
 
 /// A corrupt range of a segment, containing no intact record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -3,11 +3,11 @@
 //! Segments are prepared one at a time while the previous one is still being written, recycling an obsolete file where possible.
 
 use super::frame::MARK_BYTES;
+use super::job::{PrepareSegment, SegmentPrepared};
 use super::segment::{HEADER_BYTES, SegmentInfo};
 use super::writer::Resume;
 use crate::message::Position;
 use crate::storage::io::disk::{DiskError, Reason};
-use crate::storage::job::{PrepareSegment, SegmentPrepared};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, VecDeque};

@@ -6,6 +6,7 @@
 
 use super::corrupt_range::SurveySegment;
 use super::frame::{self, MARK_BYTES};
+use super::job::{LogDone, LogWrite, PrepareSegment, ReadRecord, SegmentPrepared};
 use super::location::Location;
 use super::pool::SegmentPool;
 use super::record::Record;
@@ -15,7 +16,6 @@ use crate::broken::{Rule, is_broken};
 use crate::limits::{RECORD_BYTES_MAX, SURVEY_BYTES};
 use crate::message::Position;
 use crate::storage::io::disk::DiskError;
-use crate::storage::job::{LogDone, LogWrite, PrepareSegment, ReadRecord, SegmentPrepared};
 use crate::vclock::Start;
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};

@@ -4,17 +4,13 @@
 //! So that recovery can skip the corrupt range, the segment is then scanned and the other affected keys are repaired. Any metadata
 //! the range may have held is rewritten from memory, and finally a repair record (`Record::Healed`) is appended.
 
-use super::scrub::Scrub;
 use crate::message::Position;
 use crate::ring::PartitionId;
+use crate::storage::index::Index;
 use crate::storage::log::corrupt_range::{Gap, Reached, SegmentSurveyed, SurveySegment};
 use crate::storage::log::location::Location;
-use crate::storage::log::record::Record;
-use crate::storage::log::segment::is_cold;
-use crate::storage::meta::members::with_note;
-use crate::storage::recovery::repair_marker::digest;
-use crate::storage::store::{Store, encode_dots};
-use crate::vclock::{Dot, Entry, Seen, Version};
+use crate::storage::log::writer::Log;
+use crate::vclock::{Dot, Seen};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,11 +33,9 @@ pub(in crate::storage) struct Repair {
     /// Segments to scan, each once the rewritten data is durable up to the given LSN.
     due: BTreeMap<u32, Position>,
     /// True while a scan job is in flight.
-    pub is_scanning: bool,
+    is_scanning: bool,
     /// The unfinished scan: segment, cursor and corrupt ranges so far.
     current_scan: Option<(u32, Reached, Vec<Gap>)>,
-    /// The background scrub, which finds corruption that no read has hit.
-    pub scrub: Scrub,
     /// Corrupt ranges without a repair record yet.
     open: BTreeSet<Gap>,
     /// Keys that were in the `open` ranges when those were found.
@@ -56,123 +50,53 @@ pub(in crate::storage) struct Repair {
 
 impl Repair {
     /// Starts with the ranges that the log marks as repaired up to LSN `noted`.
-    pub(in crate::storage) fn new(healed: BTreeSet<Gap>, noted: Position) -> Repair {
+    pub fn new(healed: BTreeSet<Gap>, noted: Position) -> Repair {
         Repair { healed, noted, ..Repair::default() }
     }
 
     /// True if no repair or repair scan is pending or running.
-    pub(in crate::storage) fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.due.is_empty() && !self.is_scanning && self.current_scan.is_none() && self.open.is_empty()
     }
 
     /// True if no corrupt range is being handled, and replay from after `reflected` would encounter none.
-    pub(in crate::storage) fn is_settled(&self, reflected: Position) -> bool {
+    pub fn is_settled(&self, reflected: Position) -> bool {
         self.due.is_empty() && !self.is_scanning && self.open.is_empty() && self.noted <= reflected
     }
 
     /// Discards the state of a dropped segment.
-    pub(in crate::storage) fn forget(&mut self, segment: u32) {
+    pub fn forget(&mut self, segment: u32) {
         self.due.remove(&segment);
         self.healed.retain(|gap| gap.segment != segment);
         self.unrepairable.retain(|location| location.segment != segment);
     }
 
     /// True if the range is repaired or under repair.
-    pub(in crate::storage) fn knows(&self, gap: &Gap) -> bool {
+    pub fn knows(&self, gap: &Gap) -> bool {
         self.open.contains(gap) || self.healed.contains(gap)
     }
 
     /// Schedules a segment scan for when the log is durable up to `position`.
-    pub(in crate::storage) fn schedule_scan(&mut self, segment: u32, position: Position) {
+    pub fn schedule_scan(&mut self, segment: u32, position: Position) {
         self.due.insert(segment, position);
     }
 
     /// The corrupt ranges that have a repair record.
-    pub(in crate::storage) fn healed(&self) -> &BTreeSet<Gap> {
+    pub fn healed(&self) -> &BTreeSet<Gap> {
         &self.healed
-    }
-}
-
-impl Store {
-    /// The in-memory metadata of a key's record; `None` if the key is not live here.
-    pub fn lost(&self, partition: PartitionId, key: &[u8]) -> Option<Lost> {
-        let (location, dot) = self.index.locate_with_dot(partition, key)?;
-        let hash = self.index.partition(partition).trie().get(key)?.hash;
-        Some(Lost { location, hash, dot, clock: self.clock(partition).clone() })
-    }
-
-    /// True if these versions hash to exactly the state of the unreadable record.
-    pub fn is_lost_state(&self, key: &[u8], lost: &Lost, versions: &[Version]) -> bool {
-        let entry = Entry::new(versions.to_vec(), Seen::new());
-        !versions.is_empty() && self.index.leaf_hash(key, &entry) == lost.hash
-    }
-
-    /// Replaces a key's unreadable record with `versions` and the in-memory explicit context. Does nothing and returns `None` if
-    /// the record has since been replaced.
-    ///
-    /// The partition clock must already contain the versions' dots.
-    pub fn mend(&mut self, partition: PartitionId, key: &Bytes, lost: &Lost, versions: Vec<Version>) -> Option<Position> {
-        if self.index.location(partition, key) != Some(lost.location) {
-            return None;
-        }
-        let entry = Entry::new(versions, self.index.context(partition, key));
-        let position = self.put(partition, key, &entry, &Seen::new(), None);
-        self.schedule_repair_scan(lost.location, position);
-        Some(position)
-    }
-
-    /// Schedules a scan of a corrupt record's segment for when its replacement at `position` is durable.
-    pub(in crate::storage) fn schedule_repair_scan(&mut self, lost: Location, position: Position) {
-        if is_cold(lost.segment) {
-            return self.compaction.suspect(lost.segment);
-        }
-        // A known corrupt range needs no second scan.
-        if !self.repair.open.iter().any(|gap| gap.holds(lost)) {
-            self.repair.schedule_scan(lost.segment, position);
-            self.want_sync(position);
-        }
-    }
-
-    /// Marks a record as unrepairable. Its data may exist nowhere else, so recovery must reject the range and bring it to the
-    /// operator's attention.
-    pub fn give_up(&mut self, lost: Location) {
-        self.repair.unrepairable.push(lost);
-    }
-
-    /// The next repair scan job.
-    pub(in crate::storage) fn take_repair_scan(&mut self) -> Option<SurveySegment> {
-        if self.repair.is_scanning || self.repair.scrub.is_in_flight {
-            return None;
-        }
-        if let Some((segment, from, _)) = &self.repair.current_scan {
-            if let Some(job) = self.log.survey_job(*segment) {
-                self.repair.is_scanning = true;
-                return Some(SurveySegment { from: Some(*from), ..job });
-            }
-            self.repair.current_scan = None;
-        }
-        let durable = self.durable();
-        let (segment, _) = self.repair.due.iter().find(|(_, position)| **position <= durable)?;
-        let job = self.log.survey_job(*segment)?;
-        if !self.ensure_all_loaded() {
-            return None;
-        }
-        self.repair.due.remove(&job.segment.id);
-        self.repair.is_scanning = true;
-        Some(job)
     }
 
     /// Handles a scanned slice. After the last slice, returns the keys with corrupt records.
-    pub(in crate::storage) fn on_repair_scanned(&mut self, done: SegmentSurveyed) -> Vec<(PartitionId, Bytes)> {
-        self.repair.is_scanning = false;
-        let (.., mut gaps) = self.repair.current_scan.take().unwrap_or((0, Reached::default(), Vec::new()));
+    pub fn on_scanned(&mut self, log: &Log, index: &Index, done: SegmentSurveyed) -> Vec<(PartitionId, Bytes)> {
+        self.is_scanning = false;
+        let (.., mut gaps) = self.current_scan.take().unwrap_or((0, Reached::default(), Vec::new()));
         match done.result {
             // The segment has since been dropped, along with its records.
-            _ if self.log.survey_job(done.segment).is_none() => return Vec::new(),
+            _ if log.survey_job(done.segment).is_none() => return Vec::new(),
             Ok(found) => {
                 gaps.extend(found.gaps);
                 if let Some(next) = found.next {
-                    self.repair.current_scan = Some((done.segment, next, gaps));
+                    self.current_scan = Some((done.segment, next, gaps));
                     return Vec::new();
                 }
             }
@@ -181,100 +105,71 @@ impl Store {
                 return Vec::new();
             }
         };
-        self.repair.open.retain(|gap| gap.segment != done.segment);
-        self.repair.open.extend(gaps.into_iter().filter(|gap| !self.repair.healed.contains(gap)));
-        let in_gap = |location: Location| self.repair.open.iter().any(|gap| gap.holds(location));
-        self.repair.keys = if self.repair.open.is_empty() { Vec::new() } else { self.keys_at(in_gap) };
-        self.repair.keys.clone()
+        self.open.retain(|gap| gap.segment != done.segment);
+        self.open.extend(gaps.into_iter().filter(|gap| !self.healed.contains(gap)));
+        let in_gap = |location: Location| self.is_corrupt(location);
+        self.keys = if self.open.is_empty() { Vec::new() } else { index.keys_at(in_gap) };
+        self.keys.clone()
     }
 
-    /// True if the key's entry or hint record is in a corrupt range.
-    pub fn is_in_gap(&self, place: &(PartitionId, Bytes)) -> bool {
-        let of_hint = self.index.hints.get(place).map(|hint| hint.location);
-        let mut lies = self.index.location(place.0, &place.1).into_iter().chain(of_hint);
-        lies.any(|location| self.is_corrupt(location))
+    pub fn is_scanning(&self) -> bool {
+        self.is_scanning
     }
 
-    fn is_corrupt(&self, location: Location) -> bool {
-        self.compaction.is_damaged(location.segment) || self.repair.open.iter().any(|gap| gap.holds(location))
+    /// The next slice of an unfinished scan.
+    pub fn resume_scan(&mut self, log: &Log) -> Option<SurveySegment> {
+        let (segment, from, _) = self.current_scan.as_ref()?;
+        let Some(job) = log.survey_job(*segment) else {
+            self.current_scan = None;
+            return None;
+        };
+        self.is_scanning = true;
+        Some(SurveySegment { from: Some(*from), ..job })
     }
 
-    /// The keys whose entry or hint location matches. Scans the whole index, which is acceptable because it is rare.
-    pub(in crate::storage) fn keys_at(&self, is_match: impl Fn(Location) -> bool) -> Vec<(PartitionId, Bytes)> {
-        let hints = self.index.hints.iter().filter(|(_, hint)| is_match(hint.location));
-        let mut found: Vec<(PartitionId, Bytes)> = hints.map(|(place, _)| place.clone()).collect();
-        for (index, partition) in (0u16..).zip(&self.index.partitions) {
-            let mut scan = partition.trie().scan(&[], None);
-            while let Some((key, slot)) = scan.next_key() {
-                let location = Location { segment: slot.segment, offset: slot.offset, class: slot.class };
-                if is_match(location) {
-                    found.push((PartitionId(index), Bytes::copy_from_slice(key)));
-                }
-            }
-        }
-        found
+    /// The first segment whose scheduled scan can begin.
+    pub fn next_due(&self, durable: Position) -> Option<u32> {
+        self.due.iter().find(|(_, position)| **position <= durable).map(|(segment, _)| *segment)
     }
 
-    /// Appends a repair record for each corrupt range that no longer holds live data. Returns true if it appended any.
-    ///
-    /// Everything other than entries and hints is fully in memory and is rewritten first. Recovery that skips the range either
-    /// reaches the current state or fails.
-    pub fn close_gaps(&mut self) -> bool {
-        if self.repair.open.is_empty() || !self.log.is_running() {
-            return false;
-        }
-        let keys: Vec<(PartitionId, Bytes)> = self.repair.keys.iter().filter(|place| self.is_in_gap(place)).cloned().collect();
-        let of_keys = keys.iter().filter_map(|(partition, key)| self.index.location(*partition, key));
-        let of_hints = self.index.hints.iter().map(|(_, hint)| hint.location);
-        let held: Vec<Location> = of_keys.chain(of_hints).chain(self.repair.unrepairable.iter().copied()).collect();
+    pub fn begin_scan(&mut self, segment: u32) {
+        self.due.remove(&segment);
+        self.is_scanning = true;
+    }
+
+    pub fn has_open_ranges(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// True if `location` is in a corrupt range without a repair record.
+    pub fn is_corrupt(&self, location: Location) -> bool {
+        self.open.iter().any(|gap| gap.holds(location))
+    }
+
+    /// The keys last found in the open ranges.
+    pub fn keys(&self) -> &[(PartitionId, Bytes)] {
+        &self.keys
+    }
+
+    pub fn give_up(&mut self, lost: Location) {
+        self.unrepairable.push(lost);
+    }
+
+    /// Records that only `keys` remain corrupt, and returns the open ranges that hold no live data.
+    pub fn rewritten_ranges(&mut self, index: &Index, keys: Vec<(PartitionId, Bytes)>) -> Vec<Gap> {
+        let of_keys = keys.iter().filter_map(|(partition, key)| index.location(*partition, key));
+        let of_hints = index.hints.iter().map(|(_, hint)| hint.location);
+        let held: Vec<Location> = of_keys.chain(of_hints).chain(self.unrepairable.iter().copied()).collect();
         let is_closed = |gap: &&Gap| !held.iter().any(|location| gap.holds(*location));
-        let closed: Vec<Gap> = self.repair.open.iter().filter(is_closed).copied().collect();
-        self.repair.keys = keys;
-        if closed.is_empty() {
-            return false;
-        }
-        self.append_metadata();
-        for gap in closed {
-            let (hints, digest) = (self.index.hints.len() as u64, self.digest());
-            let (position, _) = self.append(&Record::Healed { gap, hints, digest });
-            self.want_sync(position);
-            self.repair.open.remove(&gap);
-            self.repair.healed.insert(gap);
-            self.repair.noted = position;
-            tracing::info!(
-                segment = gap.segment,
-                from = gap.from,
-                to = gap.to,
-                "all live records in a corrupt log region were rewritten; the next startup will skip it"
-            );
-        }
-        true
+        let closed: Vec<Gap> = self.open.iter().filter(is_closed).copied().collect();
+        self.keys = keys;
+        closed
     }
 
-    /// A digest of the state that replay must restore.
-    pub fn digest(&self) -> u64 {
-        digest(&self.index, &self.fences)
-    }
-
-    /// Logs the current clocks, completeness states, fences and member records.
-    fn append_metadata(&mut self) {
-        for partition in (0..self.index.partitions.len()).map(|index| PartitionId(index as u16)) {
-            let place = self.index.partition(partition);
-            let (clock, standing) = (encode_dots(&place.clock), place.standing.clone());
-            if !clock.is_empty() {
-                self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &clock });
-            }
-            self.append_completeness(partition, &standing);
-        }
-        let fences: Vec<_> = self.fences().collect();
-        for (actor, fence) in fences {
-            self.append(&Record::Fence { actor, member: fence.member, below: fence.below });
-        }
-        let members: Vec<_> = self.members().cloned().collect();
-        for member in &members {
-            with_note(member, |note| {
-                self.append(&Record::Member(note));
-            });
-        }
+    /// Closes a range whose repair record was appended at `position`.
+    pub fn mark_repaired(&mut self, gap: Gap, position: Position) {
+        self.open.remove(&gap);
+        self.healed.insert(gap);
+        self.noted = position;
     }
 }

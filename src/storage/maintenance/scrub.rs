@@ -8,16 +8,18 @@
 //! Nor do deletions: a segment is removed from the log before it is freed or recycled, and results for segments no longer in the
 //! log are discarded.
 
-use super::compaction::{ColdSegment, gather};
+use super::compaction::{ColdSegment, Compaction, gather};
+use super::context::Cx;
+use super::repair::Repair;
 use crate::limits::{SCRUB_PAUSE_MS_MAX, SCRUB_ROUND_MS, SURVEY_BYTES};
 use crate::message::Position;
 use crate::storage::checkpoint::{BadFile, BlockPlace, read_blocks};
 use crate::storage::io::disk::{Disk, Mode};
-use crate::storage::job::{DiskJob, OpenFiles};
-use crate::storage::log::corrupt_range::{Reached, SegmentSurveyed};
+use crate::storage::log::corrupt_range::{Reached, SegmentSurveyed, SurveySegment};
+use crate::storage::log::job::OpenFiles;
 use crate::storage::log::segment::{HEADER_BYTES, segment_path};
+use crate::storage::log::writer::Log;
 use crate::storage::meta::identity::slots;
-use crate::storage::store::Store;
 use std::ops::Bound;
 
 /// A job that scrubs a slice of a file outside the log.
@@ -51,6 +53,12 @@ pub struct Scrubbed {
     pub damaged: u64,
 }
 
+/// A scrub job.
+pub(in crate::storage) enum Slice {
+    Log(SurveySegment),
+    File(ScrubFile),
+}
+
 /// The scrub cursor.
 #[derive(Clone, PartialEq, Debug)]
 enum Cursor {
@@ -67,7 +75,7 @@ enum Cursor {
 #[derive(Debug)]
 pub(in crate::storage) struct Scrub {
     next: Cursor,
-    pub is_in_flight: bool,
+    is_in_flight: bool,
     /// When the next slice is due, in monotonic milliseconds; `None` if not yet scheduled.
     due_ms: Option<u64>,
     pause_ms_max: u64,
@@ -92,6 +100,166 @@ impl Default for Scrub {
 impl Scrub {
     pub(in crate::storage) fn set_pause_ms_max(&mut self, pause_ms: u64) {
         (self.pause_ms_max, self.due_ms) = (pause_ms, None);
+    }
+
+    /// When the next slice is due, in monotonic milliseconds.
+    pub fn next_wake(&self, log: &Log, repair: &Repair) -> Option<u64> {
+        self.due_ms.filter(|_| !self.is_in_flight && !repair.is_scanning() && log.is_running())
+    }
+
+    /// The next scrub job, if one is due.
+    pub fn take_job(&mut self, cx: &Cx<'_>, compaction: &Compaction, monotonic_ms: u64) -> Option<Slice> {
+        if cx.repair.is_scanning() || self.is_in_flight || !cx.log.is_running() || cx.identity.cluster.is_none() {
+            return None;
+        }
+        if self.due_ms.is_some_and(|due_ms| monotonic_ms < due_ms) {
+            return None;
+        }
+        let bytes = (cx.log.pool.bytes() + compaction.bytes() + cx.checkpoints.bytes()).max(1);
+        let pause_ms = (SCRUB_ROUND_MS.saturating_mul(SURVEY_BYTES) / bytes).clamp(1, self.pause_ms_max);
+        let due_ms = *self.due_ms.get_or_insert(monotonic_ms + pause_ms);
+        if monotonic_ms < due_ms {
+            return None;
+        }
+        self.due_ms = Some(monotonic_ms + pause_ms);
+        let job = self.next_slice(cx, compaction)?;
+        self.is_in_flight = true;
+        Some(job)
+    }
+
+    /// The job for the slice at the cursor; `None` while waiting for an identity rewrite.
+    fn next_slice(&mut self, cx: &Cx<'_>, compaction: &Compaction) -> Option<Slice> {
+        if let Cursor::Segment(id, from) = self.next {
+            let segment = cx.log.pool.from(id).next().map(|segment| segment.id);
+            if let Some(mut job) = segment.and_then(|segment| cx.log.survey_job(segment)) {
+                // The saved offset is valid only for the same segment.
+                job.from = from.filter(|_| job.segment.id == id);
+                self.next = Cursor::Segment(job.segment.id, job.from);
+                return Some(Slice::Log(job));
+            }
+            self.next = Cursor::Cold(0, 0);
+        }
+        if let Cursor::Cold(id, from) = self.next {
+            if let Some(segment) = compaction.full_from(id) {
+                let from = if segment.info.id == id { from } else { HEADER_BYTES };
+                self.next = Cursor::Cold(segment.info.id, from);
+                return Some(Slice::File(ScrubFile::Cold(segment, from)));
+            }
+            self.next = Cursor::File(String::new(), None);
+        }
+        if let Cursor::File(name, from) = &self.next {
+            let files = cx.checkpoints.files();
+            let job = match from {
+                Some(from) if files.contains_key(name) => Some((name.clone(), *from)),
+                _ => {
+                    let mut behind = files.range::<String, _>((Bound::Excluded(name), Bound::Unbounded));
+                    behind.next().map(|(name, _)| (name.clone(), BlockPlace::FIRST))
+                }
+            };
+            if let Some((name, from)) = job {
+                self.next = Cursor::File(name.clone(), Some(from));
+                return Some(Slice::File(ScrubFile::Checkpoint(name, from)));
+            }
+            self.next = Cursor::Identity;
+        }
+        (cx.identity.sequence >= self.due_sequence).then_some(Slice::File(ScrubFile::Identity))
+    }
+
+    /// Handles a scrubbed slice of a log segment.
+    pub fn on_segment_scrubbed(&mut self, cx: &mut Cx<'_>, done: SegmentSurveyed) {
+        self.is_in_flight = false;
+        let Cursor::Segment(id, from) = self.next else { return };
+        let Some(job) = cx.log.survey_job(done.segment) else { return };
+        let file = segment_path(done.segment);
+        let found = match done.result {
+            Ok(found) => found,
+            Err(error) => {
+                tracing::warn!(%error, "cannot scrub {file}; its corrupt records will be repaired on access");
+                self.metrics.damaged += 1;
+                self.next = Cursor::Segment(id + 1, None);
+                return;
+            }
+        };
+        let end = found.next.map_or(job.segment.size, |next| next.byte());
+        self.metrics.bytes += end.saturating_sub(from.map_or(0, |from| from.byte()));
+        self.next = match found.next {
+            Some(next) => Cursor::Segment(id, Some(next)),
+            None => Cursor::Segment(id + 1, None),
+        };
+        if found.is_header_worn {
+            tracing::warn!("one of the two copies of the header of {file} is damaged: using the other copy");
+        }
+        if found.is_open {
+            tracing::warn!("{file} is damaged to an unknown extent: checkpointing all data that startup would need from it");
+            cx.checkpoints.expedite();
+        }
+        let new = found.gaps.iter().filter(|gap| !cx.repair.knows(gap)).count() as u64;
+        self.metrics.damaged += new + u64::from(found.is_open) + u64::from(found.is_header_worn);
+        if new > 0 {
+            tracing::warn!("{file} is damaged: repairing the affected records from the other owners");
+            cx.repair.schedule_scan(done.segment, cx.log.progress().durable);
+        }
+    }
+
+    /// Handles a scrubbed slice of a file outside the log.
+    pub fn on_file_scrubbed(&mut self, cx: &mut Cx<'_>, compaction: &mut Compaction, done: FileScrubbed) {
+        self.is_in_flight = false;
+        match self.next.clone() {
+            Cursor::Segment(..) => {}
+            Cursor::Cold(id, from) => {
+                self.metrics.bytes += done.bytes;
+                let end = compaction.full_from(id).filter(|segment| segment.info.id == id).map_or(0, |segment| segment.end);
+                self.next = match done.result {
+                    Ok(_) if from + done.bytes < end => Cursor::Cold(id, from + done.bytes),
+                    Ok(_) => Cursor::Cold(id + 1, 0),
+                    Err(_) => {
+                        // Either corruption or a torn tail from a crash. Compacting the segment's readable live records reveals
+                        // which.
+                        compaction.suspect(id);
+                        Cursor::Cold(id + 1, 0)
+                    }
+                };
+            }
+            Cursor::File(name, _) => {
+                // While a manifest is being written, it is unknown which checkpoint files still exist.
+                let Some(part) = cx.checkpoints.files().get(&name).copied().filter(|_| !cx.checkpoints.is_writing_manifest())
+                else {
+                    self.next = Cursor::File(name, Some(BlockPlace::FIRST));
+                    return;
+                };
+                if let Err(bad) = &done.result {
+                    tracing::warn!("{name} is damaged ({bad}): rebuilding it");
+                    self.metrics.damaged += 1;
+                    cx.checkpoints.rewrite(part, Position(cx.log.last().0 + 1));
+                }
+                self.metrics.bytes += done.bytes;
+                self.next = Cursor::File(name, done.result.ok().flatten());
+            }
+            Cursor::Identity => match done.result {
+                Ok(_) => self.end_round(),
+                Err(bad) => {
+                    tracing::warn!("{bad}: rewriting it");
+                    self.metrics.damaged += 1;
+                    self.due_sequence = cx.identity.sequence + 1;
+                    *cx.identity_due = Some((Position(0), *cx.identity));
+                }
+            },
+        }
+    }
+
+    fn end_round(&mut self) {
+        self.next = Cursor::Segment(0, None);
+        self.metrics.rounds += 1;
+        let Scrubbed { rounds, bytes, damaged } = self.metrics;
+        tracing::info!(rounds, bytes, damaged, "scrub complete");
+    }
+
+    pub fn is_in_flight(&self) -> bool {
+        self.is_in_flight
+    }
+
+    pub fn metrics(&self) -> Scrubbed {
+        self.metrics
     }
 }
 
@@ -125,166 +293,6 @@ pub(in crate::storage) fn scrub_file<D: Disk>(disk: &D, files: &mut OpenFiles<D>
     };
     let result = look().map_err(|bad| bad.to_string());
     FileScrubbed { bytes, result }
-}
-
-impl Store {
-    /// Scrub metrics since the store was opened.
-    pub fn scrubbed(&self) -> Scrubbed {
-        self.repair.scrub.metrics
-    }
-
-    /// When the next slice is due, in monotonic milliseconds.
-    pub(in crate::storage) fn next_scrub(&self) -> Option<u64> {
-        let scrub = &self.repair.scrub;
-        scrub.due_ms.filter(|_| !scrub.is_in_flight && !self.repair.is_scanning && self.log.is_running())
-    }
-
-    /// The next scrub job, if one is due.
-    pub(in crate::storage) fn take_scrub(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
-        if self.repair.is_scanning || self.repair.scrub.is_in_flight || !self.log.is_running() || self.identity.cluster.is_none() {
-            return None;
-        }
-        if self.repair.scrub.due_ms.is_some_and(|due_ms| monotonic_ms < due_ms) {
-            return None;
-        }
-        let bytes = (self.log_bytes() + self.checkpoint_bytes()).max(1);
-        let pause_ms = (SCRUB_ROUND_MS.saturating_mul(SURVEY_BYTES) / bytes).clamp(1, self.repair.scrub.pause_ms_max);
-        let due_ms = *self.repair.scrub.due_ms.get_or_insert(monotonic_ms + pause_ms);
-        if monotonic_ms < due_ms {
-            return None;
-        }
-        self.repair.scrub.due_ms = Some(monotonic_ms + pause_ms);
-        let job = self.next_slice()?;
-        self.repair.scrub.is_in_flight = true;
-        Some(job)
-    }
-
-    /// The job for the slice at the cursor; `None` while waiting for an identity rewrite.
-    fn next_slice(&mut self) -> Option<DiskJob> {
-        if let Cursor::Segment(id, from) = self.repair.scrub.next {
-            let segment = self.log.pool.from(id).next().map(|segment| segment.id);
-            if let Some(mut job) = segment.and_then(|segment| self.log.survey_job(segment)) {
-                // The saved offset is valid only for the same segment.
-                job.from = from.filter(|_| job.segment.id == id);
-                self.repair.scrub.next = Cursor::Segment(job.segment.id, job.from);
-                return Some(DiskJob::Survey(job));
-            }
-            self.repair.scrub.next = Cursor::Cold(0, 0);
-        }
-        if let Cursor::Cold(id, from) = self.repair.scrub.next {
-            if let Some(segment) = self.compaction.full_from(id) {
-                let from = if segment.info.id == id { from } else { HEADER_BYTES };
-                self.repair.scrub.next = Cursor::Cold(segment.info.id, from);
-                return Some(DiskJob::Scrub(ScrubFile::Cold(segment, from)));
-            }
-            self.repair.scrub.next = Cursor::File(String::new(), None);
-        }
-        if let Cursor::File(name, from) = &self.repair.scrub.next {
-            let files = self.checkpoints.files();
-            let job = match from {
-                Some(from) if files.contains_key(name) => Some((name.clone(), *from)),
-                _ => {
-                    let mut behind = files.range::<String, _>((Bound::Excluded(name), Bound::Unbounded));
-                    behind.next().map(|(name, _)| (name.clone(), BlockPlace::FIRST))
-                }
-            };
-            if let Some((name, from)) = job {
-                self.repair.scrub.next = Cursor::File(name.clone(), Some(from));
-                return Some(DiskJob::Scrub(ScrubFile::Checkpoint(name, from)));
-            }
-            self.repair.scrub.next = Cursor::Identity;
-        }
-        (self.identity.sequence >= self.repair.scrub.due_sequence).then_some(DiskJob::Scrub(ScrubFile::Identity))
-    }
-
-    /// Handles a scrubbed slice of a log segment.
-    pub(in crate::storage) fn on_segment_scrubbed(&mut self, done: SegmentSurveyed) {
-        self.repair.scrub.is_in_flight = false;
-        let Cursor::Segment(id, from) = self.repair.scrub.next else { return };
-        let Some(job) = self.log.survey_job(done.segment) else { return };
-        let file = segment_path(done.segment);
-        let found = match done.result {
-            Ok(found) => found,
-            Err(error) => {
-                tracing::warn!(%error, "cannot scrub {file}; its corrupt records will be repaired on access");
-                self.repair.scrub.metrics.damaged += 1;
-                self.repair.scrub.next = Cursor::Segment(id + 1, None);
-                return;
-            }
-        };
-        let end = found.next.map_or(job.segment.size, |next| next.byte());
-        self.repair.scrub.metrics.bytes += end.saturating_sub(from.map_or(0, |from| from.byte()));
-        self.repair.scrub.next = match found.next {
-            Some(next) => Cursor::Segment(id, Some(next)),
-            None => Cursor::Segment(id + 1, None),
-        };
-        if found.is_header_worn {
-            tracing::warn!("one of the two copies of the header of {file} is damaged: using the other copy");
-        }
-        if found.is_open {
-            tracing::warn!("{file} is damaged to an unknown extent: checkpointing all data that startup would need from it");
-            self.checkpoints.expedite();
-        }
-        let new = found.gaps.iter().filter(|gap| !self.repair.knows(gap)).count() as u64;
-        self.repair.scrub.metrics.damaged += new + u64::from(found.is_open) + u64::from(found.is_header_worn);
-        if new > 0 {
-            tracing::warn!("{file} is damaged: repairing the affected records from the other owners");
-            self.repair.schedule_scan(done.segment, self.durable());
-        }
-    }
-
-    /// Handles a scrubbed slice of a file outside the log.
-    pub(in crate::storage) fn on_file_scrubbed(&mut self, done: FileScrubbed) {
-        self.repair.scrub.is_in_flight = false;
-        match self.repair.scrub.next.clone() {
-            Cursor::Segment(..) => {}
-            Cursor::Cold(id, from) => {
-                self.repair.scrub.metrics.bytes += done.bytes;
-                let end = self.compaction.full_from(id).filter(|segment| segment.info.id == id).map_or(0, |segment| segment.end);
-                self.repair.scrub.next = match done.result {
-                    Ok(_) if from + done.bytes < end => Cursor::Cold(id, from + done.bytes),
-                    Ok(_) => Cursor::Cold(id + 1, 0),
-                    Err(_) => {
-                        // Either corruption or a torn tail from a crash. Compacting the segment's readable live records reveals
-                        // which.
-                        self.compaction.suspect(id);
-                        Cursor::Cold(id + 1, 0)
-                    }
-                };
-            }
-            Cursor::File(name, _) => {
-                // While a manifest is being written, it is unknown which checkpoint files still exist.
-                let Some(part) = self.checkpoints.files().get(&name).copied().filter(|_| !self.checkpoints.is_writing_manifest())
-                else {
-                    self.repair.scrub.next = Cursor::File(name, Some(BlockPlace::FIRST));
-                    return;
-                };
-                if let Err(bad) = &done.result {
-                    tracing::warn!("{name} is damaged ({bad}): rebuilding it");
-                    self.repair.scrub.metrics.damaged += 1;
-                    self.checkpoints.rewrite(part, Position(self.log.last().0 + 1));
-                }
-                self.repair.scrub.metrics.bytes += done.bytes;
-                self.repair.scrub.next = Cursor::File(name, done.result.ok().flatten());
-            }
-            Cursor::Identity => match done.result {
-                Ok(_) => self.end_round(),
-                Err(bad) => {
-                    tracing::warn!("{bad}: rewriting it");
-                    self.repair.scrub.metrics.damaged += 1;
-                    self.repair.scrub.due_sequence = self.identity.sequence + 1;
-                    self.identity_due = Some((Position(0), self.identity));
-                }
-            },
-        }
-    }
-
-    fn end_round(&mut self) {
-        self.repair.scrub.next = Cursor::Segment(0, None);
-        self.repair.scrub.metrics.rounds += 1;
-        let Scrubbed { rounds, bytes, damaged } = self.repair.scrub.metrics;
-        tracing::info!(rounds, bytes, damaged, "scrub complete");
-    }
 }
 
 #[cfg(test)]

@@ -5,11 +5,9 @@
 
 use crate::broken::{Rule, is_broken};
 use crate::message::Position;
-use crate::ring::{MemberId, PartitionId};
-use crate::storage::log::record::{Batch, COMPARED_BYTES, Record};
-use crate::storage::store::Store;
-use crate::vclock::{Actor, Interval, Seen, Start};
-use bytes::BytesMut;
+use crate::ring::MemberId;
+use crate::storage::log::record::COMPARED_BYTES;
+use crate::vclock::Start;
 use std::collections::BTreeMap;
 
 /// The completeness of a partition's local replica.
@@ -54,7 +52,7 @@ impl Standing {
     }
 
     /// Evaluates completeness, given the other owners.
-    fn evaluate(&self, others: &[MemberId]) -> Progress {
+    pub(in crate::storage) fn evaluate(&self, others: &[MemberId]) -> Progress {
         let Standing::Incomplete { compared } = self else { return Progress::Whole };
         let (complete, needed) = self.compared_of(others.len() + 1);
         if !others.is_empty() && complete >= needed {
@@ -66,7 +64,7 @@ impl Standing {
         }
     }
 
-    fn note(&mut self, partner: MemberId, partner_is_complete: bool) {
+    pub(in crate::storage) fn note(&mut self, partner: MemberId, partner_is_complete: bool) {
         if let Standing::Incomplete { compared } = self {
             let known = compared.entry(partner).or_default();
             *known |= partner_is_complete;
@@ -115,106 +113,6 @@ pub struct Fence {
     pub below: Start,
     /// LSN of the fence record; 0 if restored by replay.
     pub(in crate::storage) position: Position,
-}
-
-impl Store {
-    /// True if this store has lost no write to the partition that it acknowledged.
-    pub fn is_complete(&self, partition: PartitionId) -> bool {
-        !self.index.has(partition) || self.index.partition(partition).standing == Standing::Complete
-    }
-
-    /// The partition's completeness.
-    pub fn standing(&self, partition: PartitionId) -> &Standing {
-        &self.index.partition(partition).standing
-    }
-
-    /// Records that a pull has durably copied all of an owner's data. `partner` is that owner and whether it was complete, or
-    /// `None` if there is no other owner. `others` lists all other owners.
-    pub fn note_compared(
-        &mut self,
-        partition: PartitionId,
-        partner: Option<(MemberId, bool)>,
-        others: &[MemberId],
-    ) -> (Position, Progress) {
-        let standing = &mut self.index.partition_mut(partition).standing;
-        let before = standing.clone();
-        if let Some((partner, is_complete)) = partner.filter(|(partner, _)| others.contains(partner)) {
-            standing.note(partner, is_complete);
-        }
-        let progress = standing.evaluate(others);
-        if matches!(progress, Progress::Restored | Progress::Doubtful) {
-            *standing = Standing::Complete;
-        }
-        let standing = standing.clone();
-        if standing == before {
-            return (Position(0), progress);
-        }
-        (self.append_completeness(partition, &standing), progress)
-    }
-
-    pub(in crate::storage) fn append_completeness(&mut self, partition: PartitionId, standing: &Standing) -> Position {
-        let (compared, incomplete) = (standing.coded(), *standing != Standing::Complete);
-        let record = Record::Standing { partition: partition.0, epoch: 0, incomplete, compared: &compared };
-        let (position, _) = self.append(&record);
-        self.want_sync(position);
-        position
-    }
-
-    /// Drops a partition's data and marks it incomplete, as for a peer that regains ownership. Both changes are in one record, so
-    /// that an emptied replica can never appear complete. The dot counter is kept (mutant `drop_counter`). The partition must be
-    /// loaded.
-    pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
-        let mut batch = BytesMut::new();
-        let compared = Standing::lost().coded();
-        Batch::push(&mut batch, &Record::PartitionDropped { partition: partition.0, epoch: 0 });
-        Batch::push(&mut batch, &Record::Standing { partition: partition.0, epoch: 0, incomplete: true, compared: &compared });
-        let (position, _) = self.append(&Record::Batch(Batch::new(&batch).expect("freshly encoded data is valid")));
-        self.index.clear(partition);
-        self.index.partition_mut(partition).standing = Standing::lost();
-        self.forget_removed(partition);
-        self.want_sync(position);
-        position
-    }
-
-    /// The explicit contexts of a partition, in the order of their keys.
-    pub fn contexts_of(&self, partition: PartitionId) -> impl Iterator<Item = &Seen> {
-        self.index.partition(partition).contexts.values()
-    }
-
-    /// Implements the mutant `skip_seen`: marks all of this store's dots from earlier generations as seen. This is wrong because
-    /// other owners may hold writes that it lost.
-    pub(in crate::storage) fn skip_seen(&mut self) {
-        let (actor, start) = (self.identity.actor, self.identity.start);
-        for partition in &mut self.index.partitions {
-            partition.clock.insert_interval(Interval { actor, first: 1, last: start.base() });
-        }
-    }
-
-    /// The lowest generation of `actor` whose messages are accepted; `None` if it is not fenced.
-    pub fn fence(&self, actor: Actor) -> Option<Start> {
-        self.fences.get(&actor).map(|fence| fence.below)
-    }
-
-    /// All fences.
-    pub fn fences(&self) -> impl Iterator<Item = (Actor, Fence)> {
-        self.fences.iter().map(|(actor, fence)| (*actor, *fence))
-    }
-
-    /// Fences off the generations of `actor` before `below`. A fence only rises. In every sync mode, it may be relied on only once
-    /// the returned LSN is durable. A `member` of 0 means unknown and keeps the recorded member.
-    pub fn raise_fence(&mut self, actor: Actor, member: MemberId, below: Start) -> Position {
-        if let Some(known) = self.fences.get(&actor)
-            && known.below >= below
-        {
-            return known.position;
-        }
-        let known = self.fences.get(&actor).map(|known| known.member);
-        let member = known.filter(|_| member == MemberId(0)).unwrap_or(member);
-        let (position, _) = self.append(&Record::Fence { actor, member, below });
-        self.want_sync(position);
-        self.fences.insert(actor, Fence { member, below, position });
-        position
-    }
 }
 
 #[cfg(test)]

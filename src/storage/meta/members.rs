@@ -6,8 +6,7 @@
 use crate::limits::{ENDED_ACTORS_MAX, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
 use crate::message::{EndedActor, MemberRecord};
 use crate::ring::MemberId;
-use crate::storage::log::record::{ENDED_BYTES, MemberNote, Record};
-use crate::storage::store::Store;
+use crate::storage::log::record::{ENDED_BYTES, MemberNote};
 use crate::vclock::{Actor, Start};
 use std::collections::BTreeMap;
 
@@ -40,31 +39,20 @@ impl Members {
     pub(in crate::storage) fn iter(&self) -> impl Iterator<Item = &MemberRecord> {
         self.records.values()
     }
-}
 
-impl Store {
-    /// The stored member records, including the local member's.
-    pub fn members(&self) -> impl Iterator<Item = &MemberRecord> {
-        self.members.iter()
-    }
-
-    /// Stores a newer member record if it changes the address, generation, actor or ended actors. The local generation is already
-    /// in the identity. Nothing depends on this record's durability, so no sync is requested.
-    pub fn remember_member(&mut self, record: &MemberRecord) {
-        let own = record.member == self.identity.member;
+    /// Stores `record` if it is newer and differs in a way that must be logged. `own` is true for the local member.
+    pub(in crate::storage) fn update(&mut self, record: &MemberRecord, own: bool) -> bool {
         let matters = |record: &MemberRecord| {
             let start = if own { None } else { Some((record.actor, record.start)) };
             (start, record.address.clone(), record.ended.clone())
         };
-        if let Some(known) = self.members.records.get(&record.member)
+        if let Some(known) = self.records.get(&record.member)
             && (!record.supersedes(known) || matters(record) == matters(known))
         {
-            return;
+            return false;
         }
-        with_note(record, |note| {
-            self.append(&Record::Member(note));
-        });
-        self.members.records.insert(record.member, record.clone());
+        self.records.insert(record.member, record.clone());
+        true
     }
 }
 

@@ -1,7 +1,8 @@
 //! Startup: scanning and replaying the log, and salvaging a corrupt one.
 
+mod load_checkpoint;
 pub(super) mod open_log;
-mod partial;
+pub(super) mod partial;
 pub(super) mod rebuild;
 pub(super) mod repair_marker;
 pub(super) mod replay;

@@ -1,14 +1,16 @@
 //! The log's startup sequence, shared by the server and the simulator.
 
-use super::rebuild::{REFUSED_FILE, exists, quarantine_old_segments, rebuild};
-use super::scan::{Recovered, RecoveryError, ScanBounds, read_log};
+use super::rebuild::{REFUSED_FILE, quarantine_old_segments, rebuild};
+use super::scan::{Recovered, ScanBounds, read_log};
 use crate::broken::{Rule, is_broken};
 use crate::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use crate::message::Position;
 use crate::ring::MemberId;
 use crate::storage::checkpoint::CHECKPOINT_DIR;
 use crate::storage::io::disk::{Disk, DiskError, Reason};
-use crate::storage::job::{PrepareSegment, prepare_segment};
+use crate::storage::io::quarantine::{QUARANTINE_DIR, exists};
+use crate::storage::log::error::RecoveryError;
+use crate::storage::log::job::{PrepareSegment, prepare_segment};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::storage::log::segment::{COLD_DIR, LOG_DIR, SegmentInfo, TMP_DIR, cold_segments, number, parse_file_name};
@@ -17,9 +19,6 @@ use crate::storage::meta::identity::{Identity, IdentityError, load_identity, nex
 use crate::vclock::{Actor, Start};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
-
-/// Directory where discarded files are kept for inspection.
-pub(in crate::storage) const QUARANTINE_DIR: &str = "quarantine";
 
 /// Options for opening a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

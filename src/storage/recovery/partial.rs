@@ -17,11 +17,10 @@
 //! The partition's dedup records are discarded, as for a dropped replica, so a retry gets an unknown outcome.
 
 use crate::message::Position;
-use crate::ring::{MemberId, PartitionId};
+use crate::ring::MemberId;
+use crate::storage::log::fields::{decode_dots, decode_targets};
 use crate::storage::log::record::Record;
-use crate::storage::store::hints::decode_targets;
-use crate::storage::store::{Store, decode_dots};
-use crate::vclock::{Entry, Seen, pack, unpack};
+use crate::vclock::{Entry, Seen, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -33,11 +32,11 @@ pub(in crate::storage) struct PartialPartition {
 }
 
 #[derive(Debug)]
-struct RecoveredHint {
+pub(in crate::storage) struct RecoveredHint {
     position: Position,
-    since_ms: u64,
-    owed: Vec<MemberId>,
-    entry: Bytes,
+    pub since_ms: u64,
+    pub owed: Vec<MemberId>,
+    pub entry: Bytes,
 }
 
 impl PartialPartition {
@@ -76,31 +75,10 @@ impl PartialPartition {
         self.entries.insert(Bytes::copy_from_slice(key), Entry::new(versions, context));
         Ok(())
     }
-}
 
-impl Store {
-    /// Resets a partition and applies the recovered data. These records precede in the log anything this generation will
-    /// acknowledge.
-    pub(in crate::storage) fn restore_partial(&mut self, partition: PartitionId, partial: PartialPartition) {
-        let keys = partial.entries.len();
-        tracing::warn!(
-            partition = partition.0,
-            keys,
-            hints = partial.hints.len(),
-            "rebuilding a partition with a corrupt checkpoint file from the remaining log; it is incomplete until repaired from \
-             the other owners"
-        );
-        self.begin_anew(partition);
-        for (key, entry) in partial.entries {
-            if let Err(error) = self.take(partition, &key, &pack(&entry), None) {
-                tracing::warn!(?error, "cannot restore a key of the partition; it will be repaired from the other owners");
-            }
-        }
-        for (key, hint) in partial.hints.into_iter().filter(|(_, hint)| !hint.owed.is_empty()) {
-            if let Err(error) = self.take_hint(partition, &key, &hint.entry, &hint.owed, hint.since_ms) {
-                tracing::warn!(?error, "cannot restore a hint");
-            }
-        }
+    /// The recovered entries and hints, by key.
+    pub(in crate::storage) fn into_parts(self) -> (BTreeMap<Bytes, Entry>, BTreeMap<Bytes, RecoveredHint>) {
+        (self.entries, self.hints)
     }
 }
 

@@ -4,28 +4,29 @@
 //! the first segment and the new actor. Earlier segments are then moved to `quarantine/`, immediately or at a later startup. A
 //! crash before the commit point leaves the data directory logically unchanged.
 
-use super::open_log::{OpenError, OpenOptions, QUARANTINE_DIR, newest_segment};
+use super::open_log::{OpenError, OpenOptions, newest_segment};
 use super::replay::replay_log;
 use super::salvage::{Salvaged, read_hint};
-use super::scan::RecoveryError;
 use crate::broken::{Rule, is_broken};
 use crate::message::Position;
 use crate::ring::{self, Change, MemberId};
 use crate::storage::io::disk::{Call, Disk, DiskError, Mode, Reason};
-use crate::storage::job::{DiskDone, DiskJob, OpenFiles, PrepareSegment, execute, prepare_segment};
+use crate::storage::io::quarantine::{QUARANTINE_DIR, exists, quarantine};
+use crate::storage::job::{DiskDone, DiskJob, execute};
+use crate::storage::log::error::RecoveryError;
+use crate::storage::log::fields::{encode_dots, encode_targets};
+use crate::storage::log::job::{OpenFiles, PrepareSegment, prepare_segment};
 use crate::storage::log::record::{Batch, Record};
 use crate::storage::log::segment::{COLD_DIR, LOG_DIR, SegmentInfo, TMP_DIR, cold_segments, number, parse_file_name, segment_path};
 use crate::storage::log::writer::{Log, Resume};
 use crate::storage::meta::completeness::Standing;
 use crate::storage::meta::identity::{Identity, load_identity, store_identity};
 use crate::storage::meta::members::{Members, with_note};
-use crate::storage::store::encode_dots;
-use crate::storage::store::hints::encode_targets;
 use crate::vclock::{Actor, Start, pack};
 use bytes::BytesMut;
 use rand::Rng;
 use rand::rngs::ChaCha8Rng;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Marker file recording that peers rejected this data directory as a stale copy, and why.
 pub const REFUSED_FILE: &str = "REFUSED";
@@ -133,26 +134,6 @@ pub fn replace<D: Disk>(
     Ok(())
 }
 
-/// Moves files to the quarantine directory, skipping missing ones.
-pub(in crate::storage) fn quarantine<D: Disk>(disk: &D, start: Start, paths: &[String]) -> Result<(), DiskError> {
-    if paths.is_empty() {
-        return Ok(());
-    }
-    let dir = format!("{QUARANTINE_DIR}/{}", start.0);
-    disk.make_dir(&dir)?;
-    disk.sync_dir(QUARANTINE_DIR)?;
-    let folder_of = |path: &str| path.rsplit_once('/').map_or(String::new(), |(folder, _)| folder.to_string());
-    for path in paths {
-        let name = path.rsplit('/').next().unwrap_or(path);
-        if exists(disk, path)? {
-            disk.rename(path, &format!("{dir}/{name}"))?;
-        }
-    }
-    disk.sync_dir(&dir)?;
-    let folders: BTreeSet<String> = paths.iter().map(|path| folder_of(path)).collect();
-    folders.iter().try_for_each(|folder| disk.sync_dir(folder))
-}
-
 /// Quarantines segments that no longer belong to the log, and the `REFUSED` file if `with_refusal` is set.
 pub(in crate::storage) fn quarantine_old_segments<D: Disk>(
     disk: &D,
@@ -166,14 +147,6 @@ pub(in crate::storage) fn quarantine_old_segments<D: Disk>(
         old.push(REFUSED_FILE.to_string());
     }
     quarantine(disk, identity.start, &old)
-}
-
-pub(in crate::storage) fn exists<D: Disk>(disk: &D, path: &str) -> Result<bool, DiskError> {
-    match disk.open(path, Mode::Read) {
-        Ok(_) => Ok(true),
-        Err(error) if error.reason == Reason::NotFound => Ok(false),
-        Err(error) => Err(error),
-    }
 }
 
 /// A synchronous writer for the new log, used before the peer serves requests.

@@ -3,26 +3,28 @@
 //! One thread reads and verifies the log while another applies it ([`Disk::pipe`]). Lookups of consecutive keys are interleaved;
 //! otherwise memory latency would dominate startup.
 
+use super::load_checkpoint::{Corruption, Loaded, load};
 use super::partial::PartialPartition;
 use super::repair_marker::digest;
-use super::scan::{Recovered, RecoveryError, ScanBounds, read_log};
+use super::scan::{Recovered, ScanBounds, read_log};
 use crate::broken::{Rule, is_broken};
 use crate::message::Position;
 use crate::ring::{self, PartitionId};
 use crate::storage::checkpoint::Manifest;
-use crate::storage::checkpoint::reader::{Corruption, Loaded, load};
 use crate::storage::checkpoint::schedule::{DirtyParts, parts_of};
 use crate::storage::coded::decode_change;
 use crate::storage::index::Index;
 use crate::storage::io::disk::Disk;
 use crate::storage::log::corrupt_range::Gap;
+use crate::storage::log::error::RecoveryError;
+use crate::storage::log::fields::decode_dots;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::{Batch, Record, RetryRecord};
 use crate::storage::log::segment::is_cold;
 use crate::storage::meta::completeness::{Fence, Standing};
+use crate::storage::meta::dedup::RetryNote;
 use crate::storage::meta::identity::Identity;
 use crate::storage::meta::members::Members;
-use crate::storage::store::{RetryNote, decode_dots};
 use crate::storage::trie::LOOKED_FOR;
 use crate::vclock::{Actor, Dot, plain, unpack};
 use bytes::Bytes;

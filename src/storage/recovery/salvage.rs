@@ -3,20 +3,19 @@
 //! Each key keeps its latest readable record. That may not be the last one written, so only its live dots and explicit context are
 //! used. The partition clock, and the deletions it implies, are discarded (mutants `hole_clock`, `hole_fill`).
 
-use super::scan::RecoveryError;
 use crate::broken::{Rule, is_broken};
 use crate::message::Position;
 use crate::ring::MemberId;
 use crate::storage::checkpoint::reader::salvage_tables;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
+use crate::storage::log::error::RecoveryError;
+use crate::storage::log::fields::{decode_dots, decode_targets};
 use crate::storage::log::frame::{self, FRAME_BYTES, MARK_BYTES};
 use crate::storage::log::record::{Malformed, Record};
 use crate::storage::log::segment::{BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, parse_file_name, segment_path};
 use crate::storage::maintenance::compaction::cold;
 use crate::storage::meta::members::Members;
-use crate::storage::store::decode_dots;
-use crate::storage::store::hints::decode_targets;
 use crate::vclock::{Actor, Entry, Seen, Start, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;

@@ -20,8 +20,10 @@ use crate::message::Position;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
 use crate::storage::log::corrupt_range::Gap;
-use crate::storage::log::frame::{self, BadFrame, FRAME_BYTES, MARK_BYTES};
+use crate::storage::log::error::{RecoveryError, Rot};
+use crate::storage::log::frame::{self, BadFrame, MARK_BYTES};
 use crate::storage::log::location::Location;
+use crate::storage::log::reader::read_record;
 use crate::storage::log::record::{Malformed, Record};
 use crate::storage::log::segment::{
     BadHeader, HEADER_BYTES, LOG_DIR, SegmentInfo, decode_header, is_reused, parse_file_name, segment_path,
@@ -55,73 +57,6 @@ pub struct Recovered {
     /// Corrupt ranges that were skipped because they have been repaired.
     pub gaps: Vec<Gap>,
 }
-
-/// Why a log was not recovered. Nothing was changed.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum RecoveryError {
-    /// An I/O error.
-    #[error(transparent)]
-    Disk(#[from] DiskError),
-    /// Previously durable data is corrupt.
-    #[error(transparent)]
-    Rot(Box<Rot>),
-    /// A segment's header is corrupt, which makes the whole file unreadable.
-    #[error("{file} is damaged: {found}. {ADVICE}")]
-    Header {
-        /// The file.
-        file: String,
-        /// A description of the corruption.
-        found: String,
-    },
-    /// A segment's file is missing.
-    #[error("{file} is missing, but {named_by}. {ADVICE}")]
-    Missing {
-        /// The file.
-        file: String,
-        /// The evidence that the file should exist.
-        named_by: String,
-    },
-    /// Written by a newer version of henge.
-    #[error("{file} at byte {offset}: {found}; use a newer henge")]
-    Newer {
-        /// The file.
-        file: String,
-        /// The record's byte offset; 0 for the file as a whole.
-        offset: u64,
-        /// The unsupported version, kind or flags.
-        found: String,
-    },
-    /// A record has a valid checksum but cannot be decoded, so it was written incorrectly.
-    #[error("{file} at byte {offset}: {found}, though its checksum is valid: this is a bug in henge. {ADVICE}")]
-    Malformed {
-        /// The file.
-        file: String,
-        /// The record's byte offset.
-        offset: u64,
-        /// The decoding error.
-        found: Malformed,
-    },
-}
-
-/// Corruption of a previously durable log record.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{file} is damaged at byte {offset}: expected record {}, found {found}; {proof}, so this is not a torn write. {ADVICE}", .position.0)]
-pub struct Rot {
-    /// The file.
-    pub file: String,
-    /// The bad record's byte offset.
-    pub offset: u64,
-    /// The expected LSN.
-    pub position: Position,
-    /// A description of the data found instead.
-    pub found: String,
-    /// The evidence that the record was durable.
-    pub proof: String,
-}
-
-const ADVICE: &str = "Nothing was changed. Check the disk; then restore the file from a backup, or run `henge serve \
-     --quarantine` once, with the peer's usual flags: readable data is kept, the damaged log is moved to quarantine/, and the \
-     other owners restore the rest";
 
 /// Facts about the log from the identity and the checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -496,30 +431,6 @@ impl<D: Disk> Scanner<'_, D> {
 
 /// Bytes rewritten at a time.
 const REWRITE_BYTES: usize = 1 << 20;
-
-/// Reads the record at offset `at` and verifies its length, checksum and LSN.
-pub(in crate::storage) fn read_record<'w, D: Disk>(
-    window: &'w mut Window<'_, D>,
-    info: SegmentInfo,
-    at: u64,
-    expected: Position,
-) -> Result<Result<&'w [u8], BadFrame>, DiskError> {
-    let head = window.get(at, FRAME_BYTES)?;
-    if head.len() < FRAME_BYTES {
-        return Ok(Err(BadFrame::Length(0)));
-    }
-    let position = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes"));
-    let size = match frame::size(head, info.size - at) {
-        Ok(size) => size,
-        Err(bad) => return Ok(Err(bad)),
-    };
-    let bytes = window.get(at, size)?;
-    if bytes.len() < size {
-        return Ok(Err(BadFrame::Length(size as u32)));
-    }
-    let checked = frame::verify(bytes, info.salt, at);
-    Ok(checked.and(if position == expected.0 { Ok(bytes) } else { Err(BadFrame::Position(position)) }))
-}
 
 /// Tracks a segment's marks to find the suffix that none proves durable.
 struct Marks {

@@ -1,9 +1,10 @@
 //! Storage support for anti-entropy: Merkle hashes, key listings, explicit contexts, and merging another owner's partition clock.
 
-use super::{Store, StoreError, encode_dots};
+use super::{Store, StoreError};
 use crate::limits::LATE_KEYS_MAX;
 use crate::message::Position;
 use crate::ring::PartitionId;
+use crate::storage::log::fields::encode_dots;
 use crate::storage::log::record::Record;
 use crate::storage::trie::{Children, Nibbles, Summary};
 use crate::vclock::{Dot, Entry, Seen, encode_seen};
@@ -14,7 +15,7 @@ use twox_hash::XxHash3_64;
 /// Tracks late arrivals during a pull: live dots contained in the remote clock that the pull will merge. The pull must recheck
 /// whether the remote owner still holds them.
 #[derive(Debug)]
-pub(in crate::storage) struct Watch {
+pub(super) struct Watch {
     partition: PartitionId,
     /// The remote clock minus the local one. Dots already seen locally are never applied again.
     clock: Seen,
@@ -31,7 +32,7 @@ pub enum Late {
 }
 
 /// Watches by pull ID.
-pub(in crate::storage) type Watches = BTreeMap<u64, Watch>;
+pub(super) type Watches = BTreeMap<u64, Watch>;
 
 impl Store {
     /// Merkle hashes of the subtrees one nibble below a prefix.
@@ -109,7 +110,7 @@ impl Store {
 
     /// Requests a prompt sync up to this LSN, regardless of sync mode.
     pub fn want_durable(&mut self, position: Position) {
-        self.sync_wanted = self.sync_wanted.max(position);
+        self.flush.want_sync(position);
     }
 
     /// Starts tracking, for a pull, incoming live dots of the partition that `clock` contains.
@@ -147,7 +148,7 @@ impl Store {
 
     /// Reports incoming live dots to the partition's watches.
     #[cold]
-    pub(in crate::storage) fn note_arrival(&mut self, partition: PartitionId, key: &Bytes, dots: &[Dot]) {
+    pub(super) fn note_arrival(&mut self, partition: PartitionId, key: &Bytes, dots: &[Dot]) {
         for watch in self.watches.values_mut().filter(|watch| watch.partition == partition) {
             if let Late::Keys(keys) = &mut watch.late
                 && dots.iter().any(|dot| watch.clock.contains(*dot))

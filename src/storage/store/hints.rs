@@ -8,8 +8,8 @@ use crate::broken::{Rule, is_broken};
 use crate::limits::RECORD_BYTES_MAX;
 use crate::message::Position;
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::index::Index;
 use crate::storage::index::hints::{Hint, Place, bytes_of};
+use crate::storage::log::fields::encode_targets;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use crate::vclock::{Actor, Entry, PackError, Seen, Start, pack, unpack};
@@ -84,7 +84,7 @@ impl Store {
                 merged.merge(arrived);
                 let is_new = merged.versions() != held.versions() || merged.context() != held.context();
                 if !is_new && owed.iter().all(|member| hint.owed.contains(member)) {
-                    return Ok(Taken { position: self.position_of(hint.location), held: Held::Absent, newest });
+                    return Ok(Taken { position: self.unsynced.position_of(hint.location), held: Held::Absent, newest });
                 }
                 let packed = pack(&merged);
                 (merged, packed)
@@ -114,7 +114,7 @@ impl Store {
     pub fn read_hint(&mut self, partition: PartitionId, key: &[u8]) -> Result<Option<(Entry, Position)>, StoreError> {
         let place = (partition, Bytes::copy_from_slice(key));
         let held = match self.index.hints.get(&place).map(|hint| hint.location) {
-            Some(location) => Some((self.entry_at(location)?, self.position_of(location))),
+            Some(location) => Some((self.entry_at(location)?, self.unsynced.position_of(location))),
             None => None,
         };
         // `Some` only under the mutant `standin_clock`.
@@ -181,7 +181,7 @@ impl Store {
     }
 
     /// Appends an unchanged hint to the log again.
-    pub(in crate::storage) fn rewrite_hint(&mut self, place: &Place, packed: Bytes, hint: Hint) {
+    pub(super) fn rewrite_hint(&mut self, place: &Place, packed: Bytes, hint: Hint) {
         if let Ok(entry) = unpack(&packed) {
             self.write_hint(place, &entry, packed, hint.owed, hint.since_ms);
         }
@@ -239,51 +239,10 @@ impl Store {
         self.index.hints.hold(actor, below)
     }
 
-    /// Requests a sync up to this LSN regardless of sync mode, because data will be discarded in reliance on it.
-    pub fn want_sync(&mut self, position: Position) {
-        self.sync_wanted = self.sync_wanted.max(position);
-    }
-
     fn entry_at(&mut self, location: Location) -> Result<Entry, StoreError> {
         let packed = self.packed_at(location)?;
         unpack(&packed).map_err(|error| {
             StoreError::Unreadable(format!("the hint at {location:?} has a valid checksum but cannot be decoded: {error}"))
         })
-    }
-}
-
-/// Encodes hint targets for a log record.
-pub(in crate::storage) fn encode_targets(members: &[MemberId]) -> Vec<u8> {
-    members.iter().flat_map(|member| member.0.to_be_bytes()).collect()
-}
-
-/// Inverse of [`encode_targets`]. The list must be nonempty and strictly ascending.
-pub(in crate::storage) fn decode_targets(bytes: &[u8]) -> Option<Vec<MemberId>> {
-    let (members, rest) = bytes.as_chunks();
-    let members: Vec<MemberId> = members.iter().map(|member| MemberId(u128::from_be_bytes(*member))).collect();
-    (rest.is_empty() && !members.is_empty() && members.is_sorted_by(|a, b| a < b)).then_some(members)
-}
-
-impl Index {
-    /// Replays a hint record.
-    pub(in crate::storage) fn replay_hint(
-        &mut self,
-        place: Place,
-        (since_ms, owed, packed): (u64, &[u8], &[u8]),
-        (location, position): (Location, Position),
-    ) -> Result<(), String> {
-        if is_broken(Rule::HintUnreplayed) {
-            return Ok(());
-        }
-        let owed = decode_targets(owed).ok_or("its members are not in order")?;
-        let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
-        let hint = Hint::new(&place.1, &entry, packed, owed, since_ms);
-        self.hints.set(&place, Hint { location, position, ..hint }, entry.dots());
-        Ok(())
-    }
-
-    /// Replays a hint delivery record.
-    pub(in crate::storage) fn replay_hint_delivered(&mut self, place: &Place, member: u128, position: Position) {
-        self.hints.mark_delivered(place, MemberId(member), position);
     }
 }

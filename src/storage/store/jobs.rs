@@ -2,10 +2,10 @@
 
 use super::Store;
 use crate::broken::{Rule, is_broken};
-use crate::limits::{IDLE_MARK_MS, LAZY_BATCH_BYTES, LAZY_BATCH_MS};
 use crate::message::{Position, SyncMode};
 use crate::ring::PartitionId;
-use crate::storage::job::{DiskDone, DiskJob, ReadError, ReadRecord};
+use crate::storage::job::{DiskDone, DiskJob};
+use crate::storage::log::job::{ReadError, ReadRecord};
 use crate::storage::log::location::Location;
 use crate::storage::log::record::Record;
 use bytes::Bytes;
@@ -59,60 +59,21 @@ impl Store {
     pub fn take_log_write(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
         // The batch may need a new segment.
         self.is_idle = false;
-        let due = match self.sync {
-            SyncMode::Always => true,
-            SyncMode::Interval(interval_ms) => monotonic_ms >= self.synced_ms + u64::from(interval_ms),
-            SyncMode::Never => false,
-        };
-        let sync = due || self.sync_wanted > self.log.progress().durable;
-        if !sync && self.is_lazy() && monotonic_ms < self.written_ms + LAZY_BATCH_MS {
-            return None;
-        }
-        let idle = self.sync != SyncMode::Never && monotonic_ms >= self.written_ms + IDLE_MARK_MS;
-        let write = match self.log.take_write(sync) {
-            None if idle => self.log.take_idle_mark(),
-            write => write,
-        }?;
-        self.written_ms = monotonic_ms;
-        if std::mem::take(&mut self.is_active) {
-            self.active_ms = monotonic_ms;
-        }
-        if write.sync {
-            self.synced_ms = monotonic_ms;
-        }
-        Some(DiskJob::Write(write))
-    }
-
-    /// True if the pending batch can be delayed: it is small and no ack waits for it.
-    fn is_lazy(&self) -> bool {
-        self.sync != SyncMode::Always && self.log.is_running() && self.log.pending_bytes() < LAZY_BATCH_BYTES
+        self.flush.take_write(&mut self.log, monotonic_ms).map(DiskJob::Write)
     }
 
     /// The next timer deadline for [`Store::take_log_write`] or [`Store::take_background_job`], in monotonic milliseconds.
     pub fn next_wake(&self) -> Option<u64> {
+        let quiet_from = self.compaction.quiet_from(&self.log, &self.checkpoints, &self.flush);
         // While partitions are loading, the load's completion wakes compaction instead.
-        let compaction = self.compaction.next_wake(self.quiet_from()).filter(|_| self.log.is_running() && !self.is_loading());
-        let rest = self.next_measurement().into_iter().chain(compaction).chain(self.next_scrub());
-        self.log.next_try().into_iter().chain(self.next_write()).chain(rest).min()
-    }
-
-    /// The next timer deadline for a log write. A write blocked on disk space needs none; it resumes when a segment is ready.
-    fn next_write(&self) -> Option<u64> {
-        let mut is_blocked = self.log.waits_for_segment();
-        if is_broken(Rule::FullSpins) {
-            is_blocked = false;
-        }
-        if self.log.is_writing() || is_blocked {
-            return None;
-        }
-        let progress = self.log.progress();
-        let batch = (self.log.pending_bytes() > 0).then_some(self.written_ms + LAZY_BATCH_MS);
-        let sync = match self.sync {
-            SyncMode::Interval(interval_ms) if progress.durable < self.log.last() => Some(self.synced_ms + u64::from(interval_ms)),
-            SyncMode::Never => None,
-            _ => self.log.needs_idle_mark().then_some(self.written_ms + IDLE_MARK_MS),
-        };
-        batch.into_iter().chain(sync).min()
+        let compaction = self.compaction.next_wake(quiet_from).filter(|_| self.log.is_running() && !self.unloader.is_loading());
+        let rest = self
+            .space
+            .next_measurement(&self.log)
+            .into_iter()
+            .chain(compaction)
+            .chain(self.scrub.next_wake(&self.log, &self.repair));
+        self.log.next_try().into_iter().chain(self.flush.next_write(&self.log)).chain(rest).min()
     }
 
     /// Signals that the [`Store::next_wake`] deadline may have passed.
@@ -139,12 +100,14 @@ impl Store {
             self.identity_due = None;
             return Some(DiskJob::StoreIdentity(identity));
         }
-        if let Some(load) = self.take_load() {
+        if let Some(load) = self.unloader.take_load(&self.checkpoints, &self.identity) {
             return Some(DiskJob::Load(load));
         }
         let survey = self.take_repair_scan().map(DiskJob::Survey);
         let job = survey.or_else(|| self.take_prepare(monotonic_ms, wall_ms)).or_else(|| self.take_checkpoint_job());
-        let job = job.or_else(|| self.take_compaction_job(monotonic_ms)).or_else(|| self.take_measurement(monotonic_ms));
+        let job = job
+            .or_else(|| self.take_compaction_job(monotonic_ms))
+            .or_else(|| self.space.take_measurement(&self.log, monotonic_ms).then_some(DiskJob::MeasureRoom));
         job.or_else(|| self.take_scrub(monotonic_ms))
     }
 
@@ -170,7 +133,7 @@ impl Store {
         match done {
             DiskDone::Written(done) => match self.log.on_write_done(done) {
                 Ok(_) => {
-                    self.settle();
+                    self.unsynced.release(self.durable());
                     DiskEvent::Progress
                 }
                 Err(error) => failed("the log could not be written", &error),
@@ -184,33 +147,35 @@ impl Store {
                 DiskEvent::Progress
             }
             DiskDone::IdentityStored(Err(error)) => failed("the identity could not be written", &error),
-            DiskDone::ImageStored(result) => match self.on_image_stored(result) {
+            DiskDone::ImageStored(result) => match self.checkpoints.on_image_stored(result) {
                 Ok(()) => DiskEvent::Progress,
                 Err(error) => failed("a checkpoint file could not be written", &error),
             },
-            DiskDone::ManifestStored(result) => match self.on_manifest_stored(result) {
+            DiskDone::ManifestStored(result) => match self.checkpoints.on_manifest_stored(&self.index, result) {
                 Ok(()) => DiskEvent::Progress,
                 Err(error) => failed("the manifest of the checkpoint could not be written", &error),
             },
-            DiskDone::Loaded(done) => match self.on_loaded(done) {
+            DiskDone::Loaded(done) => match self.unloader.on_loaded(&mut self.index, done) {
                 Ok(partition) => DiskEvent::Loaded { partition },
                 Err(error) => DiskEvent::Lost { reason: format!("the keys of a partition could not be loaded: {error}") },
             },
-            DiskDone::Surveyed(done) if self.repair.scrub.is_in_flight => {
-                self.on_segment_scrubbed(done);
+            DiskDone::Surveyed(done) if self.scrub.is_in_flight() => {
+                let (mut cx, _, scrub) = self.maintenance();
+                scrub.on_segment_scrubbed(&mut cx, done);
                 DiskEvent::Progress
             }
             DiskDone::Scrubbed(done) => {
-                self.on_file_scrubbed(done);
+                let (mut cx, compaction, scrub) = self.maintenance();
+                scrub.on_file_scrubbed(&mut cx, compaction, done);
                 DiskEvent::Progress
             }
-            DiskDone::Surveyed(done) => DiskEvent::Damage { keys: self.on_repair_scanned(done) },
+            DiskDone::Surveyed(done) => DiskEvent::Damage { keys: self.repair.on_scanned(&self.log, &self.index, done) },
             DiskDone::Gathered(done) => DiskEvent::Damage { keys: self.on_gathered(done) },
             DiskDone::Copied(result) => match self.on_copied(result) {
                 Ok(keys) => DiskEvent::Damage { keys },
                 Err(error) => failed("records could not be copied", &error),
             },
-            DiskDone::Dropped(result) => match self.on_dropped(result) {
+            DiskDone::Dropped(result) => match self.compaction.on_dropped(result) {
                 Ok(()) => DiskEvent::Progress,
                 Err(error) => failed("an obsolete segment could not be deleted", &error),
             },
@@ -257,7 +222,7 @@ impl Store {
         if is_broken(Rule::AckEarly) {
             return Position(0);
         }
-        if self.sync == SyncMode::Always { position } else { Position(0) }
+        if self.flush.mode() == SyncMode::Always { position } else { Position(0) }
     }
 
     /// Log bytes queued or being written.
@@ -278,5 +243,10 @@ impl Store {
     /// True once the clean-shutdown mark is durable.
     pub fn is_stopped(&self) -> bool {
         self.log.is_stopped()
+    }
+
+    /// Requests a sync up to this LSN regardless of sync mode, because data will be discarded in reliance on it.
+    pub fn want_sync(&mut self, position: Position) {
+        self.flush.want_sync(position);
     }
 }

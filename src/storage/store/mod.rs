@@ -4,8 +4,14 @@
 pub(super) mod exchange;
 pub(super) mod hints;
 pub(super) mod jobs;
+mod maintenance;
+mod memory;
+mod meta;
 pub(super) mod open;
 pub(super) mod read;
+mod repair;
+mod space;
+mod unload;
 
 use crate::broken::{Rule, is_broken};
 use crate::limits::RECORD_BYTES_MAX;
@@ -18,105 +24,67 @@ use crate::storage::checkpoint::schedule::Checkpoints;
 use crate::storage::index::Index;
 use crate::storage::index::expiry::has_expired;
 use crate::storage::index::partition::Partition;
+use crate::storage::log::fields::encode_dots;
+use crate::storage::log::flush::FlushPolicy;
 use crate::storage::log::location::Location;
-use crate::storage::log::record::{Record, RetryRecord};
+use crate::storage::log::record::Record;
+use crate::storage::log::unsynced::Unsynced;
 use crate::storage::log::writer::{Appended, Log};
 use crate::storage::maintenance::compaction::Compaction;
 use crate::storage::maintenance::repair::Repair;
+use crate::storage::maintenance::scrub::Scrub;
 use crate::storage::maintenance::space::DiskSpace;
 use crate::storage::maintenance::unload::Unloader;
 use crate::storage::meta::completeness::Fence;
+use crate::storage::meta::dedup::RetryNote;
 use crate::storage::meta::identity::Identity;
 use crate::storage::meta::members::Members;
 use crate::storage::trie::{Place, Summary};
 use crate::vclock::{
-    Actor, Dot, Entry, Kind, PackError, Plain, Seen, Start, Timestamp, Version, WithoutContext, decode_seen, encode_seen, pack,
-    pack_plain, plain_with_context, unpack, without_context,
+    Actor, Dot, Entry, Kind, PackError, Plain, Seen, Start, Timestamp, Version, WithoutContext, pack, pack_plain,
+    plain_with_context, unpack, without_context,
 };
 use bytes::Bytes;
 use exchange::Watches;
 use read::Whereabouts;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 /// A peer's open store. It performs no I/O itself and issues disk jobs instead.
 #[derive(Debug)]
 pub struct Store {
-    pub(super) identity: Identity,
-    pub(super) sync: SyncMode,
+    identity: Identity,
+    pub(super) flush: FlushPolicy,
     pub(super) log: Log,
     pub(super) index: Index,
-    pub(super) cache: Cache,
-    pub(super) budget: Budget,
-    pub(super) retries: Vec<RetryNote>,
-    /// Location and LSN of each record that is not yet durable, oldest first. Tracked only in mode `always`, since acks do not wait
-    /// in other modes (see [`Store::promise`]).
-    unsynced: VecDeque<((u32, u32), Position)>,
-    /// Keys whose deletion is not yet durable. Like `unsynced`, tracked only in mode `always`.
-    pub(super) removed: BTreeMap<(PartitionId, Bytes), Position>,
-    /// The log must be synced up to this LSN regardless of sync mode.
-    pub(super) sync_wanted: Position,
-    /// When the last log write was issued, in monotonic milliseconds. `synced_ms` is the same for syncs.
-    pub(super) written_ms: u64,
-    /// Like `written_ms`, but ignoring compaction's own records. `is_active` is set if any other record has been appended since.
-    pub(super) active_ms: u64,
-    pub(super) is_active: bool,
-    pub(super) synced_ms: u64,
+    cache: Cache,
+    budget: Budget,
+    retries: Vec<RetryNote>,
+    /// Empty unless the sync mode is `always`, since acks do not wait in other modes (see [`Store::promise`]).
+    unsynced: Unsynced,
     /// Late-arrival tracking for running pulls.
-    pub(super) watches: Watches,
+    watches: Watches,
     /// An identity to store once the log is durable up to this LSN.
-    pub(super) identity_due: Option<(Position, Identity)>,
+    identity_due: Option<(Position, Identity)>,
     /// The generations whose messages are rejected, by actor.
     pub(super) fences: BTreeMap<Actor, Fence>,
     /// The members' persisted gossip records.
     pub(super) members: Members,
     /// Corruption repair state.
     pub(super) repair: Repair,
+    /// The background scrub, which finds corruption that no read has hit.
+    scrub: Scrub,
     /// Checkpoints, which bound log replay at startup.
     pub(super) checkpoints: Checkpoints,
     /// Reclaims the space of superseded records.
     pub(super) compaction: Compaction,
     /// Evicts idle partitions from memory and reloads them.
-    pub(super) unloader: Unloader,
+    unloader: Unloader,
     /// Disk space state.
-    pub(super) space: DiskSpace,
+    space: DiskSpace,
     /// Scratch buffer for packing entries, reused to avoid an allocation per write.
     packed: Vec<u8>,
     /// True if the last search found no background job and nothing has since happened that could create one.
-    pub(super) is_idle: bool,
-}
-
-/// A dedup record for a client's write. The coordinator's local replica logs it with the entry.
-#[derive(Clone, PartialEq, Debug)]
-pub struct RetryNote {
-    /// The client's session.
-    pub session: u64,
-    /// The request number within the session.
-    pub number: u64,
-    /// The request digest, which a retry must match.
-    pub digest: u64,
-    /// When the write began, in Unix milliseconds.
-    pub wall_ms: u64,
-    /// The first of its dots.
-    pub first: Dot,
-    /// The number of consecutive dots issued.
-    pub count: u32,
-    /// The dots it superseded, as seen by the coordinator.
-    pub covered: Seen,
-}
-
-impl RetryNote {
-    /// Converts to the log form. `covered` is the encoding of `self.covered`.
-    pub(super) fn record<'a>(&self, covered: &'a [u8]) -> RetryRecord<'a> {
-        RetryRecord {
-            session: self.session,
-            number: self.number,
-            digest: self.digest,
-            wall_ms: self.wall_ms,
-            first_counter: self.first.counter,
-            count: self.count,
-            covered,
-        }
-    }
+    is_idle: bool,
 }
 
 /// A key's state after a write.
@@ -172,7 +140,7 @@ pub enum StoreError {
 }
 
 impl Store {
-    pub(super) fn new(
+    fn new(
         identity: Identity,
         sync: SyncMode,
         log: Log,
@@ -181,24 +149,19 @@ impl Store {
     ) -> Store {
         let mut store = Store {
             identity,
-            sync,
+            flush: FlushPolicy::new(sync),
             log,
             index,
             cache: Cache::new(cache_bytes),
             budget: Budget::unbounded(cache_bytes),
             retries: Vec::new(),
-            unsynced: VecDeque::new(),
-            removed: BTreeMap::new(),
-            sync_wanted: Position(0),
-            written_ms: 0,
-            active_ms: 0,
-            is_active: false,
-            synced_ms: 0,
+            unsynced: Unsynced::default(),
             watches: Default::default(),
             identity_due: None,
             fences: BTreeMap::new(),
             members: Members::default(),
             repair: Default::default(),
+            scrub: Scrub::default(),
             checkpoints,
             compaction,
             unloader: Unloader::default(),
@@ -207,7 +170,7 @@ impl Store {
             is_idle: false,
         };
         store.resize_caches();
-        store.pace_checkpoints();
+        store.checkpoints.update_round(&store.index);
         store
     }
 
@@ -239,7 +202,7 @@ impl Store {
 
     /// The log's sync mode.
     pub fn sync_mode(&self) -> SyncMode {
-        self.sync
+        self.flush.mode()
     }
 
     /// The membership list; empty until the cluster is formed.
@@ -257,7 +220,7 @@ impl Store {
         assert!(self.index.membership.is_empty(), "a peer is formed once");
         let bytes = rmp_serde::to_vec(change).expect("a change is plain data");
         let (position, _) = self.append(&Record::Membership { index: 0, change: &bytes });
-        self.sync_wanted = position;
+        self.want_sync(position);
         let Change::Formed { cluster, .. } = change;
         self.identity_due = Some((position, Identity { cluster: Some(*cluster), ..self.identity }));
         self.index.take_membership(change.clone());
@@ -502,20 +465,13 @@ impl Store {
     }
 
     /// Logs a key's state and updates the index.
-    pub(super) fn put(
-        &mut self,
-        partition: PartitionId,
-        key: &Bytes,
-        entry: &Entry,
-        gone: &Seen,
-        retry: Option<&RetryNote>,
-    ) -> Position {
+    fn put(&mut self, partition: PartitionId, key: &Bytes, entry: &Entry, gone: &Seen, retry: Option<&RetryNote>) -> Position {
         let packed = if entry.is_empty() { Bytes::new() } else { pack(entry) };
         let (position, location) = self.append_entry(partition, key, &packed, gone, retry);
         let old = self.index.update(partition, key, entry, location);
         self.evict(old);
-        if entry.versions().is_empty() && self.sync == SyncMode::Always {
-            self.removed.insert((partition, Bytes::copy_from_slice(key)), position);
+        if entry.versions().is_empty() && self.flush.mode() == SyncMode::Always {
+            self.unsynced.note_removal(partition, key, position);
         }
         position
     }
@@ -541,14 +497,16 @@ impl Store {
     #[inline]
     fn append_plain(&mut self, partition: PartitionId, key: &[u8], entry: WithoutContext<'_>) -> (Position, Location) {
         let appended = self.log.append_entry(partition.0, key, entry.pieces()).expect(BOUNDED);
-        self.is_active = true;
+        self.flush.note_activity();
         self.checkpoints.note_part(usize::from(partition.0) + 1, appended.position);
         self.on_appended(appended)
     }
 
-    pub(super) fn append(&mut self, record: &Record<'_>) -> (Position, Location) {
+    fn append(&mut self, record: &Record<'_>) -> (Position, Location) {
         let appended = self.log.append(record).expect(BOUNDED);
-        self.is_active |= !matches!(record, Record::Moved { .. });
+        if !matches!(record, Record::Moved { .. }) {
+            self.flush.note_activity();
+        }
         self.checkpoints.note(record, appended.position);
         self.on_appended(appended)
     }
@@ -556,48 +514,17 @@ impl Store {
     #[inline]
     fn on_appended(&mut self, appended: Appended) -> (Position, Location) {
         self.is_idle = false;
-        if self.sync == SyncMode::Always {
-            self.unsynced.push_back((place(appended.location), appended.position));
+        if self.flush.mode() == SyncMode::Always {
+            self.unsynced.push(appended);
         }
         (appended.position, appended.location)
     }
 
     /// Evicts a superseded record from the cache.
-    pub(super) fn evict(&mut self, old: Option<Location>) {
+    fn evict(&mut self, old: Option<Location>) {
         if let Some(old) = old {
             self.cache.remove(old);
         }
-    }
-
-    pub(super) fn forget_removed(&mut self, partition: PartitionId) {
-        self.removed.retain(|(of, _), _| *of != partition);
-    }
-
-    /// The LSN of a record that is not yet durable; otherwise 0.
-    pub(super) fn position_of(&self, location: Location) -> Position {
-        // Most records are older than every unsynced one.
-        if self.unsynced.front().is_none_or(|oldest| place(location) < oldest.0) {
-            return Position(0);
-        }
-        match self.unsynced.binary_search_by_key(&place(location), |record| record.0) {
-            Ok(at) => self.unsynced[at].1,
-            Err(_) => Position(0),
-        }
-    }
-
-    /// Stops tracking records that have become durable.
-    pub(super) fn settle(&mut self) {
-        let durable = self.durable();
-        while self.unsynced.front().is_some_and(|record| record.1 <= durable) {
-            self.unsynced.pop_front();
-        }
-        self.removed.retain(|_, position| *position > durable);
-    }
-
-    /// Approximate memory used to track records that are not yet durable.
-    pub(super) fn unsynced_bytes(&self) -> usize {
-        const REMOVED_BYTES: usize = 128;
-        self.unsynced.capacity() * size_of::<((u32, u32), Position)>() + self.removed.len() * REMOVED_BYTES
     }
 
     /// Live keys.
@@ -633,21 +560,4 @@ fn held(entry: Entry) -> Held {
         [] => Held::Absent,
         _ => Held::Entry(Box::new(entry)),
     }
-}
-
-fn place(location: Location) -> (u32, u32) {
-    (location.segment, location.offset)
-}
-
-pub(super) fn encode_dots(seen: &Seen) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    if !seen.is_empty() {
-        encode_seen(seen, &mut bytes);
-    }
-    bytes
-}
-
-/// Inverse of [`encode_dots`].
-pub(super) fn decode_dots(mut bytes: &[u8]) -> Result<Seen, PackError> {
-    if bytes.is_empty() { Ok(Seen::new()) } else { decode_seen(&mut bytes) }
 }

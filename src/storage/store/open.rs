@@ -1,6 +1,6 @@
 //! Opening a store: the log is replayed into tries and clocks.
 
-use super::{RetryNote, Store, encode_dots};
+use super::Store;
 use crate::broken::{Rule, is_broken};
 use crate::limits::{
     CHECKPOINT_BYTES_MIN, COMPACTION_BYTES_MIN, COMPACTION_PIECE_BYTES, HINT_BYTES_MAX, HINTS_MAX, LOG_PENDING_BYTES_FULL,
@@ -12,13 +12,17 @@ use crate::storage::checkpoint::reader::sweep;
 use crate::storage::checkpoint::schedule::Checkpoints;
 use crate::storage::index::Index;
 use crate::storage::io::disk::Disk;
+use crate::storage::io::quarantine::quarantine;
+use crate::storage::log::error::RecoveryError;
+use crate::storage::log::fields::encode_dots;
 use crate::storage::log::segment::is_cold;
 use crate::storage::maintenance::compaction::{ColdSegment, Compaction, cold};
 use crate::storage::maintenance::repair::Repair;
+use crate::storage::meta::dedup::RetryNote;
 use crate::storage::recovery::open_log::{OpenError, OpenOptions, begin, complete};
-use crate::storage::recovery::rebuild::quarantine;
+use crate::storage::recovery::partial::PartialPartition;
 use crate::storage::recovery::replay::{Replayed, replay_log};
-use crate::storage::recovery::scan::RecoveryError;
+use crate::vclock::pack;
 use std::collections::BTreeSet;
 
 /// Options for opening a store.
@@ -184,12 +188,37 @@ impl Store {
     /// Overrides the default limits.
     pub fn set_bounds(&mut self, bounds: StoreBounds) {
         self.index.hints.set_bounds(bounds.hint_bytes_max, bounds.hints_max);
-        self.space.waiting_bytes_max = bounds.waiting_bytes_full;
-        self.set_checkpoint_bytes_min(bounds.checkpoint_bytes_min);
+        self.space.set_waiting_bytes_max(bounds.waiting_bytes_full);
+        self.checkpoints.set_bytes_min(&self.index, bounds.checkpoint_bytes_min);
         self.compaction.set_bounds(bounds.compaction_bytes_min, bounds.compaction_piece_bytes);
-        self.repair.scrub.set_pause_ms_max(bounds.scrub_pause_ms_max);
+        self.scrub.set_pause_ms_max(bounds.scrub_pause_ms_max);
         self.unloader.set_bounds(bounds.unload_after_ms, bounds.unload_bytes_min);
         self.set_memory(bounds.memory_bytes);
+    }
+
+    /// Resets a partition and applies the recovered data. These records precede in the log anything this generation will
+    /// acknowledge.
+    pub(super) fn restore_partial(&mut self, partition: PartitionId, partial: PartialPartition) {
+        let (entries, hints) = partial.into_parts();
+        let keys = entries.len();
+        tracing::warn!(
+            partition = partition.0,
+            keys,
+            hints = hints.len(),
+            "rebuilding a partition with a corrupt checkpoint file from the remaining log; it is incomplete until repaired from \
+             the other owners"
+        );
+        self.begin_anew(partition);
+        for (key, entry) in entries {
+            if let Err(error) = self.take(partition, &key, &pack(&entry), None) {
+                tracing::warn!(?error, "cannot restore a key of the partition; it will be repaired from the other owners");
+            }
+        }
+        for (key, hint) in hints.into_iter().filter(|(_, hint)| !hint.owed.is_empty()) {
+            if let Err(error) = self.take_hint(partition, &key, &hint.entry, &hint.owed, hint.since_ms) {
+                tracing::warn!(?error, "cannot restore a hint");
+            }
+        }
     }
 }
 

@@ -74,12 +74,7 @@ impl Store {
 
     /// A key's slot and, if available, its position in the trie. Uses the lookup hint `found` if still valid.
     #[inline]
-    pub(in crate::storage) fn slot_at(
-        &self,
-        partition: PartitionId,
-        key: &[u8],
-        found: Whereabouts,
-    ) -> Option<(Slot, Option<Place>)> {
+    pub(super) fn slot_at(&self, partition: PartitionId, key: &[u8], found: Whereabouts) -> Option<(Slot, Option<Place>)> {
         let trie = self.index.partition(partition).trie();
         match found.place.and_then(|place| Some((trie.at(&place)?, Some(place)))) {
             Some(known) => Some(known),
@@ -193,10 +188,7 @@ impl Store {
     }
 
     fn absent(&self, partition: PartitionId, key: &[u8]) -> (Entry, Position) {
-        let mut position = match self.removed.is_empty() {
-            true => None,
-            false => self.removed.get(&(partition, Bytes::copy_from_slice(key))).copied(),
-        };
+        let mut position = self.unsynced.removal_of(partition, key);
         if is_broken(Rule::AbsentEarly) {
             position = None;
         }
@@ -206,10 +198,10 @@ impl Store {
 
     /// The LSN at which both a key's record and the clock that completes its context are durable.
     fn read_barrier(&self, partition: PartitionId, location: Location) -> Position {
-        self.position_of(location).max(self.index.partition(partition).clock_at)
+        self.unsynced.position_of(location).max(self.index.partition(partition).clock_at)
     }
 
-    pub(in crate::storage) fn packed_at(&mut self, location: Location) -> Result<Bytes, StoreError> {
+    pub(super) fn packed_at(&mut self, location: Location) -> Result<Bytes, StoreError> {
         if let Some(packed) = self.cache.get(location) {
             return Ok(packed);
         }

@@ -7,10 +7,10 @@ use super::job::{BEGIN, GatherRecords, gather};
 use crate::limits::COMPACTION_PIECE_BYTES;
 use crate::message::Position;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
-use crate::storage::job::OpenFiles;
+use crate::storage::log::error::RecoveryError;
+use crate::storage::log::job::OpenFiles;
 use crate::storage::log::record::Record;
 use crate::storage::log::segment::{BadHeader, HEADER_BYTES, SegmentInfo, cold_segments, decode_header, segment_path};
-use crate::storage::recovery::scan::RecoveryError;
 
 /// A cold segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

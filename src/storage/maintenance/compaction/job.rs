@@ -3,14 +3,14 @@
 use crate::broken::{Rule, is_broken};
 use crate::message::Position;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
-use crate::storage::job::OpenFiles;
+use crate::storage::io::quarantine::quarantine;
 use crate::storage::log::frame::{self, FRAME_BYTES, UNIT};
+use crate::storage::log::job::OpenFiles;
 use crate::storage::log::location::Location;
 use crate::storage::log::record::{Record, kind};
 use crate::storage::log::segment::{
     COLD_DIR, HEADER_BYTES, LOG_DIR, SegmentInfo, encode_header, is_cold, segment_path, temporary_path,
 };
-use crate::storage::recovery::rebuild::quarantine;
 use crate::vclock::Start;
 use bytes::{Bytes, BytesMut};
 

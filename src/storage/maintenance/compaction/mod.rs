@@ -36,18 +36,17 @@ pub use cold::ColdSegment;
 pub use job::{Copied, CopyRecords, DropSegments, GatherRecords, Gathered, Piece};
 pub(in crate::storage) use job::{copy, drop_segments, gather};
 
+use super::context::Cx;
 use crate::broken::{Rule, is_broken};
 use crate::limits::{COMPACTION_BYTES_MIN, COMPACTION_PIECE_BYTES};
 use crate::message::Position;
 use crate::ring::PartitionId;
 use crate::storage::io::disk::{DiskError, Reason};
-use crate::storage::job::DiskJob;
 use crate::storage::log::location::Location;
 use crate::storage::log::moves::Moves;
 use crate::storage::log::record::Record;
 use crate::storage::log::segment::{self, SegmentInfo, is_cold};
 use crate::storage::meta::identity::Identity;
-use crate::storage::store::Store;
 use crate::storage::trie::LOOKED_FOR;
 use bytes::{Bytes, BytesMut};
 use picker::Evaluation;
@@ -88,6 +87,27 @@ pub(in crate::storage) struct Compaction {
     evaluation: Option<Evaluation>,
     copied_bytes: u64,
     random: ChaCha8Rng,
+}
+
+/// A compaction job.
+pub(in crate::storage) enum Job {
+    /// Needs all partitions loaded. Call [`Compaction::begin_scan`] when issuing it.
+    Gather(GatherRecords),
+    Copy(CopyRecords),
+    Drop(DropSegments),
+}
+
+/// A scanned piece and the hint records in it, which the store rewrites if they are live.
+pub(in crate::storage) struct Scanned {
+    pub piece: Piece,
+    pub hints: Vec<(PartitionId, Bytes, Location)>,
+}
+
+/// The fields of the `Moved` record for a finished copy. `moves` may be empty.
+pub(in crate::storage) struct Relocated {
+    pub from: u32,
+    pub to: u32,
+    pub moves: BytesMut,
 }
 
 /// The segment being compacted.
@@ -140,7 +160,7 @@ impl LiveRecords {
 }
 
 /// Keys whose live records are unreadable.
-type Damaged = Vec<(PartitionId, Bytes)>;
+pub(in crate::storage) type Damaged = Vec<(PartitionId, Bytes)>;
 
 impl Compaction {
     pub fn new(cold: Vec<ColdSegment>, seed: u64) -> Compaction {
@@ -259,105 +279,94 @@ impl Compaction {
             self.cold.remove(&id);
         }
     }
-}
 
-impl Store {
     /// Returns the next compaction job, if one is ready.
-    pub(in crate::storage) fn take_compaction_job(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
-        if let Some(job) = self.compaction.copying.as_mut().and_then(|copying| copying.job.take()) {
-            return Some(DiskJob::Copy(job));
+    pub fn take_job(&mut self, cx: &mut Cx<'_>, monotonic_ms: u64) -> Option<Job> {
+        if let Some(job) = self.copying.as_mut().and_then(|copying| copying.job.take()) {
+            return Some(Job::Copy(job));
         }
-        if self.compaction.stage != Stage::Idle || !self.log.is_running() || self.index.partitions.is_empty() {
+        if self.stage != Stage::Idle || !cx.log.is_running() || cx.index.partitions.is_empty() {
             return None;
         }
-        if std::mem::take(&mut self.compaction.is_full) {
-            self.compaction.next = Due::at(monotonic_ms + FULL_RETRY_MS);
+        if std::mem::take(&mut self.is_full) {
+            self.next = Due::at(monotonic_ms + FULL_RETRY_MS);
         }
-        let is_due = self.compaction.next.is_over(monotonic_ms, self.log.appended_bytes());
+        let is_due = self.next.is_over(monotonic_ms, cx.log.appended_bytes());
         if is_due {
-            self.evaluate_segments(monotonic_ms);
+            self.evaluate_segments(cx, monotonic_ms);
         }
-        if let Some(job) = self.drop_empty() {
-            self.compaction.stage = Stage::Dropping;
-            return Some(DiskJob::Drop(job));
+        if let Some(job) = self.drop_empty(cx) {
+            self.stage = Stage::Dropping;
+            return Some(Job::Drop(job));
         }
-        if is_due && self.compaction.victim.is_none() && self.is_full() {
-            self.compaction.next = Due::at(monotonic_ms + FULL_RETRY_MS);
+        if is_due && self.victim.is_none() && cx.is_full() {
+            self.next = Due::at(monotonic_ms + FULL_RETRY_MS);
         }
-        let (Victim { info, to, last, .. }, at) = self.compaction.next_piece().filter(|_| is_due)?;
-        if !self.ensure_all_loaded() {
-            return None;
-        }
-        self.compaction.stage = Stage::Scanning;
-        Some(DiskJob::Gather(GatherRecords { segment: info, from: at, to, last, bytes: self.compaction.piece() }))
-    }
-
-    /// Bytes copied by compaction since startup.
-    pub fn compacted_bytes(&self) -> u64 {
-        self.compaction.copied_bytes
+        let (Victim { info, to, last, .. }, at) = self.next_piece().filter(|_| is_due)?;
+        Some(Job::Gather(GatherRecords { segment: info, from: at, to, last, bytes: self.piece() }))
     }
 
     /// Marks an unreferenced segment for dropping once the WAL is durable up to the current LSN.
-    fn note_empty(&mut self, id: u32) {
-        let last = self.log.last();
-        if let Entry::Vacant(place) = self.compaction.empty.entry(id) {
+    fn note_empty(&mut self, cx: &mut Cx<'_>, id: u32) {
+        let last = cx.log.last();
+        if let Entry::Vacant(place) = self.empty.entry(id) {
             place.insert(last);
-            self.want_sync(last);
+            cx.flush.want_sync(last);
         }
     }
 
     /// Releases durably unreferenced segments. Some WAL segments return to the segment pool instead of being removed.
-    fn drop_empty(&mut self) -> Option<DropSegments> {
-        if !self.log.is_begun() {
+    fn drop_empty(&mut self, cx: &mut Cx<'_>) -> Option<DropSegments> {
+        if !cx.log.is_begun() {
             return None;
         }
-        let mut durable = self.durable();
+        let mut durable = cx.log.progress().durable;
         if is_broken(Rule::FreedEarly) {
-            durable = self.log.last();
+            durable = cx.log.last();
         }
-        let ready: Vec<u32> = self.compaction.empty.iter().filter(|(_, last)| **last <= durable).map(|(id, _)| *id).collect();
+        let ready: Vec<u32> = self.empty.iter().filter(|(_, last)| **last <= durable).map(|(id, _)| *id).collect();
         let mut job = DropSegments { segments: Vec::new(), aside: None };
         for id in ready {
-            if id == self.identity.segment {
+            if id == cx.identity.segment {
                 // Startup requires the segment recorded in the identity file, so update that first.
-                let segment = self.log.newest_ready();
-                self.identity_due.get_or_insert((Position(0), Identity { segment, ..self.identity }));
+                let segment = cx.log.newest_ready();
+                cx.identity_due.get_or_insert((Position(0), Identity { segment, ..*cx.identity }));
                 continue;
             }
-            let is_damaged = self.compaction.damaged.contains(&id);
+            let is_damaged = self.damaged.contains(&id);
             if is_damaged != job.aside.is_some() && !job.segments.is_empty() {
                 continue;
             }
-            self.compaction.empty.remove(&id);
-            self.compaction.suspect.remove(&id);
-            self.compaction.damaged.remove(&id);
-            self.repair.forget(id);
+            self.empty.remove(&id);
+            self.suspect.remove(&id);
+            self.damaged.remove(&id);
+            cx.repair.forget(id);
             let is_kept = match is_cold(id) {
-                true => self.compaction.cold.remove(&id).is_none(),
-                false => self.log.pool.release(id, !is_damaged && !self.is_full()),
+                true => self.cold.remove(&id).is_none(),
+                false => cx.log.pool.release(id, !is_damaged && !cx.is_full()),
             };
             if !is_kept {
                 job.segments.push(id);
-                job.aside = is_damaged.then_some(self.identity.start);
+                job.aside = is_damaged.then_some(cx.identity.start);
             }
         }
         (!job.segments.is_empty()).then_some(job)
     }
 
-    /// Completes a scan and buffers its live records for copying. Returns the keys whose records are corrupt.
-    pub(in crate::storage) fn on_gathered(&mut self, done: Gathered) -> Damaged {
-        self.compaction.stage = Stage::Idle;
-        if self.compaction.victim.is_none_or(|victim| victim.info.id != done.segment) {
+    /// Completes a scan and buffers its live records for copying. `None` if it failed or is obsolete.
+    pub fn on_gathered(&mut self, cx: &Cx<'_>, done: Gathered) -> Option<Scanned> {
+        self.stage = Stage::Idle;
+        if self.victim.is_none_or(|victim| victim.info.id != done.segment) {
             // The victim was abandoned during the scan because a copy ran out of space.
-            return Vec::new();
+            return None;
         }
         let piece = match done.result {
             Ok(piece) => piece,
             Err(error) => {
                 tracing::warn!(%error, "cannot read a whole segment for compaction; leaving its live records in place");
-                (self.compaction.victim, self.compaction.found) = (None, LiveRecords::default());
-                self.compaction.damaged.insert(done.segment);
-                return Vec::new();
+                (self.victim, self.found) = (None, LiveRecords::default());
+                self.damaged.insert(done.segment);
+                return None;
             }
         };
         let (mut keys, mut places, mut hints) = (Vec::new(), Vec::new(), Vec::new());
@@ -365,7 +374,7 @@ impl Store {
             let bytes = &piece.bytes[*at as usize..][..*size as usize];
             let location = Location::new(done.segment, piece.from + u64::from(*at), bytes.len());
             match Record::read(bytes) {
-                Ok((_, Record::Entry { partition, key, .. })) if self.index.has(PartitionId(partition)) => {
+                Ok((_, Record::Entry { partition, key, .. })) if cx.index.has(PartitionId(partition)) => {
                     keys.push((PartitionId(partition), key));
                     places.push((location, bytes));
                 }
@@ -375,52 +384,39 @@ impl Store {
                 _ => {}
             }
         }
-        self.compaction.next = self.next_due(piece.bytes.len() as u64);
+        self.next = self.next_due(cx, piece.bytes.len() as u64);
         // Most records are dead, so look up only their locations.
         for (keys, places) in keys.chunks(LOOKED_FOR).zip(places.chunks(LOOKED_FOR)) {
-            let live = self.index.locations(keys).into_iter().zip(places).filter(|(live, (location, _))| *live == Some(*location));
-            live.for_each(|(_, (location, bytes))| self.compaction.found.push(*location, bytes));
+            let live = cx.index.locations(keys).into_iter().zip(places).filter(|(live, (location, _))| *live == Some(*location));
+            live.for_each(|(_, (location, bytes))| self.found.push(*location, bytes));
         }
-        if self.log.is_running() {
-            hints.into_iter().for_each(|(partition, key, location)| self.move_hint(partition, &key, location, &piece));
-        }
-        if let Some(victim) = &mut self.compaction.victim {
+        if let Some(victim) = &mut self.victim {
             victim.at = piece.next.filter(|next| *next < victim.to);
         }
-        self.advance()
+        Some(Scanned { piece, hints })
     }
 
-    /// Rewrites a live hint to the WAL rather than a cold segment, since hints are short-lived.
-    fn move_hint(&mut self, partition: PartitionId, key: &Bytes, location: Location, piece: &Piece) {
-        let place = (partition, Bytes::copy_from_slice(key));
-        let Some(hint) = self.index.hints.get(&place).filter(|hint| hint.location == location).cloned() else { return };
-        let at = (location.byte() - piece.from) as usize;
-        if let Ok((_, Record::Hint { entry, .. })) = Record::read(&piece.bytes[at..]) {
-            self.rewrite_hint(&place, Bytes::copy_from_slice(entry), hint);
-        }
-    }
-
-    /// Completes a copy: updates the index and cache, and logs the moves.
+    /// Completes a copy: updates the index and cache, and returns the moves to log.
     ///
     /// # Errors
     /// Any I/O error except a full disk, which is retried.
-    pub(in crate::storage) fn on_copied(&mut self, result: Result<Copied, DiskError>) -> Result<Damaged, DiskError> {
-        let Copying { places, source, records, .. } = self.compaction.copying.take().expect("records are being copied");
+    pub fn on_copied(&mut self, cx: &mut Cx<'_>, result: Result<Copied, DiskError>) -> Result<Option<Relocated>, DiskError> {
+        let Copying { places, source, records, .. } = self.copying.take().expect("records are being copied");
         let copied = match result {
             Ok(copied) => copied,
             Err(error) if error.reason == Reason::Full => {
-                self.compaction.close_target();
-                (self.compaction.victim, self.compaction.evaluation, self.compaction.is_full) = (None, None, true);
-                return Ok(Vec::new());
+                self.close_target();
+                (self.victim, self.evaluation, self.is_full) = (None, None, true);
+                return Ok(None);
             }
             Err(error) => return Err(error),
         };
-        if !self.log.is_running() {
-            return Ok(Vec::new());
+        if !cx.log.is_running() {
+            return Ok(None);
         }
-        let target = self.compaction.target.expect("the record was copied to the target segment");
-        let cold = self.compaction.cold.get_mut(&target).expect("the target segment exists");
-        self.compaction.copied_bytes += copied.end - cold.end;
+        let target = self.target.expect("the record was copied to the target segment");
+        let cold = self.cold.get_mut(&target).expect("the target segment exists");
+        self.copied_bytes += copied.end - cold.end;
         cold.end = copied.end;
         let mut moves = BytesMut::new();
         let keys: Vec<(PartitionId, &[u8])> = records.iter().map(|record| key_of(&source, *record)).collect();
@@ -428,62 +424,66 @@ impl Store {
             if number % LOOKED_FOR == 0 {
                 // Prefetch the cache and index entries about to be updated.
                 let some = number..keys.len().min(number + LOOKED_FOR);
-                places[some.clone()].iter().for_each(|place| self.cache.fetch(*place));
-                self.index.locations(&keys[some]);
+                places[some.clone()].iter().for_each(|place| cx.cache.fetch(*place));
+                cx.index.locations(&keys[some]);
             }
-            if self.index.relocate(*partition, key, (from.segment, from.offset), to) {
+            if cx.index.relocate(*partition, key, (from.segment, from.offset), to) {
                 Moves::push(&mut moves, (*partition, key), *from, to);
-                self.cache.rename(*from, to);
+                cx.cache.rename(*from, to);
             }
         }
         if is_broken(Rule::MovedUntold) {
             moves.clear();
         }
-        if !moves.is_empty() {
-            let from = places[0].segment;
-            self.append(&Record::Moved { from, to: target, moves: Moves::new(&moves).expect("the records were encoded by push") });
-        }
-        Ok(self.advance())
+        Ok(Some(Relocated { from: places.first().map_or(0, |place| place.segment), to: target, moves }))
     }
 
     /// Advances the victim: keeps scanning, starts a copy, or finishes. Returns the keys left behind as corrupt.
-    fn advance(&mut self) -> Damaged {
-        let Some(victim) = self.compaction.victim.filter(|_| self.compaction.copying.is_none()) else { return Vec::new() };
-        let bytes = self.compaction.found.source.len() as u64;
-        let is_full = self.is_full();
-        if (self.compaction.has_enough() && !is_full) || (victim.at.is_none() && bytes > 0) {
+    pub fn advance(&mut self, cx: &mut Cx<'_>) -> Damaged {
+        let Some(victim) = self.victim.filter(|_| self.copying.is_none()) else { return Vec::new() };
+        let bytes = self.found.source.len() as u64;
+        let is_full = cx.is_full();
+        if (self.has_enough() && !is_full) || (victim.at.is_none() && bytes > 0) {
             if is_full {
                 // Use a new segment, which is removed entirely if the copy runs out of space.
-                self.compaction.close_target();
+                self.close_target();
             }
-            let LiveRecords { places, source, records } = std::mem::take(&mut self.compaction.found);
-            let Store { compaction, log, .. } = self;
-            let (target, at, is_new) = compaction.allocate(bytes, || (log.pool.take_number(), log.pool.bytes_max()));
+            let LiveRecords { places, source, records } = std::mem::take(&mut self.found);
+            let (target, at, is_new) = self.allocate(bytes, || (cx.log.pool.take_number(), cx.log.pool.bytes_max()));
             let source = source.freeze();
             let job = CopyRecords { target, at, is_new, source: source.clone(), records: records.clone() };
-            compaction.copying = Some(Copying { places, source, records, job: Some(job) });
+            self.copying = Some(Copying { places, source, records, job: Some(job) });
             return Vec::new();
         }
         if victim.at.is_some() {
             return Vec::new();
         }
         let id = victim.info.id;
-        (self.compaction.victim, self.compaction.evaluation) = (None, None);
-        self.compaction.suspect.remove(&id);
-        if self.index.bytes_of(id) == 0 {
-            self.note_empty(id);
+        (self.victim, self.evaluation) = (None, None);
+        self.suspect.remove(&id);
+        if cx.index.bytes_of(id) == 0 {
+            self.note_empty(cx, id);
             return Vec::new();
         }
-        self.compaction.damaged.insert(id);
-        let damaged = self.keys_at(|location| location.segment == id);
+        self.damaged.insert(id);
+        let damaged = cx.index.keys_at(|location| location.segment == id);
         tracing::warn!(segment = id, keys = damaged.len(), "corrupt records; repairing them from the other owners");
         damaged
     }
 
     /// Completes a drop job.
-    pub(in crate::storage) fn on_dropped(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
-        self.compaction.stage = Stage::Idle;
+    pub fn on_dropped(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
+        self.stage = Stage::Idle;
         result
+    }
+
+    /// Records that a [`Job::Gather`] was issued.
+    pub fn begin_scan(&mut self) {
+        self.stage = Stage::Scanning;
+    }
+
+    pub fn copied_bytes(&self) -> u64 {
+        self.copied_bytes
     }
 }
 

@@ -1,11 +1,15 @@
 //! Compaction policy: the garbage threshold and victim selection.
 
-use super::{LiveRecords, Rate, Victim, job};
+use super::{Compaction, LiveRecords, Rate, Victim, job};
 use crate::broken::{Rule, is_broken};
 use crate::limits::{COMPACTION_GARBAGE_SHARE, COMPACTION_GARBAGE_SHARE_AT_REST, TIDYING_PERCENT};
 use crate::message::Position;
+use crate::storage::checkpoint::schedule::Checkpoints;
+use crate::storage::index::Index;
+use crate::storage::log::flush::FlushPolicy;
 use crate::storage::log::segment;
-use crate::storage::store::Store;
+use crate::storage::log::writer::Log;
+use crate::storage::maintenance::context::Cx;
 
 /// The conditions at the last evaluation of all segments.
 #[derive(Clone, Copy, Debug)]
@@ -27,121 +31,6 @@ impl Evaluation {
     }
 }
 
-impl Store {
-    /// Dead bytes in full WAL segments and cold segments.
-    pub fn garbage(&self) -> u64 {
-        let full: u64 = self.log.full_segments().map(|(segment, _)| segment.size - job::BEGIN).sum();
-        let cold: u64 = self.compaction.cold.values().map(|segment| segment.end - job::BEGIN).sum();
-        (full + cold).saturating_sub(self.index.live_bytes())
-    }
-
-    /// The garbage threshold in bytes.
-    fn garbage_threshold(&self, is_quiet: bool) -> u64 {
-        let share = if is_quiet && self.has_spare_io() { COMPACTION_GARBAGE_SHARE_AT_REST } else { COMPACTION_GARBAGE_SHARE };
-        let times = if is_quiet { 1 } else { UNDER_LOAD_FACTOR };
-        (self.index.live_bytes() / share).max(self.compaction.bytes_min.saturating_mul(times))
-    }
-
-    /// True if checkpoints and compaction have written little enough, relative to the WAL, to allow optional work when idle.
-    pub(in crate::storage) fn has_spare_io(&self) -> bool {
-        let spent = self.checkpoints.written_bytes() + self.compaction.copied_bytes;
-        spent <= self.log.appended_bytes() / 100 * TIDYING_PERCENT
-    }
-
-    /// Dead bytes in segments that the checkpoint has not passed yet.
-    fn garbage_awaiting_checkpoint(&self) -> u64 {
-        let unknown = self.log.full_segments().filter(|(_, last)| !self.is_reflected(*last));
-        unknown.map(|(segment, _)| (segment.size - job::BEGIN).saturating_sub(self.index.bytes_of(segment.id))).sum()
-    }
-
-    /// True if there have been no recent writes.
-    fn is_quiet(&self, monotonic_ms: u64) -> bool {
-        monotonic_ms >= self.quiet_from()
-    }
-
-    /// When the store becomes idle if no more writes arrive (monotonic milliseconds).
-    pub(in crate::storage) fn quiet_from(&self) -> u64 {
-        self.active_ms + if self.has_spare_io() { QUIET_MS } else { QUIET_MS_MAX }
-    }
-
-    /// If garbage exceeds the threshold, marks empty segments for dropping and picks the victim with the best cost-benefit score,
-    /// unless one is in progress. A small store keeps all its segments, so it can recover without a checkpoint.
-    pub(super) fn evaluate_segments(&mut self, monotonic_ms: u64) {
-        let (appended, reflected, is_quiet) =
-            (self.log.appended_bytes(), self.checkpoints.reflected(), self.is_quiet(monotonic_ms));
-        let is_known = |look: Evaluation| {
-            let is_as_then = (look.reflected, look.is_quiet) == (reflected, is_quiet);
-            is_as_then && appended - look.appended < self.compaction.bytes_min / EVALUATIONS_PER_THRESHOLD
-        };
-        if self.compaction.evaluation.is_some_and(is_known) && !self.is_full() {
-            return;
-        }
-        let current = self.log.current_segment();
-        let of_log = self.log.full_segments().filter(|(_, last)| self.is_reflected(*last));
-        let of_log = of_log.map(|(info, last)| Victim { info, at: Some(job::BEGIN), to: info.size, last });
-        let cold = self.compaction.cold.values().filter(|segment| Some(segment.info.id) != self.compaction.target);
-        let cold = cold.map(|cold| Victim { info: cold.info, at: Some(job::BEGIN), to: cold.end, last: self.log.last() });
-        let (mut empty, mut best) = (Vec::new(), None);
-        let (garbage, allowed) = (self.garbage(), self.garbage_threshold(is_quiet));
-        // Garbage that can be reclaimed now.
-        let mut reclaimable = 0;
-        for victim in of_log.chain(cold) {
-            let (id, size) = (victim.info.id, victim.to - job::BEGIN);
-            let used = self.index.bytes_of(id);
-            if used == 0 {
-                empty.push(id);
-                continue;
-            }
-            reclaimable += size.saturating_sub(used);
-            let share = used as f64 / size as f64;
-            let age = f64::from(current.saturating_sub(segment::number(id)) + 1);
-            let score = match self.compaction.suspect.contains(&id) {
-                true => f64::INFINITY,
-                false if self.is_full() => 1.0 / used as f64,
-                false => (1.0 - share) * age / (1.0 + share),
-            };
-            let is_candidate = score.is_infinite() || share <= FULL_SHARE;
-            if is_candidate && !self.compaction.damaged.contains(&id) && best.is_none_or(|(known, _)| score > known) {
-                best = Some((score, victim));
-            }
-        }
-        let is_worth_it = |(score, _): &(f64, Victim)| *score == f64::INFINITY || reclaimable > allowed || self.is_full();
-        let best = best.filter(is_worth_it);
-        if garbage > allowed || self.is_full() {
-            empty.into_iter().for_each(|id| self.note_empty(id));
-        }
-        // Garbage cannot be reclaimed until the checkpoint passes its segment. Under write load that happens anyway; an idle store
-        // must force a round, at the cost of extra writes. Force only one at a time: moved records dirty their partitions again, so
-        // the rounds would never end.
-        let is_hurried = is_quiet && garbage > allowed && !self.checkpoints.are_due() && {
-            let is_worth_it = self.garbage_awaiting_checkpoint() > self.checkpoint_bytes() / 2;
-            is_worth_it && (garbage / 2 > allowed || self.has_spare_io())
-        };
-        if is_hurried || self.is_full() {
-            self.checkpoints.expedite();
-        }
-        let exceeds_threshold = garbage > self.garbage_threshold(true);
-        self.compaction.evaluation = Some(Evaluation { appended, reflected, is_quiet, exceeds_threshold });
-        self.compaction.rate = match is_quiet || self.is_full() {
-            true => Rate::Full,
-            false => Rate::for_excess(reclaimable.saturating_sub(allowed) / (allowed / 100).max(1)),
-        };
-        if self.compaction.victim.is_none_or(|victim| self.compaction.empty.contains_key(&victim.info.id)) {
-            self.compaction.victim = best.map(|(_, victim)| victim);
-            self.compaction.found = LiveRecords::default();
-        }
-    }
-
-    /// True if startup no longer needs the WAL up to `last`.
-    fn is_reflected(&self, last: Position) -> bool {
-        if is_broken(Rule::FreedEarly) {
-            return true;
-        }
-        let reflected = self.checkpoints.reflected();
-        last <= reflected && self.repair.is_settled(reflected)
-    }
-}
-
 /// Multiplier for the minimum garbage threshold under write load. If a few keys are overwritten repeatedly, the oldest segments are
 /// fully dead by then and need no scan.
 const UNDER_LOAD_FACTOR: u64 = 4;
@@ -153,3 +42,124 @@ const EVALUATIONS_PER_THRESHOLD: u64 = 64;
 const QUIET_MS: u64 = 1_000;
 /// Replaces `QUIET_MS` when write amplification is already high, so that short pauses do not trigger unprofitable work.
 pub(super) const QUIET_MS_MAX: u64 = 5_000;
+
+impl Compaction {
+    /// Dead bytes in full WAL segments and cold segments.
+    pub fn garbage(&self, log: &Log, index: &Index) -> u64 {
+        let full: u64 = log.full_segments().map(|(segment, _)| segment.size - job::BEGIN).sum();
+        let cold: u64 = self.cold.values().map(|segment| segment.end - job::BEGIN).sum();
+        (full + cold).saturating_sub(index.live_bytes())
+    }
+
+    /// The garbage threshold in bytes.
+    fn garbage_threshold(&self, cx: &Cx<'_>, is_quiet: bool) -> u64 {
+        let share = if is_quiet && self.has_spare_io(cx.log, cx.checkpoints) {
+            COMPACTION_GARBAGE_SHARE_AT_REST
+        } else {
+            COMPACTION_GARBAGE_SHARE
+        };
+        let times = if is_quiet { 1 } else { UNDER_LOAD_FACTOR };
+        (cx.index.live_bytes() / share).max(self.bytes_min.saturating_mul(times))
+    }
+
+    /// True if checkpoints and compaction have written little enough, relative to the WAL, to allow optional work when idle.
+    pub fn has_spare_io(&self, log: &Log, checkpoints: &Checkpoints) -> bool {
+        let spent = checkpoints.written_bytes() + self.copied_bytes;
+        spent <= log.appended_bytes() / 100 * TIDYING_PERCENT
+    }
+
+    /// True if there have been no recent writes.
+    fn is_quiet(&self, cx: &Cx<'_>, monotonic_ms: u64) -> bool {
+        monotonic_ms >= self.quiet_from(cx.log, cx.checkpoints, cx.flush)
+    }
+
+    /// When the store becomes idle if no more writes arrive (monotonic milliseconds).
+    pub fn quiet_from(&self, log: &Log, checkpoints: &Checkpoints, flush: &FlushPolicy) -> u64 {
+        flush.active_ms() + if self.has_spare_io(log, checkpoints) { QUIET_MS } else { QUIET_MS_MAX }
+    }
+
+    /// If garbage exceeds the threshold, marks empty segments for dropping and picks the victim with the best cost-benefit score,
+    /// unless one is in progress. A small store keeps all its segments, so it can recover without a checkpoint.
+    pub(super) fn evaluate_segments(&mut self, cx: &mut Cx<'_>, monotonic_ms: u64) {
+        let (appended, reflected, is_quiet) =
+            (cx.log.appended_bytes(), cx.checkpoints.reflected(), self.is_quiet(cx, monotonic_ms));
+        let is_known = |look: Evaluation| {
+            let is_as_then = (look.reflected, look.is_quiet) == (reflected, is_quiet);
+            is_as_then && appended - look.appended < self.bytes_min / EVALUATIONS_PER_THRESHOLD
+        };
+        if self.evaluation.is_some_and(is_known) && !cx.is_full() {
+            return;
+        }
+        let current = cx.log.current_segment();
+        let of_log = cx.log.full_segments().filter(|(_, last)| cx.is_reflected(*last));
+        let of_log = of_log.map(|(info, last)| Victim { info, at: Some(job::BEGIN), to: info.size, last });
+        let cold = self.cold.values().filter(|segment| Some(segment.info.id) != self.target);
+        let cold = cold.map(|cold| Victim { info: cold.info, at: Some(job::BEGIN), to: cold.end, last: cx.log.last() });
+        let (mut empty, mut best) = (Vec::new(), None);
+        let (garbage, allowed) = (self.garbage(cx.log, cx.index), self.garbage_threshold(cx, is_quiet));
+        // Garbage that can be reclaimed now.
+        let mut reclaimable = 0;
+        for victim in of_log.chain(cold) {
+            let (id, size) = (victim.info.id, victim.to - job::BEGIN);
+            let used = cx.index.bytes_of(id);
+            if used == 0 {
+                empty.push(id);
+                continue;
+            }
+            reclaimable += size.saturating_sub(used);
+            let share = used as f64 / size as f64;
+            let age = f64::from(current.saturating_sub(segment::number(id)) + 1);
+            let score = match self.suspect.contains(&id) {
+                true => f64::INFINITY,
+                false if cx.is_full() => 1.0 / used as f64,
+                false => (1.0 - share) * age / (1.0 + share),
+            };
+            let is_candidate = score.is_infinite() || share <= FULL_SHARE;
+            if is_candidate && !self.damaged.contains(&id) && best.is_none_or(|(known, _)| score > known) {
+                best = Some((score, victim));
+            }
+        }
+        let is_worth_it = |(score, _): &(f64, Victim)| *score == f64::INFINITY || reclaimable > allowed || cx.is_full();
+        let best = best.filter(is_worth_it);
+        if garbage > allowed || cx.is_full() {
+            empty.into_iter().for_each(|id| self.note_empty(cx, id));
+        }
+        // Garbage cannot be reclaimed until the checkpoint passes its segment. Under write load that happens anyway; an idle store
+        // must force a round, at the cost of extra writes. Force only one at a time: moved records dirty their partitions again, so
+        // the rounds would never end.
+        let is_hurried = is_quiet && garbage > allowed && !cx.checkpoints.are_due() && {
+            let is_worth_it = cx.garbage_awaiting_checkpoint() > cx.checkpoints.bytes() / 2;
+            is_worth_it && (garbage / 2 > allowed || self.has_spare_io(cx.log, cx.checkpoints))
+        };
+        if is_hurried || cx.is_full() {
+            cx.checkpoints.expedite();
+        }
+        let exceeds_threshold = garbage > self.garbage_threshold(cx, true);
+        self.evaluation = Some(Evaluation { appended, reflected, is_quiet, exceeds_threshold });
+        self.rate = match is_quiet || cx.is_full() {
+            true => Rate::Full,
+            false => Rate::for_excess(reclaimable.saturating_sub(allowed) / (allowed / 100).max(1)),
+        };
+        if self.victim.is_none_or(|victim| self.empty.contains_key(&victim.info.id)) {
+            self.victim = best.map(|(_, victim)| victim);
+            self.found = LiveRecords::default();
+        }
+    }
+}
+
+impl Cx<'_> {
+    /// Dead bytes in segments that the checkpoint has not passed yet.
+    fn garbage_awaiting_checkpoint(&self) -> u64 {
+        let unknown = self.log.full_segments().filter(|(_, last)| !self.is_reflected(*last));
+        unknown.map(|(segment, _)| (segment.size - job::BEGIN).saturating_sub(self.index.bytes_of(segment.id))).sum()
+    }
+
+    /// True if startup no longer needs the WAL up to `last`.
+    fn is_reflected(&self, last: Position) -> bool {
+        if is_broken(Rule::FreedEarly) {
+            return true;
+        }
+        let reflected = self.checkpoints.reflected();
+        last <= reflected && self.repair.is_settled(reflected)
+    }
+}

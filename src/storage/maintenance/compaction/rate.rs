@@ -4,7 +4,8 @@
 //! takes small steps in proportion to WAL growth: the further garbage exceeds its threshold, the more bytes are scanned per byte
 //! appended. Garbage from a burst drains gradually, and under steady load it settles where production and reclamation balance.
 
-use crate::storage::store::Store;
+use super::Compaction;
+use crate::storage::maintenance::context::Cx;
 
 /// The compaction rate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,21 +51,22 @@ impl Due {
     }
 }
 
-impl Store {
-    /// When the next piece is due after scanning `bytes`.
-    pub(super) fn next_due(&self, bytes: u64) -> Due {
-        match self.compaction.rate {
-            Rate::Full => Due::default(),
-            Rate::Proportional { excess } => {
-                Due { ms: self.quiet_from(), appended: self.log.appended_bytes() + bytes * EXCESS_PER_LOG / excess }
-            }
-        }
-    }
-}
-
 /// For each this many percent of excess garbage, one byte is scanned per WAL byte appended.
 const EXCESS_PER_LOG: u64 = 10;
 /// Above this percentage of excess garbage, compaction is unthrottled.
 const EXCESS_MAX: u64 = 60;
 /// Keeps the core's work per throttled scan or copy well under a millisecond. Smaller steps would cost too many syncs.
 const THROTTLED_DIVISOR: usize = 8;
+
+impl Compaction {
+    /// When the next piece is due after scanning `bytes`.
+    pub(super) fn next_due(&self, cx: &Cx<'_>, bytes: u64) -> Due {
+        match self.rate {
+            Rate::Full => Due::default(),
+            Rate::Proportional { excess } => Due {
+                ms: self.quiet_from(cx.log, cx.checkpoints, cx.flush),
+                appended: cx.log.appended_bytes() + bytes * EXCESS_PER_LOG / excess,
+            },
+        }
+    }
+}

@@ -132,7 +132,7 @@ fn idle_store_checkpoints_to_reclaim_garbage() {
     let while_written = harness.store.garbage();
     assert!(while_written > 150_000, "no image knows of it yet: {while_written}");
     let wake = harness.store.next_wake().expect("it wants to be woken for it");
-    assert!(wake <= harness.store.active_ms + QUIET_MS_MAX, "in {} ms", wake - harness.store.active_ms);
+    assert!(wake <= harness.store.flush.active_ms() + QUIET_MS_MAX, "in {} ms", wake - harness.store.flush.active_ms());
     // Repeat, because the store also writes its own WAL marks in between.
     for _ in 0..3 {
         harness.sleep(2 * QUIET_MS_MAX);
@@ -177,7 +177,10 @@ fn idle_store_reclaims_garbage_despite_high_checkpoint_cost() {
         harness.write();
         harness.work(3);
     }
-    assert!(!harness.store.has_spare_io(), "its images have cost more than they may at rest");
+    assert!(
+        !harness.store.compaction.has_spare_io(&harness.store.log, &harness.store.checkpoints),
+        "its images have cost more than they may at rest"
+    );
     let while_written = harness.store.garbage();
     assert!(while_written > 40_000, "more is let be while it is written to: {while_written}");
     for _ in 0..3 {

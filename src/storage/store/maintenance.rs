@@ -1,0 +1,131 @@
+//! Runs checkpoints, compaction and scrubbing against the rest of the store.
+
+use super::Store;
+use crate::ring::PartitionId;
+use crate::storage::checkpoint::schedule::Snapshot;
+use crate::storage::io::disk::DiskError;
+use crate::storage::job::DiskJob;
+use crate::storage::log::location::Location;
+use crate::storage::log::moves::Moves;
+use crate::storage::log::record::Record;
+use crate::storage::maintenance::compaction::{Compaction, Copied, Damaged, Gathered, Job, Piece, Relocated, Scanned};
+use crate::storage::maintenance::context::Cx;
+use crate::storage::maintenance::scrub::{Scrub, Scrubbed, Slice};
+use bytes::Bytes;
+
+impl Store {
+    /// Splits the store into compaction, the scrub, and the state that they borrow.
+    #[inline]
+    pub(super) fn maintenance(&mut self) -> (Cx<'_>, &mut Compaction, &mut Scrub) {
+        let Store { log, flush, index, cache, checkpoints, repair, space, identity, identity_due, compaction, scrub, .. } = self;
+        (Cx { log, flush, index, cache, checkpoints, repair, space, identity, identity_due }, compaction, scrub)
+    }
+
+    /// The next checkpoint job, if one is due and none is in flight.
+    pub(super) fn take_checkpoint_job(&mut self) -> Option<DiskJob> {
+        let parts = self.index.partitions.len() + 1;
+        if parts == 1 || !self.log.is_running() {
+            return None;
+        }
+        let writer = (self.identity.actor, self.identity.start);
+        let Some((part, budget)) = self.checkpoints.next_file(&self.log, &mut self.flush, parts) else {
+            return self.checkpoints.take_manifest(&self.log, writer, parts).map(DiskJob::StoreManifest);
+        };
+        // Only metadata changes while a partition is unloaded, but its checkpoint needs the keys too.
+        if part > 0 && !self.ensure_loaded(PartitionId(part as u16 - 1)) {
+            return None;
+        }
+        let snapshot = Snapshot {
+            writer,
+            position: self.log.last(),
+            index: &self.index,
+            fences: &self.fences,
+            members: &self.members,
+            healed: self.repair.healed(),
+        };
+        Some(DiskJob::StoreImage(self.checkpoints.make_image(snapshot, part, budget)))
+    }
+
+    pub(super) fn take_scrub(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
+        let (cx, compaction, scrub) = self.maintenance();
+        Some(match scrub.take_job(&cx, compaction, monotonic_ms)? {
+            Slice::Log(job) => DiskJob::Survey(job),
+            Slice::File(job) => DiskJob::Scrub(job),
+        })
+    }
+
+    pub(super) fn take_compaction_job(&mut self, monotonic_ms: u64) -> Option<DiskJob> {
+        let (mut cx, compaction, _) = self.maintenance();
+        match compaction.take_job(&mut cx, monotonic_ms)? {
+            Job::Copy(job) => Some(DiskJob::Copy(job)),
+            Job::Drop(job) => Some(DiskJob::Drop(job)),
+            Job::Gather(job) => {
+                if !self.ensure_all_loaded() {
+                    return None;
+                }
+                self.compaction.begin_scan();
+                Some(DiskJob::Gather(job))
+            }
+        }
+    }
+
+    /// Completes a compaction scan. Returns the keys whose records are corrupt.
+    pub(super) fn on_gathered(&mut self, done: Gathered) -> Damaged {
+        let (cx, compaction, _) = self.maintenance();
+        let Some(Scanned { piece, hints }) = compaction.on_gathered(&cx, done) else { return Vec::new() };
+        if self.log.is_running() {
+            hints.into_iter().for_each(|(partition, key, location)| self.move_hint(partition, &key, location, &piece));
+        }
+        self.advance_compaction()
+    }
+
+    /// Completes a compaction copy and logs the moves. Returns the keys whose records are corrupt.
+    pub(super) fn on_copied(&mut self, result: Result<Copied, DiskError>) -> Result<Damaged, DiskError> {
+        let (mut cx, compaction, _) = self.maintenance();
+        let Some(Relocated { from, to, moves }) = compaction.on_copied(&mut cx, result)? else { return Ok(Vec::new()) };
+        if !moves.is_empty() {
+            self.append(&Record::Moved { from, to, moves: Moves::new(&moves).expect("the records were encoded by push") });
+        }
+        Ok(self.advance_compaction())
+    }
+
+    fn advance_compaction(&mut self) -> Damaged {
+        let (mut cx, compaction, _) = self.maintenance();
+        compaction.advance(&mut cx)
+    }
+
+    /// Dead bytes in full WAL segments and cold segments.
+    pub fn garbage(&self) -> u64 {
+        self.compaction.garbage(&self.log, &self.index)
+    }
+
+    /// A lower bound on the number of WAL records that a restart would replay now.
+    pub fn checkpoint_lag(&self) -> u64 {
+        self.checkpoints.lag(&self.log, &self.index)
+    }
+
+    /// Total size of the checkpoint files in the manifest, in bytes.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.checkpoints.bytes()
+    }
+
+    /// Scrub metrics since the store was opened.
+    pub fn scrubbed(&self) -> Scrubbed {
+        self.scrub.metrics()
+    }
+
+    /// Bytes copied by compaction since startup.
+    pub fn compacted_bytes(&self) -> u64 {
+        self.compaction.copied_bytes()
+    }
+
+    /// Rewrites a live hint to the WAL rather than a cold segment, since hints are short-lived.
+    fn move_hint(&mut self, partition: PartitionId, key: &Bytes, location: Location, piece: &Piece) {
+        let place = (partition, Bytes::copy_from_slice(key));
+        let Some(hint) = self.index.hints.get(&place).filter(|hint| hint.location == location).cloned() else { return };
+        let at = (location.byte() - piece.from) as usize;
+        if let Ok((_, Record::Hint { entry, .. })) = Record::read(&piece.bytes[at..]) {
+            self.rewrite_hint(&place, Bytes::copy_from_slice(entry), hint);
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Applies the memory budget to the store's components.
+
+use super::Store;
+use crate::ring::PartitionId;
+use crate::storage::cache::budget::Memory;
+use crate::storage::index::partition::Partition;
+
+impl Store {
+    /// Sets the memory limit for the whole process.
+    pub(super) fn set_memory(&mut self, bytes_max: usize) {
+        self.budget.set_bytes_max(bytes_max);
+    }
+
+    /// True if the log has grown enough that another memory accounting pass is due.
+    pub fn is_to_be_weighed(&self) -> bool {
+        self.budget.is_accounting_due(self.log.appended_bytes())
+    }
+
+    /// Recomputes memory usage and gives the remainder to the cache. `beside` is the process's usage outside the store, in bytes.
+    pub fn weigh(&mut self, beside: usize) {
+        let sizes = self.index.partitions.iter().map(Partition::bytes);
+        let (partitions, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
+        let index = partitions + self.index.expiry_bytes() + self.index.hints.memory_bytes();
+        let waiting = self.log.buffer_bytes() + self.unsynced.bytes();
+        let held = index + waiting + self.checkpoints.retries.bytes() + beside;
+        self.budget.account(held, largest, self.log.appended_bytes());
+        self.resize_caches();
+    }
+
+    /// Divides the available memory between the record cache and the log tail cache.
+    pub(super) fn resize_caches(&mut self) {
+        let (records, tail) = self.budget.cache_limits();
+        self.log.tail.set_bytes_max(tail);
+        self.cache.set_bytes_max(records);
+    }
+
+    fn cached_bytes(&self) -> usize {
+        self.cache.bytes() + self.log.tail.bytes()
+    }
+
+    /// Resizes the cache given the process's resident size in bytes. Any excess over tracked usage is allocator fragmentation,
+    /// which can reach a quarter of the cache after value sizes change. The cache shrinks to compensate. New keys are not rejected
+    /// because of it, since they fill the holes.
+    pub fn fit_cache(&mut self, resident: usize) {
+        self.budget.fit_cache(self.cached_bytes(), resident);
+        self.resize_caches();
+    }
+
+    /// Memory usage at the last accounting pass.
+    pub fn memory(&self) -> Memory {
+        self.budget.memory(self.cached_bytes())
+    }
+
+    /// True if the log's write backlog is too large to admit more work.
+    pub fn has_much_to_write(&self) -> bool {
+        self.pending_bytes() >= self.budget.pending_bytes_max()
+    }
+
+    /// True if clients' new keys must be rejected; the remaining memory is reserved for repair.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.budget.is_short()
+    }
+
+    /// True if new keys are refused because one partition has reached `PARTITION_BYTES_MAX`, which more memory does not cure.
+    pub(crate) fn has_oversized_partition(&self) -> bool {
+        self.budget.has_oversized_partition()
+    }
+
+    /// True if new keys must be rejected from every source.
+    pub fn is_out_of_memory(&self) -> bool {
+        self.budget.is_exhausted()
+    }
+
+    /// True if the key has a value or a hint here, so that overwriting it needs no more memory. Also true if its partition is
+    /// unloaded.
+    pub fn knows(&self, partition: PartitionId, key: &bytes::Bytes) -> bool {
+        self.index.partition(partition).loaded().is_none_or(|trie| trie.get(key).is_some())
+            || self.index.hints.get(&(partition, key.clone())).is_some()
+    }
+
+    /// True if any version of the key has an expiry time.
+    pub fn expires(&self, partition: PartitionId, key: &[u8]) -> bool {
+        self.index.partition(partition).expiries.contains_key(key)
+    }
+}

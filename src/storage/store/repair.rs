@@ -1,0 +1,145 @@
+//! Rewrites unreadable records and logs repaired ranges.
+
+use super::Store;
+use crate::message::Position;
+use crate::ring::PartitionId;
+use crate::storage::log::corrupt_range::SurveySegment;
+use crate::storage::log::fields::encode_dots;
+use crate::storage::log::location::Location;
+use crate::storage::log::record::Record;
+use crate::storage::log::segment::is_cold;
+use crate::storage::maintenance::repair::Lost;
+use crate::storage::meta::members::with_note;
+use crate::storage::recovery::repair_marker::digest;
+use crate::vclock::{Entry, Seen, Version};
+use bytes::Bytes;
+
+impl Store {
+    /// The in-memory metadata of a key's record; `None` if the key is not live here.
+    pub fn lost(&self, partition: PartitionId, key: &[u8]) -> Option<Lost> {
+        let (location, dot) = self.index.locate_with_dot(partition, key)?;
+        let hash = self.index.partition(partition).trie().get(key)?.hash;
+        Some(Lost { location, hash, dot, clock: self.clock(partition).clone() })
+    }
+
+    /// True if these versions hash to exactly the state of the unreadable record.
+    pub fn is_lost_state(&self, key: &[u8], lost: &Lost, versions: &[Version]) -> bool {
+        let entry = Entry::new(versions.to_vec(), Seen::new());
+        !versions.is_empty() && self.index.leaf_hash(key, &entry) == lost.hash
+    }
+
+    /// Replaces a key's unreadable record with `versions` and the in-memory explicit context. Does nothing and returns `None` if
+    /// the record has since been replaced.
+    ///
+    /// The partition clock must already contain the versions' dots.
+    pub fn mend(&mut self, partition: PartitionId, key: &Bytes, lost: &Lost, versions: Vec<Version>) -> Option<Position> {
+        if self.index.location(partition, key) != Some(lost.location) {
+            return None;
+        }
+        let entry = Entry::new(versions, self.index.context(partition, key));
+        let position = self.put(partition, key, &entry, &Seen::new(), None);
+        self.schedule_repair_scan(lost.location, position);
+        Some(position)
+    }
+
+    /// Schedules a scan of a corrupt record's segment for when its replacement at `position` is durable.
+    pub(super) fn schedule_repair_scan(&mut self, lost: Location, position: Position) {
+        if is_cold(lost.segment) {
+            return self.compaction.suspect(lost.segment);
+        }
+        // A known corrupt range needs no second scan.
+        if !self.repair.is_corrupt(lost) {
+            self.repair.schedule_scan(lost.segment, position);
+            self.want_sync(position);
+        }
+    }
+
+    /// Marks a record as unrepairable. Its data may exist nowhere else, so recovery must reject the range and bring it to the
+    /// operator's attention.
+    pub fn give_up(&mut self, lost: Location) {
+        self.repair.give_up(lost);
+    }
+
+    /// The next repair scan job.
+    pub(super) fn take_repair_scan(&mut self) -> Option<SurveySegment> {
+        if self.repair.is_scanning() || self.scrub.is_in_flight() {
+            return None;
+        }
+        if let Some(job) = self.repair.resume_scan(&self.log) {
+            return Some(job);
+        }
+        let job = self.log.survey_job(self.repair.next_due(self.durable())?)?;
+        if !self.ensure_all_loaded() {
+            return None;
+        }
+        self.repair.begin_scan(job.segment.id);
+        Some(job)
+    }
+
+    /// True if the key's entry or hint record is in a corrupt range.
+    pub fn is_in_gap(&self, place: &(PartitionId, Bytes)) -> bool {
+        let of_hint = self.index.hints.get(place).map(|hint| hint.location);
+        let mut lies = self.index.location(place.0, &place.1).into_iter().chain(of_hint);
+        lies.any(|location| self.is_corrupt(location))
+    }
+
+    fn is_corrupt(&self, location: Location) -> bool {
+        self.compaction.is_damaged(location.segment) || self.repair.is_corrupt(location)
+    }
+
+    /// Appends a repair record for each corrupt range that no longer holds live data. Returns true if it appended any.
+    ///
+    /// Everything other than entries and hints is fully in memory and is rewritten first. Recovery that skips the range either
+    /// reaches the current state or fails.
+    pub fn close_gaps(&mut self) -> bool {
+        if !self.repair.has_open_ranges() || !self.log.is_running() {
+            return false;
+        }
+        let keys: Vec<(PartitionId, Bytes)> = self.repair.keys().iter().filter(|place| self.is_in_gap(place)).cloned().collect();
+        let closed = self.repair.rewritten_ranges(&self.index, keys);
+        if closed.is_empty() {
+            return false;
+        }
+        self.append_metadata();
+        for gap in closed {
+            let (hints, digest) = (self.index.hints.len() as u64, self.digest());
+            let (position, _) = self.append(&Record::Healed { gap, hints, digest });
+            self.want_sync(position);
+            self.repair.mark_repaired(gap, position);
+            tracing::info!(
+                segment = gap.segment,
+                from = gap.from,
+                to = gap.to,
+                "all live records in a corrupt log region were rewritten; the next startup will skip it"
+            );
+        }
+        true
+    }
+
+    /// A digest of the state that replay must restore.
+    pub fn digest(&self) -> u64 {
+        digest(&self.index, &self.fences)
+    }
+
+    /// Logs the current clocks, completeness states, fences and member records.
+    fn append_metadata(&mut self) {
+        for partition in (0..self.index.partitions.len()).map(|index| PartitionId(index as u16)) {
+            let place = self.index.partition(partition);
+            let (clock, standing) = (encode_dots(&place.clock), place.standing.clone());
+            if !clock.is_empty() {
+                self.append(&Record::Clock { partition: partition.0, epoch: 0, clock: &clock });
+            }
+            self.append_completeness(partition, &standing);
+        }
+        let fences: Vec<_> = self.fences().collect();
+        for (actor, fence) in fences {
+            self.append(&Record::Fence { actor, member: fence.member, below: fence.below });
+        }
+        let members: Vec<_> = self.members().cloned().collect();
+        for member in &members {
+            with_note(member, |note| {
+                self.append(&Record::Member(note));
+            });
+        }
+    }
+}
