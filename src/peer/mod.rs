@@ -9,45 +9,27 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod acknowledging;
-mod acquaintance;
-mod ahead;
-mod closing;
-mod comparing;
-mod confirming;
+mod cluster;
 mod drain;
-mod expiring;
-mod forwarding;
-mod getting;
-mod gossiping;
-mod handoff;
-mod healing;
 mod interface;
 mod loading;
-mod losses;
-mod membership;
-mod operation;
-mod operations;
-mod pace;
+mod outgoing;
 mod pause;
-mod putting;
-mod reading;
+mod prefetch;
+mod repair;
 mod replica;
-mod requests;
-mod sending;
+mod request;
 mod sequence;
-mod standing;
 mod status;
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 mod tests;
-mod why;
-mod words;
-mod writing;
 
-pub use acquaintance::Verdict;
-pub use ahead::Found;
+pub use cluster::handshake::Verdict;
+pub use cluster::membership::Introduction;
 pub use interface::{Input, Now, Origin, Output};
-pub use membership::Introduction;
+pub use prefetch::Found;
 pub use status::Load;
 
 use crate::anti_entropy::{Closing, Rounds, Strangers};
@@ -60,26 +42,27 @@ use crate::message::{MemberRecord, Message, OperationId, Position, Request, Requ
 use crate::ring::{MemberId, PartitionId, Placement};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store, Whereabouts};
 use crate::vclock::{Actor, HybridClock, Start};
-use acknowledging::Acknowledgement;
-use acquaintance::KnownStart;
-use comparing::Pulls;
-use confirming::Confirming;
+use cluster::handshake::KnownStart;
+use cluster::latency::Paces;
+use cluster::liveness::Gossiping;
+use cluster::membership::Owners;
 use drain::Drain;
-use expiring::Expiring;
-use gossiping::Gossiping;
-use healing::Healings;
 use loading::Loading;
-use losses::Losses;
-use membership::Owners;
-use operation::ReplyTo;
-use operations::Operations;
-use pace::Paces;
+use outgoing::acks::Acknowledgement;
+use outgoing::loopback::Words;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
+use repair::corruption::Healings;
+use repair::exchange::Pulls;
+use repair::losses::Losses;
 use replica::Replica;
+use replica::expiry::Expiring;
+use request::digest_read::Confirming;
+use request::operation::ReplyTo;
+use request::table::Operations;
+use request::write::remembered;
 use sequence::Sequences;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use words::Words;
 
 /// The configuration of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -187,7 +170,7 @@ impl Peer {
         };
         let mut retries = RetryMemory::default();
         for note in store.take_retries() {
-            retries.insert(now.monotonic_ms, note.session, note.number, writing::remembered(&note, 0));
+            retries.insert(now.monotonic_ms, note.session, note.number, remembered(&note, 0));
         }
         let gossip = Gossiping::new(&store, &config, seed);
         let me = store.member();

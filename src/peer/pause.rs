@@ -5,6 +5,7 @@
 //! latency measurements. After a very long pause it drops the backlog entirely, because a forwarded request may have outlived its
 //! dedup entry and would be applied twice.
 
+use super::request::operation::Operation;
 use super::{Now, Output, Peer};
 use crate::limits::{PAUSE_MS, STALE_MS};
 use crate::message::OperationId;
@@ -31,7 +32,7 @@ impl Peer {
     }
 
     fn end_what_is_over(&mut self, outbox: &mut Vec<Output>) {
-        let is_over = |operation: &super::operation::Operation| operation.deadline_ms <= self.now.monotonic_ms;
+        let is_over = |operation: &Operation| operation.deadline_ms <= self.now.monotonic_ms;
         let over: Vec<OperationId> = self.operations.iter().filter(|(_, operation)| is_over(operation)).map(|(id, _)| id).collect();
         if !over.is_empty() {
             tracing::warn!(operations = over.len(), "process pause detected; timing out in-flight operations");

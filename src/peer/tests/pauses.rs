@@ -3,19 +3,7 @@
 use super::*;
 use crate::limits::STALE_MS;
 use crate::message::{FailureKind, Forward, OperationId};
-
-/// Advances time in 1 ms steps and fires the due timers of all peers except the paused ones in `still`.
-pub(super) fn pass(cluster: &mut Cluster, ms: u64, still: &[usize]) {
-    for _ in 0..ms {
-        cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 1, wall_ms: cluster.now.wall_ms + 1 };
-        for at in (0..cluster.machines.len()).filter(|at| !still.contains(at)) {
-            if cluster.machines[at].peer.as_ref().and_then(Peer::next_wake).is_some_and(|due| due <= cluster.now.monotonic_ms) {
-                cluster.step(at, Input::Wake);
-            }
-        }
-        cluster.run();
-    }
-}
+use crate::peer::cluster::latency::Paces;
 
 /// Drops all messages to a member.
 fn hold_back(cluster: &mut Cluster, held: usize) {
@@ -44,7 +32,7 @@ fn read_is_hedged_when_an_owner_is_unresponsive() {
 fn without_hedging_a_read_waits_for_retransmission() {
     let mut cluster = Cluster::new(3);
     let owners = cluster.owners("k");
-    cluster.machines[owners[0]].peer.as_mut().expect("it is up").paces = super::super::pace::Paces::new(false);
+    cluster.machines[owners[0]].peer.as_mut().expect("it is up").paces = Paces::new(false);
     hold_back(&mut cluster, owners[1]);
     let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).collect();
     pass(&mut cluster, 60, &[]);
@@ -139,7 +127,7 @@ fn forwarded_read_is_hedged_unless_hedging_is_off() {
         let mut cluster = Cluster::new(5);
         let owners = cluster.owners("k");
         cluster.put(owners[0], "k", "1", &NONE);
-        cluster.machines[owners[3]].peer.as_mut().expect("it is up").paces = super::super::pace::Paces::new(hedges);
+        cluster.machines[owners[3]].peer.as_mut().expect("it is up").paces = Paces::new(hedges);
         hold_back(&mut cluster, owners[0]);
         let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[3], get("k", ""))).collect();
         pass(&mut cluster, 60, &[]);
@@ -180,7 +168,7 @@ fn forwarded_read_fails_over_but_a_forwarded_write_does_not() {
     let written = cluster.begin(owners[3], put("k", "2", &NONE));
     pass(&mut cluster, 1_000, &[]);
     assert_eq!(handed_to(&mut cluster), [owners[0]], "a second coordinator would make a second write of it");
-    cluster.machines[owners[3]].peer.as_mut().expect("it is up").paces = super::super::pace::Paces::new(false);
+    cluster.machines[owners[3]].peer.as_mut().expect("it is up").paces = Paces::new(false);
     let read = cluster.begin(owners[3], get("k", ""));
     cluster.kill(owners[0]);
     assert_eq!(failed(cluster.replies.remove(&written).expect("it ends")).kind, FailureKind::Unknown);

@@ -1,0 +1,114 @@
+//! Handshake validation. The newest known generation of a member, from a link or from gossip, rules out older generations and a
+//! second process with the same generation.
+
+use super::membership::QUARANTINE;
+use crate::peer::{Introduction, Peer};
+use crate::ring::MemberId;
+use crate::vclock::{Actor, Start};
+
+/// The result of validating a peer's handshake.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// The peer is accepted.
+    Welcome,
+    /// The peer is rejected: it is in another cluster, is not a member, or uses another member's address. The message names both
+    /// sides.
+    Refused(String),
+    /// This process has dialled itself under another address. Carries a human-readable message.
+    Myself(String),
+    /// The peer runs from a stale or duplicate copy of its data directory and must stop. The message names both sides.
+    Copy(String),
+}
+
+/// A known generation of a member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::peer) struct KnownStart {
+    pub actor: Actor,
+    pub start: Start,
+    /// `None` if the link came up without a call to `Peer::welcome`.
+    pub(super) nonce: Option<u64>,
+}
+
+impl KnownStart {
+    /// Returns a reason if this generation proves that `other` runs from a copied data directory. A different actor means a
+    /// different store, about which it proves nothing.
+    fn objection(&self, other: &Introduction) -> Option<String> {
+        let Introduction { member, actor, start, previous, nonce, .. } = *other;
+        if actor != self.actor {
+            return None;
+        }
+        let newest = self.start;
+        if start < newest {
+            Some(format!(
+                "member {member} has generation {}, but generation {} has already been seen: this is an old or second copy of \
+                 its data directory; stop it and start the peer from its newest data directory; {QUARANTINE}",
+                start.0, newest.0
+            ))
+        } else if start == newest && self.nonce.is_some_and(|known| known != nonce) {
+            Some(format!(
+                "generation {} of member {member} has already been seen with a different nonce: this is an old or second copy of \
+                 its data directory; run only the newest copy",
+                start.0
+            ))
+        } else if other.lacks(newest) {
+            Some(format!(
+                "member {member} has no record of its generation {}, which has been seen (its previous generation was {}): this \
+                 is an old copy of its data directory; stop it and start the peer from its newest data directory; {QUARANTINE}",
+                newest.0, previous.0
+            ))
+        } else {
+            None
+        }
+    }
+}
+
+impl Peer {
+    /// Validates a handshake against the member list, the generations seen on links, the gossip records and the locally stored
+    /// writes.
+    pub fn judge(&self, other: &Introduction) -> Verdict {
+        let me = self.introduction();
+        if (other.member, other.actor, other.start, other.nonce) == (me.member, me.actor, me.start, me.nonce) {
+            return Verdict::Myself(format!("{} at {} has dialled itself", me.name, me.address));
+        }
+        if let Err(reason) = self.check_membership(other) {
+            return Verdict::Refused(reason);
+        }
+        let record = self.gossip.record(other.member);
+        let recorded = record.map(|record| KnownStart { actor: record.actor, start: record.start, nonce: Some(record.nonce) });
+        let known = [self.met.get(&other.member).copied(), recorded].into_iter().flatten();
+        let ended = record.and_then(|record| record.ended_at(other.actor)).map(|last| {
+            format!(
+                "member {} uses actor {}, which was retired at generation {}: this is an old copy of its data directory; stop it \
+                 and start the peer from its newest data directory",
+                other.member, other.actor, last.0
+            )
+        });
+        let objection = ended.or_else(|| known.filter_map(|known| known.objection(other)).next());
+        match objection.or_else(|| self.old_copy(other)) {
+            None => Verdict::Welcome,
+            Some(reason) => {
+                let (them, me) = (format!("{} at {}", other.name, other.address), self.introduction());
+                Verdict::Copy(format!("{them} was rejected by {} at {}: {reason}", me.name, me.address))
+            }
+        }
+    }
+
+    /// Like [`Peer::judge`], but returns any rejection as a human-readable error that names both sides.
+    pub fn check_introduction(&self, other: &Introduction) -> Result<(), String> {
+        match self.judge(other) {
+            Verdict::Welcome => Ok(()),
+            Verdict::Refused(reason) | Verdict::Myself(reason) | Verdict::Copy(reason) => Err(reason),
+        }
+    }
+
+    /// The newest known generation of a member.
+    pub fn newest_start(&self, member: MemberId) -> Option<Start> {
+        let met = self.met.get(&member).map(|met| met.start);
+        met.max(self.gossip.record(member).map(|record| record.start))
+    }
+
+    /// Records an accepted handshake. Call this just before the link comes up.
+    pub fn welcome(&mut self, other: &Introduction) {
+        self.met.insert(other.member, KnownStart { actor: other.actor, start: other.start, nonce: Some(other.nonce) });
+    }
+}

@@ -1,0 +1,5 @@
+//! Tests of membership and liveness.
+
+mod gossip;
+
+use crate::peer::testing::*;

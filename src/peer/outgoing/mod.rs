@@ -1,0 +1,57 @@
+//! Routes outgoing messages to links or to the loopback queue.
+
+pub(super) mod acks;
+pub(super) mod loopback;
+
+use super::{Output, Peer};
+use crate::message::{Message, OperationId, Position, Request};
+use crate::ring::MemberId;
+use smallvec::smallvec;
+
+impl Peer {
+    /// Sends the messages queued by the state machines. Those for this peer use the loopback queue; those for members without a
+    /// link are dropped.
+    pub(super) fn flush_effects(&mut self, outbox: &mut Vec<Output>) {
+        if self.effects.sends.is_empty() {
+            return;
+        }
+        for (mut to, message) in self.effects.sends.drain(..) {
+            let hears_it_itself = to.contains(&self.me);
+            to.retain(|member| *member != self.me && self.links.contains_key(member));
+            if to.is_empty() {
+                if hears_it_itself {
+                    self.words.say(message);
+                }
+                continue;
+            }
+            if hears_it_itself {
+                self.words.say(message.clone());
+            }
+            // `None` if latency tracking expects no response.
+            let is_read = match &message {
+                Message::Fetch(_) | Message::Confirm(_) => Some(true),
+                Message::Forward(forward) => Some(matches!(forward.request, Request::Get(_))),
+                // A read repair is not acknowledged.
+                Message::Apply(apply) => (apply.operation != OperationId(0)).then_some(false),
+                Message::ApplyAll(_) => Some(false),
+                _ => None,
+            };
+            for member in &to {
+                match is_read {
+                    Some(true) => self.paces.on_asked(*member, self.now.monotonic_ms),
+                    Some(false) => self.paces.on_told(*member, self.now.monotonic_ms),
+                    None => {}
+                }
+            }
+            outbox.push(Output::Send { to, message, after: Position(0) });
+        }
+    }
+
+    /// Responds to a coordinator, possibly this peer, once the WAL is durable up to `after`.
+    pub(super) fn respond(&mut self, to: MemberId, message: Message, after: Position, outbox: &mut Vec<Output>) {
+        match to == self.me {
+            true => self.tell_itself(message, after),
+            false => outbox.push(Output::Send { to: smallvec![to], message, after }),
+        }
+    }
+}

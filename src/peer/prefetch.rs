@@ -1,0 +1,75 @@
+//! Prefetching: loads the data for a batch of inputs together, so that their CPU cache misses overlap.
+
+use super::request::operation::Machine;
+use super::{Input, Peer};
+use crate::fetch::{fetch, fetch_bytes};
+use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Request};
+use crate::ring::{PartitionId, Placement};
+use crate::storage::{DiskDone, RecordRead, Whereabouts};
+use std::slice;
+
+/// Index lookup results for the keys of a batch.
+#[derive(Default, Debug)]
+pub struct Found {
+    /// [`Input::parts`] entries per input.
+    all: Vec<Whereabouts>,
+    handed_out: usize,
+}
+
+impl Found {
+    /// Returns the lookup results for `input`, which must be the next input of the batch.
+    #[inline]
+    pub fn next_of(&mut self, input: &Input) -> &[Whereabouts] {
+        let rest = &self.all[self.handed_out..];
+        let found = &rest[..input.parts().min(rest.len())];
+        self.handed_out += found.len();
+        found
+    }
+}
+
+impl Peer {
+    /// Prefetches a batch's data into the CPU cache. Call this before [`Peer::take`] when there are several inputs.
+    pub fn look_ahead<'a>(&'a self, inputs: impl Iterator<Item = &'a Input> + Clone) -> Found {
+        let Some(placement) = &self.placement else { return Found::default() };
+        let answered = inputs.clone().flat_map(|input| match input {
+            Input::Message { message: Message::Applied(Applied { operations, .. }), .. } => operations.as_slice(),
+            Input::Message {
+                message: Message::Fetched(Fetched { operation, .. }) | Message::Agreed(Agreed { operation, .. }),
+                ..
+            } => slice::from_ref(operation),
+            _ => &[],
+        });
+        let answered = answered.filter_map(|operation| self.operations.get(operation));
+        answered.clone().for_each(|operation| fetch(&operation.deadline_ms));
+        answered.for_each(|operation| match &operation.machine {
+            // A digest match completes the read, which then returns the local value.
+            Machine::Read { read, .. } => read.at_hand().into_iter().for_each(fetch_bytes),
+            Machine::Write { write, .. } => write.fetch(),
+            _ => {}
+        });
+        // The keys, and whether their values are read.
+        let keys = inputs.flat_map(|input| {
+            let applies = if let Input::Message { message, .. } = input { message.applies() } else { &[] };
+            let one = applies.is_empty().then(|| self.key_of(input, placement));
+            applies.iter().map(|apply| Some((placement.partition(&apply.key), &apply.key[..], false))).chain(one)
+        });
+        Found { all: self.replica.store().look_ahead(keys), handed_out: 0 }
+    }
+
+    /// The key of an input other than a replicated write, if it has one, and whether its value is read.
+    #[inline]
+    fn key_of<'a>(&'a self, input: &'a Input, placement: &Placement) -> Option<(PartitionId, &'a [u8], bool)> {
+        let (key, is_read) = match input {
+            Input::Message { message: Message::Fetch(Fetch { key, mode, .. }), .. } => (key, *mode == FetchMode::Full),
+            Input::Request { request: Request::Put(Put { key, .. }), .. } => (key, false),
+            Input::Request { request: Request::Get(Get { key, r, .. }), .. } => {
+                let partition = placement.partition(key);
+                // Reads that wait for a partition digest are looked up later, when their responses are built.
+                return Some((partition, if self.is_to_wait(partition, *r) { &[] } else { key }, true));
+            }
+            Input::Disk(DiskDone::Read(RecordRead { ticket, .. })) => (self.replica.key_of(*ticket)?, false),
+            _ => return None,
+        };
+        Some((placement.partition(key), key, is_read))
+    }
+}

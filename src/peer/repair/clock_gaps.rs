@@ -1,0 +1,238 @@
+//! Clock-gap sealing: finds open gaps, requests fences from all members, and grants fences to others.
+//!
+//! Reachability comes from `Peer::is_live`. Links are consulted only for a member's current actor and generation. That includes
+//! members marked dead: their actors have not ended and must not be fenced as if they had (mutant `no_fence`).
+//!
+//! A gossip record or a fence shows that an actor has ended. If every disk with that information is lost, the actor is orphaned and
+//! each member is queried directly. A member that now writes as another actor never returns to one that predates its response, so
+//! an actor that all members deny has ended. The absence of a link with that actor proves nothing: the loss of the member's old
+//! link may not have been detected yet.
+
+use crate::anti_entropy::Gap;
+use crate::broken::{Rule, is_broken};
+use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, Message, Position};
+use crate::peer::{Now, Output, Peer};
+use crate::ring::{MemberId, PartitionId};
+use crate::vclock::{Actor, Seen, Start};
+use smallvec::smallvec;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The fence bound of an ended actor, which includes all of its generations.
+const ENDED: Start = Start(u32::MAX);
+/// Placeholder member id for an orphaned actor.
+const NOBODY: MemberId = MemberId(0);
+/// Explicit contexts per partition that are scanned for gaps. Any others wait until the gaps in these are sealed.
+const CONTEXTS_LOOKED_AT: usize = 256;
+
+impl Peer {
+    /// Whether a message comes from a fenced generation.
+    pub(in crate::peer) fn is_fenced(&self, from: MemberId, start: Start) -> bool {
+        if is_broken(Rule::NoFence) {
+            return false;
+        }
+        let store = self.replica.store();
+        match self.links.get(&from) {
+            Some(linked) if linked.start == start => store.fence(linked.actor).is_some_and(|below| start < below),
+            // The sender's actor is unknown, so apply every fence on that member or on an orphaned actor. A valid message will be
+            // resent over a link.
+            _ => store.fences().any(|(_, fence)| (fence.member == from || fence.member == NOBODY) && start < fence.below),
+        }
+    }
+
+    /// Periodically looks for open gaps, and resends unanswered fence requests.
+    pub(in crate::peer) fn wake_closing(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        if self.closing.is_due(now.monotonic_ms) {
+            self.look_for_gaps(now);
+        }
+        self.closing.ask(now.monotonic_ms, &mut self.effects);
+        self.flush_effects(outbox);
+        self.close_what_is_pulled(now);
+    }
+
+    /// Starts sealing the open gaps that this peer is responsible for. Nothing can be sealed while a member is down.
+    fn look_for_gaps(&mut self, now: Now) {
+        let members: BTreeSet<MemberId> = self.founders().iter().map(|founder| founder.member).collect();
+        if members.is_empty() || !members.iter().all(|member| self.is_live(*member)) {
+            return;
+        }
+        let told = self.told_ended();
+        let ended = self.ended_actors();
+        let mut strange = BTreeSet::new();
+        let mut open: BTreeMap<Gap, BTreeSet<PartitionId>> = BTreeMap::new();
+        let mut later = None;
+        for partition in self.partitions() {
+            let Some(rank) =
+                self.owners_of(partition).iter().filter(|owner| self.is_live(**owner)).position(|owner| *owner == self.me)
+            else {
+                continue;
+            };
+            if !self.replica.store().is_complete(partition) {
+                continue;
+            }
+            let gaps = self.open_gaps(partition, &ended);
+            let strangers = self.strangers_of(partition, &told);
+            if gaps.is_empty() && strangers.is_empty() {
+                continue;
+            }
+            if !self.closing.may_care(now.monotonic_ms, rank) {
+                later = later.max(Some(rank));
+                continue;
+            }
+            strange.extend(strangers);
+            for gap in gaps {
+                open.entry(gap).or_default().insert(partition);
+            }
+        }
+        if let Some(rank) = later {
+            self.closing.look_for_rank(rank);
+        }
+        if !open.is_empty() {
+            let operation = self.next_operation_id();
+            self.closing.begin(now.monotonic_ms, operation, open, &members);
+        }
+        let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != self.me).collect();
+        for (to, actor) in self.strangers.look_into(&strange, &others) {
+            self.effects.send(to, Message::ActorAsk(ActorAsk { actor }));
+        }
+    }
+
+    /// All ended actors, including orphans that every member has denied, with their members.
+    fn ended_actors(&self) -> BTreeMap<Actor, MemberId> {
+        let mut ended: BTreeMap<Actor, MemberId> =
+            self.strangers.denied_by_all().filter(|actor| !self.is_present(*actor)).map(|actor| (actor, NOBODY)).collect();
+        ended.extend(self.told_ended());
+        ended
+    }
+
+    /// The actors that have ended according to gossip records and fences, with their members.
+    fn told_ended(&self) -> BTreeMap<Actor, MemberId> {
+        let records = self.founders().iter().filter_map(|founder| self.gossip.record(founder.member));
+        let told = records.chain([self.gossip.own_record()]).flat_map(|record| {
+            let member = record.member;
+            record.ended.iter().map(move |ended| (ended.actor, member))
+        });
+        let promised = self.replica.store().fences().filter(|(_, fence)| fence.below == ENDED);
+        promised.map(|(actor, fence)| (actor, fence.member)).chain(told).collect()
+    }
+
+    /// The open gaps of a partition. Requires: all members are live, and so linked.
+    fn open_gaps(&self, partition: PartitionId, ended: &BTreeMap<Actor, MemberId>) -> Vec<Gap> {
+        self.open_of(partition, |actor| self.gap_of(actor, ended))
+    }
+
+    /// Possibly orphaned actors of a partition: those of unknown status that leave an open gap if they have ended. Requires: all
+    /// members are live.
+    fn strangers_of(&self, partition: PartitionId, told: &BTreeMap<Actor, MemberId>) -> Vec<Actor> {
+        let gap = |actor| {
+            let is_known = self.gap_of(actor, told).is_some() || self.is_present(actor);
+            (!is_known).then_some(Gap { actor, member: NOBODY, below: ENDED })
+        };
+        self.open_of(partition, gap).into_iter().map(|gap| gap.actor).collect()
+    }
+
+    /// Applies `gap_of` to each actor of a partition and returns the gaps that are open.
+    fn open_of(&self, partition: PartitionId, gap_of: impl Fn(Actor) -> Option<Gap>) -> Vec<Gap> {
+        let store = self.replica.store();
+        let clock = store.clock(partition);
+        let contexts: Vec<&Seen> = store.contexts_of(partition).take(CONTEXTS_LOOKED_AT).collect();
+        let actors: BTreeSet<Actor> =
+            clock.runs().chain(contexts.iter().flat_map(|context| context.runs())).map(|(actor, _)| actor).collect();
+        actors.into_iter().filter_map(gap_of).filter(|gap| gap.is_open(clock, contexts.iter().copied())).collect()
+    }
+
+    /// The range of an actor's generations known to be over. `None` for an actor that has no link and is not known to have ended:
+    /// it may be the new actor of a member whose old link still appears to be up.
+    fn gap_of(&self, actor: Actor, ended: &BTreeMap<Actor, MemberId>) -> Option<Gap> {
+        let store = self.replica.store();
+        if actor == store.actor() {
+            return Some(Gap { actor, member: self.me, below: store.start() });
+        }
+        match self.links.iter().find(|(_, linked)| linked.actor == actor) {
+            Some((member, linked)) => Some(Gap { actor, member: *member, below: linked.start }),
+            None => ended.get(&actor).map(|member| Gap { actor, member: *member, below: ENDED }),
+        }
+    }
+
+    /// Handles a fence request: rejects further messages from those generations, and responds once the fence is durable. Ignores
+    /// the request if it includes a generation that appears to be running.
+    pub(in crate::peer) fn on_fence_ask(&mut self, from: MemberId, ask: &FenceAsk, outbox: &mut Vec<Output>) {
+        let FenceAsk { operation, actor, member, below } = *ask;
+        let store = self.replica.store();
+        let is_mine = actor == store.actor() && below > store.start();
+        let is_somebodys = below == ENDED && self.is_present(actor);
+        // A write from that generation still queued on disk I/O would be applied after the fence. The requester will retry.
+        let is_waiting = self.replica.waits_with_words_of(member);
+        // A fence that cannot be written would hold up every scan behind it.
+        let is_log_full = !store.takes_removals();
+        if self.placement.is_none() || is_mine || is_somebodys || is_waiting || is_log_full {
+            return;
+        }
+        let position = self.replica.store_mut().raise_fence(actor, member, below);
+        let hinted = self.hinted(actor, below);
+        let promise = Message::FencePromise(FencePromise { operation, actor, below, hinted });
+        self.respond(from, promise, position, outbox);
+    }
+
+    /// Denies an actor if neither this peer nor a known member uses it. The response reflects the running store, so it needs no
+    /// sync.
+    pub(in crate::peer) fn on_actor_ask(&mut self, from: MemberId, ask: ActorAsk, outbox: &mut Vec<Output>) {
+        let ActorAsk { actor } = ask;
+        if self.placement.is_some() && actor != self.replica.store().actor() && !self.is_present(actor) {
+            outbox.push(Output::Send {
+                to: smallvec![from],
+                message: Message::ActorDenial(ActorDenial { actor }),
+                after: Position(0),
+            });
+        }
+    }
+
+    /// Records that a member does not use an actor. Once all members have denied it, the actor has ended.
+    pub(in crate::peer) fn on_actor_denial(&mut self, now: Now, from: MemberId, denial: ActorDenial) {
+        if self.strangers.on_denial(from, denial.actor) {
+            self.closing.look_again(now.monotonic_ms);
+        }
+    }
+
+    /// True if a link or a gossip record shows that a member currently writes as this actor.
+    fn is_present(&self, actor: Actor) -> bool {
+        let of_record = |member: MemberId| self.gossip.record(member).is_some_and(|record| record.actor == actor);
+        self.links.values().any(|linked| linked.actor == actor) || self.founders().iter().any(|founder| of_record(founder.member))
+    }
+
+    /// The partitions in which a local hint holds a dot of `actor` from a generation before `below`.
+    fn hinted(&self, actor: Actor, below: Start) -> Vec<u16> {
+        self.replica.store().hints_hold(actor, below).into_iter().map(|partition| partition.0).collect()
+    }
+
+    /// Records a member's fence. Once all members have fenced, schedules a pull from every other owner.
+    pub(in crate::peer) fn on_fence_promise(&mut self, now: Now, from: MemberId, promise: &FencePromise) {
+        let partitions = self.closing.on_promise(now.monotonic_ms, from, promise);
+        for partition in partitions {
+            let others: Vec<MemberId> = self.owners_of(partition).iter().copied().filter(|owner| *owner != self.me).collect();
+            let wishes = others.into_iter().map(|other| (other, self.rounds.want(partition, other))).collect();
+            self.closing.wait_for(partition, wishes);
+        }
+        self.close_what_is_pulled(now);
+    }
+
+    /// Seals the gaps whose pulls have finished. No replica can hold their missing dots, so they are added to the partition clock.
+    pub(super) fn close_what_is_pulled(&mut self, now: Now) {
+        let rounds = &self.rounds;
+        let closed = self.closing.take_closed(now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
+        for (partition, seen) in closed {
+            if self.owners_of(partition).contains(&self.me) && self.replica.store().is_complete(partition) {
+                self.replica.store_mut().take_clock(partition, &seen);
+            }
+        }
+    }
+
+    /// The number of open gaps in owned partitions. Returns 0 while a member is down, because they cannot be determined then.
+    pub(in crate::peer) fn open_gap_count(&self) -> u32 {
+        if !self.founders().iter().all(|founder| self.is_live(founder.member)) {
+            return 0;
+        }
+        let ended = self.ended_actors();
+        let owned = self.partitions().filter(|partition| self.is_owner(*partition));
+        owned.map(|partition| self.open_gaps(partition, &ended).len() as u32).sum()
+    }
+}

@@ -1,0 +1,110 @@
+//! Partition completeness after data loss, and operator alarms.
+
+use crate::message::Position;
+use crate::peer::{Now, Peer};
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::Completeness;
+
+/// Alarms shown in the status. Older ones remain in the log.
+const ALARMS_MAX: usize = 32;
+
+/// Recovery progress of the incomplete partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(in crate::peer) struct Incomplete {
+    /// How many partitions are incomplete.
+    pub partitions: u32,
+    /// Finished pulls from complete owners.
+    pub compared: u32,
+    /// Total number of such pulls required.
+    pub needed: u32,
+}
+
+impl Peer {
+    /// Called once everything that `partner` held in the partition when the pull started is durable here.
+    pub(super) fn on_pull_finished(&mut self, now: Now, partition: PartitionId, partner: MemberId, partner_is_complete: bool) {
+        self.note_compared(now, partition, Some((partner, partner_is_complete)));
+        self.close_what_is_pulled(now);
+    }
+
+    /// Resolves the completeness of partitions that have no other owner to pull from.
+    pub(in crate::peer) fn settle_alone(&mut self, now: Now) {
+        for partition in self.partitions() {
+            if self.owners_of(partition) == [self.me] {
+                self.note_compared(now, partition, None);
+            }
+        }
+    }
+
+    fn note_compared(&mut self, now: Now, partition: PartitionId, partner: Option<(MemberId, bool)>) {
+        if !self.owners_of(partition).contains(&self.me) {
+            return;
+        }
+        let others: Vec<MemberId> = self.owners_of(partition).iter().copied().filter(|owner| *owner != self.me).collect();
+        let (_, progress) = self.replica.store_mut().note_compared(partition, partner, &others);
+        match progress {
+            Completeness::Restored => self.closing.look_soon(now.monotonic_ms),
+            Completeness::Doubtful => {
+                self.closing.look_soon(now.monotonic_ms);
+                self.doubtful.insert(partition);
+                let count = self.doubtful.len();
+                self.alarm_in_place(
+                    "acknowledged writes may be missing",
+                    format!(
+                        "acknowledged writes may be missing in {count} of this peer's partitions: it lost data, and too few \
+                         intact replicas remained to restore it; see docs/operations.md"
+                    ),
+                );
+            }
+            Completeness::Whole | Completeness::Pending => {}
+        }
+    }
+
+    /// All partitions, owned or not.
+    pub(in crate::peer) fn partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
+        (0..self.owners.all.len()).map(|at| PartitionId(at as u16))
+    }
+
+    /// Drops the local copy of a partition, as if this peer had lost ownership and immediately regained it. Returns the LSN that
+    /// must be durable for the drop to take effect.
+    ///
+    /// Requires: the partition is loaded, and no other peer is pulling it from this one.
+    pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
+        self.closing.give_up(partition);
+        self.stop_comparing(partition);
+        let store = self.replica.store();
+        self.losses.note_copy(partition, store.clock(partition), store.actor());
+        self.replica.store_mut().begin_anew(partition)
+    }
+
+    pub(in crate::peer) fn incomplete(&self) -> Incomplete {
+        let store = self.replica.store();
+        let missing = self.partitions().filter(|partition| !store.is_complete(*partition) && self.is_owner(*partition));
+        missing.fold(Incomplete::default(), |sum, partition| {
+            let (compared, needed) = store.standing(partition).compared_of(self.owners_of(partition).len());
+            Incomplete {
+                partitions: sum.partitions + 1,
+                compared: sum.compared + compared.min(needed) as u32,
+                needed: sum.needed + needed as u32,
+            }
+        })
+    }
+
+    /// Logs an alarm once and shows it in the status until the process ends or newer alarms displace it.
+    pub(in crate::peer) fn alarm(&mut self, text: String) {
+        if !self.alarms.contains(&text) {
+            if self.alarms.len() == ALARMS_MAX {
+                self.alarms.remove(0);
+            }
+            tracing::error!("{text}");
+            self.alarms.push(text);
+        }
+    }
+
+    /// Raises an alarm, or replaces an existing one with the prefix `begins`. A replacement is not logged.
+    fn alarm_in_place(&mut self, begins: &str, text: String) {
+        match self.alarms.iter_mut().find(|alarm| alarm.starts_with(begins)) {
+            Some(alarm) => *alarm = text,
+            None => self.alarm(text),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Hinted handoff: selects fallback nodes, accepts hints for owners that are down, and delivers them.
+
+use crate::broken::{Rule, is_broken};
+use crate::coordinator::Walk;
+use crate::hinted_handoff::without_expired;
+use crate::limits::KEY_BYTES_MAX;
+use crate::message::{Applied, Apply, DebtStatus, Message, Naming, OperationId, Position};
+use crate::peer::replica::Task;
+use crate::peer::{Now, Output, Peer};
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::StoreError;
+use smallvec::smallvec;
+
+/// The role in which a peer stores an entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::peer) enum Capacity {
+    /// It owns the key.
+    Owner,
+    /// It is a fallback node and stores a hint for owners that are down.
+    StandIn,
+}
+
+impl Peer {
+    /// The down owners and live fallback nodes in a partition's preference list. Both are empty while all owners are live.
+    pub(in crate::peer) fn walk_of(&self, partition: PartitionId) -> Walk {
+        if self.are_all_live() {
+            return Walk::default();
+        }
+        let down: Vec<MemberId> = self.owners_of(partition).iter().copied().filter(|owner| !self.is_live(*owner)).collect();
+        let stand_ins = if down.is_empty() { Vec::new() } else { self.live_stand_ins(partition).collect() };
+        Walk { down, stand_ins }
+    }
+
+    /// The live fallback nodes of a partition, in preference order.
+    pub(in crate::peer) fn live_stand_ins(&self, partition: PartitionId) -> impl Iterator<Item = MemberId> {
+        let placement = self.placement.as_ref();
+        let all = placement
+            .into_iter()
+            .flat_map(move |placement| placement.stand_ins(partition).iter().map(move |member| placement.member(*member).member));
+        all.filter(|member| self.is_live(*member))
+    }
+
+    pub(in crate::peer) fn is_owner(&self, partition: PartitionId) -> bool {
+        self.owners.own.get(usize::from(partition.0)).is_some_and(|is_own| *is_own)
+    }
+
+    /// The role in which this peer would store an entry, or a human-readable reason to reject it. `owed` lists the hint targets.
+    pub(in crate::peer) fn capacity_for(&self, key: &[u8], owed: &[MemberId]) -> Result<(PartitionId, Capacity), String> {
+        let Some(placement) = &self.placement else {
+            return Err(format!("{} belongs to no cluster yet", self.config.name));
+        };
+        if key.is_empty() || key.len() > KEY_BYTES_MAX {
+            return Err(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len()));
+        }
+        let partition = placement.partition(key);
+        if self.is_owner(partition) {
+            return Ok((partition, Capacity::Owner));
+        }
+        // A hint for a non-owner could never be delivered.
+        if !owed.is_empty() && owed.iter().all(|member| self.owners_of(partition).contains(member)) {
+            return Ok((partition, Capacity::StandIn));
+        }
+        Err(format!("{} does not own partition {}", self.config.name, partition.0))
+    }
+
+    /// Delivers hints to reachable targets, as fast as their send windows allow.
+    pub(in crate::peer) fn pay_hints(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        let store = self.replica.store();
+        // A delivery needs a WAL record. Like a delete, it frees more space than it uses.
+        if store.hints() == 0 || !store.takes_removals() {
+            return;
+        }
+        let debtors: Vec<MemberId> = store.debtors().collect();
+        for member in debtors {
+            if self.is_live(member) {
+                self.pay_member(now, member, outbox);
+            } else {
+                self.handoff.forget(member);
+            }
+        }
+    }
+
+    /// The next hint delivery timer (monotonic milliseconds). `None` while the disk has no space to record a delivery.
+    pub(in crate::peer) fn next_payment(&self) -> Option<u64> {
+        if self.replica.store().takes_removals() { self.handoff.next_wake() } else { None }
+    }
+
+    fn pay_member(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+        while let Some(after) = self.handoff.turn(now.monotonic_ms, member) {
+            let Some(hint) = self.replica.store().next_hint_for(member, after) else {
+                if self.replica.store().next_hint_for(member, Position(0)).is_some() {
+                    self.handoff.end_round(now.monotonic_ms, member);
+                }
+                return;
+            };
+            let id = self.next_operation_id();
+            let (partition, key) = (hint.partition, hint.key.clone());
+            self.handoff.send(now.monotonic_ms, id, member, hint);
+            self.run_in_order(now, partition, Task::Pay(key, id), outbox);
+        }
+    }
+
+    /// Sends a hint, provided that its record is in memory.
+    pub(in crate::peer) fn try_pay(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) -> Result<(), StoreError> {
+        let Some(payment) = self.handoff.payment(id).cloned() else { return Ok(()) };
+        match self.replica.store_mut().hint_to_pay(payment.partition, &payment.key)? {
+            Some((entry, position)) if position == payment.position => {
+                // Drop expired versions only if the wall clock is trusted.
+                let entry = match self.believes_its_clock() {
+                    true => without_expired(&entry, now.wall_ms).unwrap_or(entry),
+                    false => entry,
+                };
+                let apply = Apply {
+                    operation: id,
+                    key: payment.key.clone(),
+                    entry,
+                    naming: Naming::Nothing,
+                    owed: Vec::new(),
+                    relief: true,
+                };
+                outbox.push(Output::Send { to: smallvec![payment.member], message: Message::Apply(apply), after: Position(0) });
+                if is_broken(Rule::HintDropped) {
+                    self.on_hint_paid(payment.member, id);
+                }
+            }
+            // The hint has been updated and will be sent from its new LSN, or it is no longer needed.
+            _ => self.handoff.cancel(id),
+        }
+        Ok(())
+    }
+
+    /// Handles the response to a hint delivery. Returns false if `id` is not a delivery.
+    pub(in crate::peer) fn on_hint_applied(&mut self, now: Now, from: MemberId, id: OperationId, applied: &Applied) -> bool {
+        if self.handoff.payment(id).is_none() {
+            return false;
+        }
+        match &applied.refused {
+            None => self.on_hint_paid(from, id),
+            Some(reason) => {
+                if self.handoff.on_refused(now.monotonic_ms, id, from) {
+                    tracing::debug!(from = ?from, reason, "the hint target rejected a hint");
+                }
+            }
+        }
+        true
+    }
+
+    /// Backs off after a hint's record could not be read. The hint is retried later.
+    pub(in crate::peer) fn on_hint_unreadable(&mut self, now: Now, id: OperationId, reason: &str) {
+        if let Some(member) = self.handoff.payment(id).map(|payment| payment.member) {
+            tracing::warn!(owed_to = ?member, reason, "cannot read a hint");
+            self.handoff.on_refused(now.monotonic_ms, id, member);
+        }
+    }
+
+    fn on_hint_paid(&mut self, from: MemberId, id: OperationId) {
+        if let Some(payment) = self.handoff.on_paid(id, from) {
+            self.replica.store_mut().pay_hint(payment.partition, &payment.key, payment.member, payment.position);
+        }
+    }
+
+    /// The pending hints per target, for the status report.
+    pub(in crate::peer) fn debts(&self, now: Now) -> Vec<DebtStatus> {
+        let status = |debt: crate::storage::Debt| {
+            let founder = self.founders().iter().find(|founder| founder.member == debt.member);
+            let (paid, in_flight) = self.handoff.progress(debt.member);
+            DebtStatus {
+                member: debt.member,
+                name: founder.map_or_else(|| format!("{:?}", debt.member), |founder| founder.name.clone()),
+                hints: debt.hints,
+                bytes: debt.bytes,
+                oldest_ms: now.wall_ms.saturating_sub(debt.since_ms),
+                paid,
+                in_flight,
+            }
+        };
+        self.replica.store().debts().map(status).collect()
+    }
+}

@@ -1,0 +1,92 @@
+//! Retries of writes whose first attempt the coordinator has lost or failed to apply.
+
+use super::corruption::{alarms, damage_value, read_at_one};
+use super::*;
+use crate::message::{Attempt, FailureKind};
+
+/// Runs a put that reaches only the first peer and ends with an unknown outcome. Returns its retry.
+fn first_try_alone(cluster: &mut Cluster, key: &str, json: &str, number: u64) -> Request {
+    let Request::Put(one) = put(key, json, &NONE) else { panic!("a put") };
+    let retry = Retry { session: 5, number, first: None };
+    let introduced = cluster.peer(0).introduction();
+    let first = Attempt { member: introduced.member, start: introduced.start };
+    cluster.filter = Box::new(|to, _| to == 0);
+    let one = Put { deadline_ms: 500, ..one };
+    let reply = cluster.ask(0, Request::Put(Put { retry: Some(retry), ..one.clone() }));
+    assert_eq!(failed(reply).kind, FailureKind::Unknown);
+    Request::Put(Put { retry: Some(Retry { first: Some(first), ..retry }), ..one })
+}
+
+#[test]
+fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
+    let mut cluster = Cluster::new(3);
+    let lost = first_try_alone(&mut cluster, "key", "\"needle-alone\"", 1);
+    let kept = first_try_alone(&mut cluster, "other", "\"sound\"", 2);
+    cluster.filter = Box::new(|to, message| to == 0 && !matches!(message, Message::Comparing(_)));
+    damage_value(&mut cluster, 0, "needle-alone");
+    cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
+    read_at_one(&mut cluster, 0, "key");
+    cluster.wait(7_000);
+    assert_eq!(alarms(&mut cluster, 0).len(), 1, "it has been given up");
+    // The dot is seen but not stored, which looks the same as superseded.
+    let failure = failed(cluster.ask(0, lost));
+    assert!(failure.kind == FailureKind::Unknown && failure.message.contains("has since lost its copy"), "{failure:?}");
+    written(cluster.ask(0, kept));
+    assert_eq!(cluster.found(1, "other").value, json("\"sound\""));
+}
+
+#[test]
+fn retry_applies_a_delete_that_the_local_replica_rejected() {
+    let mut cluster = Cluster::new(3);
+    cluster.put(0, "key", "\"needle\"", &NONE);
+    let Request::Remove(removal) = remove("key", "", &cluster.found(0, "key").context) else { panic!("a removal") };
+    let with = |first| Request::Remove(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..removal.clone() });
+    // The record to delete is corrupt, and no other replica can be reached to repair it.
+    cluster.filter = Box::new(|to, _| to == 0);
+    damage_value(&mut cluster, 0, "needle");
+    assert_eq!(failed(cluster.ask(0, with(None))).kind, FailureKind::Unknown);
+    cluster.filter = Box::new(|_, _| true);
+    cluster.wait(2_000);
+    let introduced = cluster.peer(0).introduction();
+    let first = Attempt { member: introduced.member, start: introduced.start };
+    let receipt = written(cluster.ask(0, with(Some(first))));
+    assert_eq!(receipt.covered.len(), 1);
+    (0..3).for_each(|at| assert!(matches!(cluster.get(at, "key"), Reply::Missing(_)), "at {at}"));
+}
+
+#[test]
+fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
+    for (is_restarted, is_alone) in [(false, true), (true, true), (false, false)] {
+        let mut cluster = Cluster::new(3);
+        let again = first_try_alone(&mut cluster, "key", "1", 1);
+        // End the generation so that its gaps can be sealed.
+        cluster.kill(0);
+        cluster.start(0);
+        if is_alone {
+            let partition = cluster.peer(0).partition_of(b"key");
+            cluster.machines[0].peer.as_mut().expect("it is up").begin_anew(partition);
+            cluster.step(0, Input::Wake);
+        }
+        cluster.filter = Box::new(|_, _| true);
+        cluster.connect(0);
+        // A write in the new generation leaves a gap before its dot, which is then sealed.
+        cluster.put(0, "{key}beside", "1", &NONE);
+        cluster.wait(60_000);
+        if is_restarted {
+            cluster.kill(0);
+            cluster.start(0);
+            cluster.connect(0);
+        }
+        let reply = cluster.ask(0, again);
+        assert_eq!(matches!(cluster.get(1, "key"), Reply::Found(_)), !is_alone, "{is_restarted}");
+        match is_alone {
+            true => {
+                let failure = failed(reply);
+                assert_eq!(failure.kind, FailureKind::Unknown, "{is_restarted}");
+                // The dedup entry does not survive the restart.
+                assert_eq!(failure.message.contains("has since lost its copy"), !is_restarted, "{}", failure.message);
+            }
+            false => assert_eq!(written(reply).acks.len(), 2),
+        }
+    }
+}

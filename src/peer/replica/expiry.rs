@@ -1,0 +1,92 @@
+//! Reclaims expired versions. Reads hide them at once; each replica drops them after a grace period.
+//!
+//! Dropping needs no agreement: a dropped version stays in the partition's clock, and anti-entropy propagates that like any delete.
+//! It does need a correct wall clock, because a replica that runs hours ahead would delete live data everywhere. So a peer reclaims
+//! only while its clock is close to those it has measured at other members.
+//!
+//! A sweep walks the expiry index and reclaims one batch per batch of inputs. Its batches are the larger ones, so its rate rises
+//! with the load and writes cannot outrun it.
+
+use super::Task;
+use crate::broken::{Rule, is_broken};
+use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_PER_TURN};
+use crate::peer::{Now, Output, Peer};
+use crate::ring::PartitionId;
+use bytes::Bytes;
+
+/// Shortest interval between sweeps. Frequent small sweeps disturb request latency less than rare large ones.
+const SWEEP_INTERVAL_MS_MIN: u64 = 250;
+/// Longest interval between sweeps: the wall clock may have been corrected in the meantime.
+const SWEEP_INTERVAL_MS_MAX: u64 = 60_000;
+
+#[derive(Debug)]
+pub(in crate::peer) struct Expiring {
+    last_sweep: Now,
+    /// Where the running sweep continues in the expiry index. The cursor keeps unreadable keys from blocking later ones.
+    cursor: Option<(u64, PartitionId, Bytes)>,
+    /// Expired keys that are waiting for a disk read.
+    reading: Vec<(PartitionId, Bytes)>,
+}
+
+impl Expiring {
+    pub fn new(now: Now) -> Expiring {
+        Expiring { last_sweep: now, cursor: None, reading: Vec::new() }
+    }
+
+    /// Starts a sweep unless one is running or the last one was too recent.
+    pub fn on_wake(&mut self, now: Now) {
+        if self.cursor.is_none() && now.monotonic_ms >= self.last_sweep.monotonic_ms + SWEEP_INTERVAL_MS_MIN {
+            self.last_sweep = now;
+            self.cursor = Some((0, PartitionId(0), Bytes::new()));
+        }
+    }
+}
+
+impl Peer {
+    /// Reclaims the next batch of the running sweep.
+    pub(in crate::peer) fn reclaim_expired(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        let Some(mut cursor) = self.expiring.cursor.take() else { return };
+        if !self.believes_its_clock() {
+            return;
+        }
+        let mut cutoff_ms = now.wall_ms.saturating_sub(EXPIRED_KEPT_MS);
+        if is_broken(Rule::ExpiredEarly) {
+            cutoff_ms = now.wall_ms;
+        }
+        self.expiring.reading.retain(|place| self.replica.is_held(place));
+        for _ in self.expiring.reading.len()..EXPIRED_PER_TURN {
+            let store = self.replica.store();
+            // Each reclaimed key costs a log record, which would pile up in memory while the disk has no room for it.
+            let Some(next) = store.expiry_after(&cursor).filter(|next| next.0 <= cutoff_ms && store.takes_removals()) else {
+                return;
+            };
+            cursor = next.clone();
+            let place = (cursor.1, cursor.2.clone());
+            if self.expiring.reading.contains(&place) {
+                continue;
+            }
+            self.expire(now, place.clone(), cutoff_ms, outbox);
+            if self.replica.is_held(&place) {
+                self.expiring.reading.push(place);
+            }
+        }
+        self.expiring.cursor = Some(cursor);
+    }
+
+    /// When reclaiming continues if no other input arrives (monotonic milliseconds).
+    pub(in crate::peer) fn next_reclaim(&self) -> Option<u64> {
+        let Expiring { last_sweep, cursor, reading } = &self.expiring;
+        if cursor.is_some() {
+            // A finished disk read is an input, so it continues the sweep.
+            return (reading.len() < EXPIRED_PER_TURN).then_some(self.now.monotonic_ms + 1);
+        }
+        let due_ms = self.replica.store().next_expiry()?.saturating_add(EXPIRED_KEPT_MS);
+        let wait_ms = due_ms.saturating_sub(last_sweep.wall_ms).clamp(SWEEP_INTERVAL_MS_MIN, SWEEP_INTERVAL_MS_MAX);
+        Some(last_sweep.monotonic_ms.saturating_add(wait_ms))
+    }
+
+    /// Drops the key's versions that expired by `by_ms`.
+    fn expire(&mut self, now: Now, place: (PartitionId, Bytes), by_ms: u64, outbox: &mut Vec<Output>) {
+        self.run_in_order(now, place.0, Task::Expire(place.1, by_ms), outbox);
+    }
+}

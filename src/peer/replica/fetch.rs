@@ -1,0 +1,133 @@
+//! Serves reads and scans from the store, for this peer and for other coordinators.
+
+use super::Task;
+use crate::coordinator::Own;
+use crate::message::{Agreed, Fetch, FetchMode, Fetched, Holding, Message, OperationId, ScanAsk, ScanItem, ScanPage};
+use crate::peer::{Now, Output, Peer};
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::{Listed, StoreError, Whereabouts};
+use crate::vclock::{Plain, pack, pack_bare};
+use bytes::Bytes;
+
+impl Peer {
+    pub(in crate::peer) fn on_fetch(&mut self, now: Now, from: MemberId, fetch: Fetch, outbox: &mut Vec<Output>) {
+        // A peer that cannot serve the key sends no response, and the coordinator queries another.
+        if let Ok(partition) = self.partition_to_serve(&fetch.key) {
+            self.run_in_order(now, partition, Task::Fetch(from, fetch), outbox);
+        }
+    }
+
+    /// True if this peer owns the key and can read it immediately, with no queued task or pending loopback write.
+    fn is_at_hand(&mut self, partition: PartitionId, key: &Bytes) -> bool {
+        let is_held = self.replica.has_waiting() && self.replica.is_held(&(partition, key.clone()));
+        !is_held
+            && self.is_owner(partition)
+            && !self.words.has_write_of(partition, key)
+            && self.replica.store.ensure_loaded(partition)
+    }
+
+    /// Reads a key locally, if it holds a plain value that is available immediately. `found` is the prefetched lookup.
+    pub(in crate::peer) fn plain_at_hand(
+        &mut self,
+        partition: PartitionId,
+        key: &Bytes,
+        found: Whereabouts,
+    ) -> Option<(Plain, Bytes)> {
+        if !self.is_at_hand(partition, key) {
+            return None;
+        }
+        let (plain, value, position) = self.replica.store.read_plain(partition, key, found)?;
+        (self.told_after(position) <= self.released()).then_some((plain, value))
+    }
+
+    /// Reads an owned key locally, if its entry is available immediately.
+    pub(in crate::peer) fn at_hand(&mut self, partition: PartitionId, key: &Bytes) -> Option<Own> {
+        if !self.is_at_hand(partition, key) {
+            return None;
+        }
+        let (mut entry, position, hash) = self.replica.store.read_with_hash(partition, key).ok()?;
+        if self.told_after(position) > self.released() {
+            return None;
+        }
+        entry.fill(self.replica.store.clock(partition));
+        Some(Own { entry, hash, complete: self.counts_for(partition) })
+    }
+
+    /// Reads the local state of the key for a write that this peer coordinates, and passes it to [`Peer::on_view`].
+    pub(in crate::peer) fn view_for(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
+        let Some(drafting) = self.drafting(id) else { return };
+        let (partition, key) = (drafting.partition, drafting.key.clone());
+        self.run_in_order(now, partition, Task::View(key, id), outbox);
+    }
+
+    /// Responds with a page of this replica's keys in the requested partitions.
+    pub(in crate::peer) fn on_scan_ask(&mut self, from: MemberId, ask: &ScanAsk, outbox: &mut Vec<Output>) {
+        if !self.can_scan(from, ask) {
+            return;
+        }
+        let store = self.replica.store();
+        let (items, more) = store.scan_page(ask, self.now.wall_ms);
+        let item = |Listed { key, hash, hidden_ms }: Listed| ScanItem { key: key.into(), hash, hidden_ms };
+        let items = items.into_iter().map(item).collect();
+        let incomplete: Vec<u16> =
+            ask.partitions.iter().copied().filter(|partition| !self.counts_for(PartitionId(*partition))).collect();
+        let page = ScanPage { operation: ask.operation, items, more, complete: incomplete.is_empty(), incomplete };
+        let after = store.promise(store.appended());
+        self.respond(from, Message::ScanPage(page), after, outbox);
+    }
+
+    pub(super) fn try_fetch(
+        &mut self,
+        partition: PartitionId,
+        from: MemberId,
+        fetch: &Fetch,
+        outbox: &mut Vec<Output>,
+    ) -> Result<(), StoreError> {
+        let is_owner = self.is_owner(partition);
+        let complete = is_owner && self.counts_for(partition);
+        if is_owner && let Some(position) = self.replica.store.agrees(partition, &fetch.key, fetch.hash) {
+            let agreed = Agreed { operation: fetch.operation, complete };
+            self.respond(from, Message::Agreed(agreed), self.told_after(position), outbox);
+            return Ok(());
+        }
+        let (mut entry, position) = match fetch.mode {
+            // A fallback node serves its hint with the explicit context only, because it keeps no trace of delivered hints.
+            _ if !is_owner => self.replica.store.read_hint(partition, &fetch.key)?.unwrap_or_default(),
+            FetchMode::Full | FetchMode::Explain => self.replica.store.read(partition, &fetch.key)?,
+            FetchMode::Dots => self.replica.store.read_dots(partition, &fetch.key)?,
+        };
+        let holding = (fetch.mode == FetchMode::Explain).then(|| {
+            let owed = if is_owner { Vec::new() } else { self.replica.store.hint_owed(partition, &fetch.key) };
+            Box::new(Holding { context_intervals: entry.context().interval_count() as u32, owed })
+        });
+        if is_owner {
+            entry.fill(self.replica.store.clock(partition));
+        }
+        let after = self.told_after(position);
+        let entry = match fetch.mode {
+            FetchMode::Full | FetchMode::Explain => pack(&entry),
+            FetchMode::Dots => pack_bare(&entry),
+        };
+        let fetched = Fetched { operation: fetch.operation, entry, mode: fetch.mode, complete, holding };
+        self.respond(from, Message::Fetched(fetched), after, outbox);
+        Ok(())
+    }
+
+    pub(super) fn try_view(
+        &mut self,
+        now: Now,
+        partition: PartitionId,
+        key: &Bytes,
+        id: OperationId,
+        outbox: &mut Vec<Output>,
+    ) -> Result<(), StoreError> {
+        let entry = match (self.is_owner(partition), self.drafting_needs_values(id)) {
+            (true, true) => self.replica.store.read(partition, key)?.0,
+            (true, false) => self.replica.store.read_dots(partition, key)?.0,
+            // A fallback node has only its hint for the key.
+            (false, _) => self.replica.store.read_hint(partition, key)?.map(|held| held.0).unwrap_or_default(),
+        };
+        self.on_view(now, id, Ok(entry), outbox);
+        Ok(())
+    }
+}

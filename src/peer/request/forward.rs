@@ -1,0 +1,334 @@
+//! Request forwarding, used when this peer does not own the key or its disk is full.
+//!
+//! A request goes to the first owner that is reachable and not slow. A read that takes longer than usual is hedged to another owner
+//! (see `hedge`), and the first successful response wins. A write goes to one owner only: coordinators do not share their dedup
+//! tables, so two would apply it twice. The next owner is tried only after an `Unavailable` response, which means that nothing was
+//! written.
+
+use super::admit::{Refusal, Write, deadline, deadline_of};
+use super::operation::{Machine, Operation, ReplyTo};
+use crate::broken::{Rule, is_broken};
+use crate::coordinator::Pace;
+use crate::limits::RETRY_HINT_MS;
+use crate::message::{Attempt, FailureKind, Forward, Forwarded, Message, OperationId, Position, Reply, Request, Retry};
+use crate::peer::drain::DRAIN_NOTICE;
+use crate::peer::{Now, Output, Peer};
+use crate::ring::{MemberId, PartitionId};
+
+/// A forwarded request.
+#[derive(Debug)]
+pub(in crate::peer) struct Forwarding {
+    /// Each target and its send time (monotonic milliseconds). The time is `None` once the target has responded or gone down.
+    asked: Vec<(MemberId, Option<u64>)>,
+    /// The request, kept so that another owner can be tried. `None` for a write that is tied to one coordinator.
+    request: Option<Box<Request>>,
+    /// The session and sequence number, if this is the first attempt of a write and this peer owns the key.
+    first_try: Option<(u64, u64)>,
+}
+
+impl Forwarding {
+    pub(super) fn is_write(&self) -> bool {
+        !matches!(self.request.as_deref(), Some(Request::Get(_)))
+    }
+
+    /// The owner that it was forwarded to last.
+    pub(super) fn target(&self) -> MemberId {
+        self.asked[self.asked.len() - 1].0
+    }
+
+    /// The targets that may still respond, with their send times (monotonic milliseconds).
+    pub fn waits_for(&self) -> impl Iterator<Item = (MemberId, u64)> {
+        self.asked.iter().filter_map(|(member, since)| Some((*member, (*since)?)))
+    }
+
+    /// Stops waiting for a member. Returns the send time if its response was outstanding.
+    fn take(&mut self, member: MemberId) -> Option<u64> {
+        self.asked.iter_mut().find(|(asked, _)| *asked == member)?.1.take()
+    }
+}
+
+impl Peer {
+    /// The first reachable owner. Slow ones are chosen only if there is no other, and draining ones last of all.
+    fn best_owner(&self, partition: PartitionId, counts: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+        let paces = self.owner_paces(partition).into_iter();
+        let best = paces
+            .filter(|(owner, pace)| *pace != Pace::Down && counts(*owner))
+            .min_by_key(|(owner, pace)| (self.is_draining(*owner), *pace));
+        best.map(|(owner, _)| owner)
+    }
+
+    /// An owner that has not been asked yet.
+    pub(in crate::peer) fn another_owner(&self, forwarding: &Forwarding) -> Option<MemberId> {
+        let key = match forwarding.request.as_deref()? {
+            Request::Get(get) => &get.key,
+            write => Write::of(write)?.key,
+        };
+        let is_new = |owner| forwarding.asked.iter().all(|(asked, _)| *asked != owner);
+        self.best_owner(self.partition_of(key), is_new)
+    }
+
+    /// The member to forward a request to, or `None` to coordinate it here. A retry goes to the coordinator of its first attempt.
+    pub(super) fn forward_to(
+        &self,
+        to: ReplyTo,
+        partition: PartitionId,
+        write: Option<&Write<'_>>,
+    ) -> Result<Option<MemberId>, Refusal> {
+        let (retry, strict) = write.map_or((None, false), |write| (write.retry, write.strict));
+        let is_write = write.is_some();
+        let owners = self.owners_of(partition);
+        let was_forwarded = matches!(to, ReplyTo::Peer(..));
+        if let Some(first) = retry.and_then(|retry| self.first_coordinator(&retry))
+            && first.member != self.me
+            && (!was_forwarded || retry.and_then(|retry| retry.first) != Some(first))
+            && !is_broken(Rule::RetryElsewhere)
+        {
+            if matches!(to, ReplyTo::Peer(from, _) if from == first.member) {
+                // The original coordinator would not have forwarded the retry if it still had the dedup entry.
+                let message = format!(
+                    "{} no longer has a record of the first attempt: read the key to see whether it took effect",
+                    self.name_of(first.member)
+                );
+                return Err(Refusal(FailureKind::Unknown, message, 0));
+            }
+            if self.is_live(first.member) {
+                return Ok(Some(first.member));
+            }
+            let message = format!(
+                "{}, which received the first attempt, is unreachable: read the key to see whether the write took effect",
+                self.name_of(first.member)
+            );
+            return Err(Refusal(FailureKind::Unknown, message, 0));
+        }
+        if retry.is_some_and(|retry| self.retries.get(retry.session, retry.number).is_some()) {
+            // This peer has already started the write, as an owner or a fallback node, and no other coordinator could deduplicate
+            // it. This also applies to a first attempt that arrives after its retry.
+            return Ok(None);
+        }
+        if owners.contains(&self.me) {
+            let was_tried = retry.is_some_and(|retry| retry.first.is_some());
+            return match self.has_room_for(write) {
+                true => Ok(None),
+                false => self.other_coordinator(partition, was_forwarded || was_tried),
+            };
+        }
+        let live = self.best_owner(partition, |_| true);
+        if is_write && !strict && live.is_none() {
+            return self.stand_in_coordinator(partition, retry, was_forwarded);
+        }
+        if was_forwarded && (is_write || live.is_some()) {
+            let message = format!(
+                "{} does not own partition {}: the peers disagree about the ring; try again",
+                self.config.name, partition.0
+            );
+            return Err(Refusal(FailureKind::Unavailable, message, RETRY_HINT_MS));
+        }
+        match live {
+            Some(owner) => Ok(Some(owner)),
+            // Any peer can coordinate a read from fallback nodes.
+            None if !is_write => Ok(None),
+            None => Err(self.too_few(0, 1, "owner", partition)),
+        }
+    }
+
+    /// The coordinator of a write's first attempt, if the retry names the peer it was sent to. That peer may have forwarded it,
+    /// possibly to this one.
+    fn first_coordinator(&self, retry: &Retry) -> Option<Attempt> {
+        let first = retry.first?;
+        if self.retries.get(retry.session, retry.number).is_some() {
+            return Some(Attempt { member: self.me, start: self.replica.store().start() });
+        }
+        match self.retries.handed_on(retry.session, retry.number) {
+            Some(to) if first.member == self.me && first.start == self.replica.store().start() => Some(to),
+            _ => Some(first),
+        }
+    }
+
+    /// Tracks a write that an owner forwards. For a first attempt, records the target and returns the session and sequence number.
+    /// For a retry, rewrites the request to name the original coordinator and its generation.
+    fn remember_handing_on(&mut self, now: Now, target: MemberId, request: &mut Request) -> Option<(u64, u64)> {
+        let (key, retry) = match request {
+            Request::Put(put) => (&put.key, &mut put.retry),
+            Request::Update(update) => (&update.key, &mut update.retry),
+            Request::Remove(remove) => (&remove.key, &mut remove.retry),
+            Request::Expire(expire) => (&expire.key, &mut expire.retry),
+            _ => return None,
+        };
+        if !self.is_owner(self.partition_of(key)) {
+            return None;
+        }
+        let retry = retry.as_mut()?;
+        match (self.first_coordinator(retry), self.links.get(&target)) {
+            (Some(first), _) => {
+                retry.first = Some(first);
+                None
+            }
+            (None, Some(linked)) => {
+                let to = Attempt { member: target, start: linked.start };
+                self.retries.hand_on(now.monotonic_ms, retry, to);
+                Some((retry.session, retry.number))
+            }
+            (None, None) => None,
+        }
+    }
+
+    /// Selects a write's coordinator when no owner is reachable: the first fallback node, which reads also query. Returns `None`
+    /// for this peer, which never forwards a request that was forwarded to it.
+    fn stand_in_coordinator(
+        &self,
+        partition: PartitionId,
+        retry: Option<Retry>,
+        was_forwarded: bool,
+    ) -> Result<Option<MemberId>, Refusal> {
+        let name = &self.config.name;
+        if retry.is_some_and(|retry| retry.first.is_some()) {
+            let message = format!(
+                "{name} has no record of the first attempt, and no owner of the key is reachable: read the key later to \
+                     see whether it took effect"
+            );
+            return Err(Refusal(FailureKind::Unknown, message, 0));
+        }
+        match self.live_stand_ins(partition).next() {
+            Some(first) if first != self.me && !was_forwarded => Ok(Some(first)),
+            _ if self.replica.store().is_full() => Err(self.disk_is_full()),
+            _ => Ok(None),
+        }
+    }
+
+    /// Selects another owner to coordinate a write because the local disk is full.
+    fn other_coordinator(&self, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Refusal> {
+        match self.best_owner(partition, |owner| owner != self.me).filter(|_| !was_forwarded) {
+            Some(other) => Ok(Some(other)),
+            None => Err(self.disk_is_full()),
+        }
+    }
+
+    /// Whether there is disk space for the request. A full disk still accepts deletes for a while, since they free space.
+    fn has_room_for(&self, write: Option<&Write<'_>>) -> bool {
+        let store = self.replica.store();
+        write.is_none_or(|write| if write.is_removal { store.takes_removals() } else { !store.is_full() })
+    }
+
+    fn disk_is_full(&self) -> Refusal {
+        let message = format!(
+            "the disk of {} is full: writes are rejected until space is freed; reads still work, and so do deletes while they fit",
+            self.config.name
+        );
+        Refusal(FailureKind::Storage, message, RETRY_HINT_MS)
+    }
+
+    pub(in crate::peer) fn forward(
+        &mut self,
+        now: Now,
+        to: ReplyTo,
+        target: MemberId,
+        mut request: Request,
+        outbox: &mut Vec<Output>,
+    ) -> Result<(), Refusal> {
+        let id = self.next_operation_id();
+        let first_try = self.remember_handing_on(now, target, &mut request);
+        let deadline_ms = deadline(now, deadline_of(&request));
+        // A retry belongs to the coordinator of its first attempt, and an owner that forwards has recorded the target for retries.
+        let is_tied = Write::of(&request).is_some_and(|write| {
+            write.retry.is_some_and(|retry| retry.first.is_some()) || self.is_owner(self.partition_of(write.key))
+        });
+        let kept = (!is_tied).then(|| Box::new(request.clone()));
+        if let Request::Get(get) = &request {
+            let owners = self.owner_paces(self.partition_of(&get.key));
+            self.try_the_slow(now, &get.key, &owners);
+        }
+        let forwarding = Forwarding { asked: vec![(target, Some(now.monotonic_ms))], request: kept, first_try };
+        let is_read = !forwarding.is_write();
+        self.begin(
+            now,
+            id,
+            Operation { to, deadline_ms, machine: Machine::Forward(forwarding), retry: None, wants_context: false },
+        );
+        self.effects.send(target, Message::Forward(Box::new(Forward { operation: id, request })));
+        if is_read {
+            self.plan_hedge(now, id);
+        }
+        self.flush_effects(outbox);
+        Ok(())
+    }
+
+    /// Forwards a request to one more owner, if there is one. True if it did.
+    pub(in crate::peer) fn forward_on(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) -> bool {
+        let Some(Machine::Forward(forwarding)) = self.operations.get(&id).map(|operation| &operation.machine) else { return false };
+        let Some(another) = self.another_owner(forwarding) else { return false };
+        let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+            return false;
+        };
+        let Some(request) = forwarding.request.as_deref().cloned() else { return false };
+        forwarding.asked.push((another, Some(now.monotonic_ms)));
+        self.effects.send(another, Message::Forward(Box::new(Forward { operation: id, request })));
+        self.flush_effects(outbox);
+        true
+    }
+
+    /// Coordinates a request that another peer has forwarded.
+    pub(in crate::peer) fn on_forward(&mut self, now: Now, from: MemberId, forward: Forward, outbox: &mut Vec<Output>) {
+        match forward.operation {
+            DRAIN_NOTICE => self.on_drain_notice(from),
+            _ => self.drain.note_work(),
+        }
+        self.on_request(now, ReplyTo::Peer(from, forward.operation), forward.request, outbox);
+    }
+
+    /// Handles the response to a forwarded request. A failure is held back while another owner may still succeed.
+    pub(in crate::peer) fn on_forwarded(&mut self, now: Now, from: MemberId, forwarded: Forwarded, outbox: &mut Vec<Output>) {
+        let id = forwarded.operation;
+        self.paces.on_forwarded(from);
+        if id == DRAIN_NOTICE {
+            return self.drain.on_acknowledged(from);
+        }
+        let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+            return;
+        };
+        let Some(since) = forwarding.take(from) else { return };
+        let is_last = forwarding.waits_for().next().is_none();
+        if !forwarding.is_write() {
+            self.paces.note_forward(from, now.monotonic_ms.saturating_sub(since), true);
+        }
+        // An owner that has just restarted may be linked to this peer before it reaches a quorum.
+        let is_unavailable = matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == FailureKind::Unavailable);
+        let has_time = self.operations.get(&id).is_some_and(|operation| now.monotonic_ms < operation.deadline_ms);
+        if is_last && is_unavailable && has_time && self.forward_on(now, id, outbox) {
+            return;
+        }
+        if (is_last || !matches!(forwarded.reply, Reply::Failed(_)))
+            && let Some(operation) = self.operations.remove(&id)
+        {
+            if let Machine::Forward(forwarding) = &operation.machine {
+                let late = forwarding.waits_for();
+                late.for_each(|(member, since)| self.paces.note_forward(member, now.monotonic_ms.saturating_sub(since), false));
+                if let (Some((session, number)), Reply::Failed(failure)) = (forwarding.first_try, &forwarded.reply)
+                    && failure.kind != FailureKind::Unknown
+                {
+                    // Nothing was written, so the next attempt counts as a first attempt at any coordinator.
+                    self.retries.take_back(session, number);
+                }
+            }
+            self.reply(operation.to, forwarded.reply, Position(0), outbox);
+        }
+    }
+
+    /// Handles a target becoming unreachable. A read moves to another owner; a write ends with an unknown outcome.
+    pub(super) fn forward_without(&mut self, id: OperationId, member: MemberId, outbox: &mut Vec<Output>) {
+        let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+            return;
+        };
+        let is_waiting = forwarding.take(member).is_none() || forwarding.waits_for().next().is_some();
+        if is_waiting {
+            return;
+        }
+        // The member may have applied a write before it went down.
+        let mut may_repeat = !forwarding.is_write();
+        if is_broken(Rule::ForwardTwice) {
+            may_repeat = true;
+        }
+        if !(may_repeat && self.forward_on(self.now, id, outbox)) {
+            self.end_late(id, outbox);
+        }
+    }
+}

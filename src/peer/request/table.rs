@@ -1,0 +1,197 @@
+//! A coordinator's table of in-flight operations, keyed by id.
+
+use super::operation::Operation;
+use crate::message::OperationId;
+use std::collections::{BTreeMap, VecDeque};
+
+/// Ids are sequential, and most operations finish quickly and roughly in order. Each is looked up about a dozen times, so recent
+/// ones are indexed directly by id in a sliding window (`row`). Long-running ones move to a map (`lasting`).
+#[derive(Debug)]
+pub(in crate::peer) struct Operations<T = Operation> {
+    /// The id at the front of the window. It never decreases; lower ids are looked up in the map.
+    first: u64,
+    row: VecDeque<Option<Slot>>,
+    lasting: BTreeMap<OperationId, Slot>,
+    /// The operations themselves.
+    slots: Vec<Option<T>>,
+    /// Free slots, reused in LIFO order because the most recently freed one is still in the CPU cache.
+    free: Vec<Slot>,
+}
+
+/// An index into `slots`.
+type Slot = u32;
+
+/// Maximum window length. A few thousand operations can start during a typical one.
+const ROW_MAX: usize = 4_096;
+/// Maximum number of slots retained when no operation is in flight.
+const SLOTS_KEPT_MAX: usize = 1_024;
+
+impl<T> Operations<T> {
+    pub fn new() -> Operations<T> {
+        Operations { first: 0, row: VecDeque::new(), lasting: BTreeMap::new(), slots: Vec::new(), free: Vec::new() }
+    }
+
+    /// The offset of an id in the window, or `None` if it precedes the window.
+    #[inline]
+    fn place(&self, id: OperationId) -> Option<usize> {
+        id.0.checked_sub(self.first).and_then(|place| usize::try_from(place).ok())
+    }
+
+    #[inline]
+    fn slot(&self, id: &OperationId) -> Option<Slot> {
+        match self.place(*id) {
+            Some(place) => *self.row.get(place)?,
+            None => self.lasting.get(id).copied(),
+        }
+    }
+
+    #[inline]
+    pub fn get(&self, id: &OperationId) -> Option<&T> {
+        self.slots[self.slot(id)? as usize].as_ref()
+    }
+
+    #[inline]
+    pub fn get_mut(&mut self, id: &OperationId) -> Option<&mut T> {
+        let slot = self.slot(id)?;
+        self.slots[slot as usize].as_mut()
+    }
+
+    /// Requires: `id` is not in the table.
+    pub fn insert(&mut self, id: OperationId, operation: T) {
+        if self.row.is_empty() {
+            // Ids can arrive out of order: a read is inserted late if it first waited for a partition digest.
+            self.first = self.first.max(id.0);
+        }
+        let slot = match self.free.pop() {
+            Some(slot) => {
+                self.slots[slot as usize] = Some(operation);
+                slot
+            }
+            None => {
+                self.slots.push(Some(operation));
+                self.slots.len() as Slot - 1
+            }
+        };
+        let Some(place) = self.place(id) else {
+            self.lasting.insert(id, slot);
+            return;
+        };
+        if place >= self.row.len() + ROW_MAX {
+            // More than a window of ids was skipped, so restart the window at this one.
+            let row = (self.first..).zip(self.row.drain(..));
+            self.lasting.extend(row.filter_map(|(id, slot)| Some((OperationId(id), slot?))));
+            self.first = id.0;
+        }
+        let place = (id.0 - self.first) as usize;
+        while self.row.len() <= place {
+            self.row.push_back(None);
+        }
+        self.row[place] = Some(slot);
+        while self.row.len() > ROW_MAX {
+            if let Some(lasting) = self.row.pop_front().flatten() {
+                self.lasting.insert(OperationId(self.first), lasting);
+            }
+            self.first += 1;
+        }
+    }
+
+    /// Removes an operation and returns it.
+    pub fn remove(&mut self, id: &OperationId) -> Option<T> {
+        let slot = self.leave(id)?;
+        let operation = self.slots[slot as usize].take();
+        self.give(slot);
+        operation
+    }
+
+    /// Drops an operation in place, which avoids the move in `remove`.
+    pub fn end(&mut self, id: &OperationId) {
+        if let Some(slot) = self.leave(id) {
+            self.slots[slot as usize] = None;
+            self.give(slot);
+        }
+    }
+
+    /// Unmaps an id and returns its slot.
+    fn leave(&mut self, id: &OperationId) -> Option<Slot> {
+        let slot = match self.place(*id) {
+            Some(place) => self.row.get_mut(place)?.take(),
+            None => self.lasting.remove(id),
+        };
+        while let Some(None) = self.row.front() {
+            self.row.pop_front();
+            self.first += 1;
+        }
+        slot
+    }
+
+    fn give(&mut self, slot: Slot) {
+        self.free.push(slot);
+        if self.free.len() == self.slots.len() && self.slots.len() > SLOTS_KEPT_MAX {
+            (self.slots, self.free) = (Vec::new(), Vec::new());
+        }
+    }
+
+    pub fn contains_key(&self, id: &OperationId) -> bool {
+        self.slot(id).is_some()
+    }
+
+    pub fn len(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
+    /// Iterates in id order.
+    pub fn iter(&self) -> impl Iterator<Item = (OperationId, &T)> {
+        let row = (self.first..).zip(&self.row).filter_map(|(id, slot)| Some((OperationId(id), (*slot)?)));
+        let all = self.lasting.iter().map(|(id, slot)| (*id, *slot)).chain(row);
+        all.filter_map(|(id, slot)| Some((id, self.slots[slot as usize].as_ref()?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::rngs::ChaCha8Rng;
+    use rand::{RngExt, SeedableRng};
+
+    #[test]
+    fn behaves_like_a_map() {
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        let (mut operations, mut map) = (Operations::new(), BTreeMap::new());
+        let mut next = 5 << 32;
+        for _ in 0..60_000 {
+            // Occasionally skip some ids.
+            next += if rng.random_bool(0.0005) {
+                50_000
+            } else if rng.random_bool(0.02) {
+                3
+            } else {
+                1
+            };
+            operations.insert(OperationId(next), next * 7);
+            map.insert(OperationId(next), next * 7);
+            while map.len() > 40 {
+                // Most end soon, some never.
+                let behind = if rng.random_bool(0.01) { rng.random_range(0..9_000) } else { rng.random_range(0..60) };
+                let id = OperationId(next - behind);
+                assert_eq!(operations.remove(&id), map.remove(&id));
+                assert_eq!(operations.get(&id), None);
+            }
+            let asked = OperationId(next - rng.random_range(0..6_000));
+            assert_eq!(operations.get(&asked), map.get(&asked));
+            assert_eq!(operations.get_mut(&asked).copied(), map.get(&asked).copied());
+            assert_eq!((operations.len(), operations.contains_key(&OperationId(0))), (map.len(), false));
+        }
+        assert!(!operations.lasting.is_empty() && operations.row.len() <= ROW_MAX);
+        assert!(operations.iter().map(|(id, operation)| (id, *operation)).eq(map));
+    }
+
+    #[test]
+    fn out_of_order_ids_are_found_after_the_window_empties() {
+        let mut operations = Operations::new();
+        operations.insert(OperationId(7), 7);
+        operations.insert(OperationId(5), 5);
+        operations.remove(&OperationId(7));
+        operations.insert(OperationId(3), 3);
+        assert_eq!([3, 5, 7].map(|id| operations.get(&OperationId(id)).copied()), [Some(3), Some(5), None]);
+    }
+}

@@ -1,0 +1,125 @@
+//! Batched digest reads of partitions that have not changed recently.
+
+use super::*;
+use crate::limits::REST_MS;
+use crate::message::{Confirm, Confirmed, OperationId};
+
+/// Makes the key's partition eligible for batched digest reads at a peer.
+fn come_to_rest(cluster: &mut Cluster, at: usize, key: &str) {
+    cluster.found(at, key);
+    cluster.now.monotonic_ms += REST_MS;
+}
+
+fn confirms(cluster: &mut Cluster) -> Vec<(usize, usize)> {
+    let offered = cluster.take_offered();
+    assert!(!offered.iter().any(|(_, message)| matches!(message, Message::Fetch(_))), "no key is asked for");
+    let sums = |(to, message): &(usize, Message)| match message {
+        Message::Confirm(confirm) => Some((*to, confirm.sums.len())),
+        _ => None,
+    };
+    offered.iter().filter_map(sums).collect()
+}
+
+#[test]
+fn reads_of_a_batch_share_one_digest_request() {
+    let mut cluster = Cluster::new(3);
+    let keys = ["a", "b", "c", "d"];
+    keys.iter().for_each(|key| drop(cluster.put(0, key, &format!("\"{key}\""), &NONE)));
+    keys.iter().for_each(|key| come_to_rest(&mut cluster, 0, key));
+    cluster.offered = Some(Vec::new());
+    let ids = turn(&mut cluster, 0, ["a", "b", "c", "d", "a"].map(|key| get(key, "")));
+    for (id, key) in ids.iter().zip(["a", "b", "c", "d", "a"]) {
+        let Some(Reply::Found(found)) = cluster.replies.remove(id) else { panic!("{key} is there") };
+        assert_eq!((found.value, found.answered, found.agreed), (json(&format!("\"{key}\"")), 2, 2));
+        assert!(!found.context.is_empty());
+    }
+    let asked = confirms(&mut cluster);
+    assert!(matches!(asked[..], [(1 | 2, 5)]), "{asked:?}");
+    let Request::Get(one) = get("a", "") else { unreachable!() };
+    let all = Request::Get(Get { r: Quorum::All, ..one });
+    assert!(matches!(cluster.ask(0, all), Reply::Found(Found { answered: 3, agreed: 3, .. })));
+    let mut asked = confirms(&mut cluster);
+    asked.sort_unstable();
+    assert_eq!(asked, [(1, 1), (2, 1)]);
+    assert_eq!(cluster.peer(0).load().operations, 0);
+}
+
+#[test]
+fn digest_mismatch_reveals_a_missed_write() {
+    let mut cluster = Cluster::new(3);
+    cluster.put(0, "k", "1", &NONE);
+    come_to_rest(&mut cluster, 0, "k");
+    cluster.filter = Box::new(|to, message| !(to == 0 && matches!(message, Message::Apply(_))));
+    cluster.put(1, "k", "2", &NONE);
+    cluster.filter = Box::new(|_, _| true);
+    cluster.offered = Some(Vec::new());
+    let found = cluster.found(0, "k");
+    assert_eq!(found.value, json("2"));
+    let is_confirm = |(_, message): &(usize, Message)| matches!(message, Message::Confirm(_));
+    assert!(cluster.take_offered().iter().any(is_confirm), "it had asked for the partition first");
+    // Read repair has changed the partition, so the next read skips the fast path.
+    assert_eq!(cluster.found(0, "k").agreed, 2);
+    assert!(!cluster.take_offered().iter().any(is_confirm));
+}
+
+#[test]
+fn timeout_or_lost_link_falls_back_to_a_quorum_read() {
+    let mut cluster = Cluster::new(3);
+    cluster.put(0, "k", "1", &NONE);
+    come_to_rest(&mut cluster, 0, "k");
+    cluster.filter = Box::new(|_, message| !matches!(message, Message::Confirm(_)));
+    let silent = cluster.begin(0, get("k", ""));
+    assert_eq!((cluster.replies.contains_key(&silent), cluster.peer(0).load().operations), (false, 1));
+    let due = cluster.peer(0).next_wake().expect("it waits for an answer");
+    assert!(due <= cluster.now.monotonic_ms + 250, "due in {} ms", due - cluster.now.monotonic_ms);
+    cluster.wait(250);
+    assert!(matches!(cluster.replies.get(&silent), Some(Reply::Found(_))));
+    cluster.now.monotonic_ms += REST_MS;
+    let cut = cluster.begin(0, get("k", ""));
+    assert!(!cluster.replies.contains_key(&cut));
+    cluster.kill(1);
+    if !cluster.replies.contains_key(&cut) {
+        // The request went to the other owner.
+        cluster.start(1);
+        cluster.connect(1);
+        cluster.kill(2);
+    }
+    assert!(matches!(cluster.replies.get(&cut), Some(Reply::Found(_))));
+}
+
+#[test]
+fn hedging_absorbs_a_steady_loss_of_one_digest_request_in_25() {
+    let mut cluster = Cluster::new(3);
+    cluster.put(0, "k", "1", &NONE);
+    come_to_rest(&mut cluster, 0, "k");
+    for lost in 0..150 {
+        (0..24).for_each(|_| assert_eq!(cluster.found(0, "k").agreed, 2));
+        cluster.filter = Box::new(|_, message| !matches!(message, Message::Confirm(_)));
+        let id = cluster.begin(0, get("k", ""));
+        pass(&mut cluster, 10, &[]);
+        assert!(matches!(cluster.replies.remove(&id), Some(Reply::Found(_))), "the {lost}th that was lost");
+        cluster.filter = Box::new(|_, _| true);
+        cluster.now.monotonic_ms += REST_MS;
+    }
+}
+
+#[test]
+fn wrong_hashes_and_unknown_partitions_are_not_confirmed() {
+    let mut cluster = Cluster::new(3);
+    cluster.put(0, "k", "1", &NONE);
+    let (from, start) = (cluster.id(0), cluster.peer(0).introduction().start);
+    let partition = cluster.peer(1).partition_of(b"k");
+    let sum = cluster.peer(1).store().summary(partition).1;
+    let sums = vec![(partition, sum), (partition, sum ^ 1), (PartitionId(8), 0), (PartitionId(u16::MAX), 0)];
+    cluster.offered = Some(Vec::new());
+    let message = Message::Confirm(Confirm { operation: OperationId(7), sums });
+    cluster.step(1, Input::Message { from, start, message });
+    let answer = Message::Confirmed(Confirmed { operation: OperationId(7), others: vec![1, 2, 3] });
+    assert_eq!(cluster.take_offered(), [(0, answer)]);
+    // Responses with an unknown id and an out-of-range index are ignored.
+    let (from, start) = (cluster.id(1), cluster.peer(1).introduction().start);
+    for operation in [OperationId(0), OperationId(u64::MAX)] {
+        let message = Message::Confirmed(Confirmed { operation, others: vec![u32::MAX] });
+        cluster.step(0, Input::Message { from, start, message });
+    }
+}

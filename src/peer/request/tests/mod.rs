@@ -1,0 +1,14 @@
+//! Tests of request coordination.
+
+mod arrays;
+mod counters;
+mod digest_reads;
+mod fallback_reads;
+mod overload;
+mod reads;
+mod scans;
+mod sets;
+mod why;
+mod writes;
+
+use crate::peer::testing::*;

@@ -1,0 +1,137 @@
+//! Batched input handling.
+
+use super::*;
+use crate::limits::STALE_MS;
+use crate::message::Naming;
+use crate::peer::Introduction;
+
+#[test]
+fn write_sees_earlier_writes_of_the_same_batch() {
+    let mut cluster = Cluster::new(3);
+    let owner = cluster.owners("k")[0];
+    cluster.offered = Some(Vec::new());
+    let ids = turn(&mut cluster, owner, [put("k", "1", &NONE), put("other", "0", &NONE), put("k", "2", &NONE), get("k", "")]);
+    let [first, _, second, found] = ids.map(|id| cluster.replies.remove(&id).expect("it is answered at once"));
+    assert_eq!(written(second).covered, written(first).dots);
+    assert!(matches!(found, Reply::Found(Found { value, conflicts, .. }) if value == json("2") && conflicts.is_empty()));
+    let covers_later =
+        |(_, message): &(usize, Message)| matches!(message, Message::Apply(apply) if apply.naming == Naming::Nothing);
+    assert!(!cluster.take_offered().iter().any(covers_later), "nothing had to be covered in a second round");
+}
+
+#[test]
+fn whole_batch_is_dropped_after_a_very_long_pause() {
+    let mut cluster = Cluster::new(3);
+    let owner = cluster.owners("k")[0];
+    // Start an operation whose timer will be long overdue.
+    cluster.filter = Box::new(|_, _| false);
+    cluster.begin(owner, put("k", "0", &NONE));
+    cluster.filter = Box::new(|_, _| true);
+    let ms = STALE_MS + 60_000;
+    cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + ms, wall_ms: cluster.now.wall_ms + ms };
+    // The other peers were paused too. Let them detect it first.
+    (0..3).filter(|at| *at != owner).for_each(|at| cluster.step(at, Input::Wake));
+    let unread = turn(&mut cluster, owner, [put("k", "1", &NONE), put("k", "2", &NONE)]);
+    let read = turn(&mut cluster, owner, [put("k", "3", &NONE)]);
+    assert!(unread.iter().all(|id| !cluster.replies.contains_key(id)));
+    assert!(matches!(cluster.replies.get(&read[0]), Some(Reply::Written(_))));
+}
+
+#[test]
+fn replica_choice_is_shared_within_a_batch_and_varies_between_batches() {
+    let mut cluster = Cluster::new(3);
+    let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    keys.iter().for_each(|key| drop(cluster.put(0, key, "1", &NONE)));
+    let mut asked = [0; 3];
+    for _ in 0..32 {
+        cluster.offered = Some(Vec::new());
+        let ids = turn(&mut cluster, 0, keys.map(|key| get(key, "")));
+        assert!(ids.iter().all(|id| matches!(cluster.replies.get(id), Some(Reply::Found(_)))));
+        let offered = cluster.take_offered();
+        let fetches = offered.iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
+        let to: Vec<usize> = fetches.map(|(to, _)| *to).collect();
+        assert_eq!(to, [to[0]; 8]);
+        asked[to[0]] += 1;
+    }
+    assert!(asked[1] >= 4 && asked[2] >= 4, "{asked:?}");
+}
+
+/// A put of raw bytes that requests no context, and so qualifies for the fast path.
+fn put_bytes(key: &str, value: &str) -> Request {
+    let Request::Put(usual) = put(key, value, &NONE) else { unreachable!("it is a put") };
+    Request::Put(Put { body: Body::Bytes(bytes(value)), wants_context: false, ..usual })
+}
+
+#[test]
+fn writes_of_a_batch_share_one_message_and_one_ack() {
+    let mut cluster = Cluster::new(3);
+    cluster.offered = Some(Vec::new());
+    cluster.filter = Box::new(|_, message| !matches!(message, Message::ApplyAll(_)));
+    turn(&mut cluster, 0, ["a", "b", "c"].map(|key| put_bytes(key, "1")));
+    let coordinator = cluster.peer(0).introduction();
+    let (from, start) = (coordinator.member, coordinator.start);
+    let mut offered = cluster.take_offered();
+    offered.retain(|(_, message)| matches!(message, Message::Apply(_) | Message::ApplyAll(_)));
+    assert_eq!(offered.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1, 2]);
+    let mut input = Input::Message { from, start, message: offered[0].1.clone() };
+    assert_eq!(input.parts(), 3);
+    let (now, mut outbox) = (cluster.now, Vec::new());
+    let replica = cluster.machines[1].peer.as_mut().expect("it is up");
+    replica.take(now, &mut input, &[], &mut outbox);
+    replica.settle(now, &mut outbox);
+    let acknowledged = outbox.iter().filter_map(|output| match output {
+        Output::Send { to, message: Message::Applied(applied), .. } => Some((to[0], applied.operations.len())),
+        _ => None,
+    });
+    assert_eq!(acknowledged.collect::<Vec<_>>(), [(from, 3)]);
+}
+
+#[test]
+fn batched_writes_give_the_same_result_as_sequential_writes() {
+    let mut cluster = Cluster::new(3);
+    cluster.put(0, "held", "0", &NONE);
+    // Siblings that the coordinator has not seen force the replicas off the fast path.
+    let Reply::Missing(missing) = cluster.get(1, "siblings") else { panic!("nothing is there") };
+    cluster.filter = Box::new(|to, message| !(to == 0 && matches!(message, Message::Apply(_))));
+    ["1", "2"].iter().for_each(|value| drop(cluster.put(1, "siblings", value, &missing.context)));
+    // One replica receives the writes in a batch with other inputs, the other on their own.
+    cluster.filter = Box::new(|to, message| !(to == 1 && matches!(message, Message::ApplyAll(_))));
+    cluster.offered = Some(Vec::new());
+    let writes = [("held", "3"), ("siblings", "4"), ("new", "5"), ("held", "6"), ("other", "7")];
+    let ids = turn(&mut cluster, 0, writes.map(|(key, value)| put_bytes(key, value)));
+    let offered = cluster.take_offered().into_iter().find(|(to, message)| *to == 1 && matches!(message, Message::ApplyAll(_)));
+    let (_, message) = offered.expect("they left together");
+    let Introduction { member: from, start, .. } = cluster.peer(0).introduction();
+    let request = |number, key| Input::Request { from: Origin { client: 2, request: number }, request: put_bytes(key, "8") };
+    take_together(&mut cluster, 1, vec![request(901, "x"), Input::Message { from, start, message }, request(902, "y")]);
+    for id in ids.into_iter().chain([901, 902]) {
+        assert!(matches!(cluster.replies.get(&id), Some(Reply::Written(_))), "{id}");
+    }
+    for (key, value) in [("held", "6"), ("siblings", "4"), ("new", "5"), ("other", "7"), ("x", "8"), ("y", "8")] {
+        let found = cluster.found(2, key);
+        assert_eq!((found.value, found.conflicts.len(), found.agreed), (Some(Value::Bytes(bytes(value))), 0, 2), "{key}");
+    }
+    for partition in (0..8).map(PartitionId) {
+        let sums = [0, 1, 2].map(|at| cluster.peer(at).store().summary(partition));
+        assert_eq!((sums[0], sums[0]), (sums[1], sums[2]));
+    }
+}
+
+#[test]
+fn read_finds_its_key_after_inserts_invalidate_the_prefetched_lookup() {
+    let mut cluster = Cluster::new(3);
+    let key = |number: usize| format!("{{one partition}} {}", number * 7 % 40);
+    (0..10).for_each(|number| drop(cluster.put(0, &key(number), "0", &NONE)));
+    let ids = turn(
+        &mut cluster,
+        0,
+        std::array::from_fn::<_, 80, _>(|number| match get(&key(number / 2), "") {
+            Request::Get(usual) if number % 2 == 1 => Request::Get(Get { r: Quorum::Exactly(1), wants_context: false, ..usual }),
+            _ => put_bytes(&key(number / 2), &format!("{number}")),
+        }),
+    );
+    for (number, id) in ids.into_iter().enumerate().filter(|(number, _)| number % 2 == 1) {
+        let Some(Reply::Found(found)) = cluster.replies.get(&id) else { panic!("{number} is there") };
+        assert_eq!((&found.value, found.answered), (&Some(Value::Bytes(bytes(&format!("{}", number - 1)))), 1), "{number}");
+    }
+}
