@@ -63,7 +63,7 @@ impl Peer {
 
     fn is_finished(&self, round: &Round) -> bool {
         let has_acknowledged = |member| round.acknowledged.get(member) == Some(&true);
-        self.under_way() == 0 && self.links.keys().filter(|member| self.is_live(**member)).all(has_acknowledged)
+        self.in_flight() == 0 && self.links.keys().filter(|member| self.is_live(**member)).all(has_acknowledged)
     }
 
     /// Sends the notices that are due.
@@ -72,7 +72,7 @@ impl Peer {
         if round.had_work && self.is_finished(&round) {
             round = Round::default();
         }
-        round.had_work |= self.under_way() > 0;
+        round.had_work |= self.in_flight() > 0;
         // A notice may have been lost with its link.
         round.acknowledged.retain(|member, _| self.links.contains_key(member));
         for member in self.links.keys() {

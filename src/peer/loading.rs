@@ -8,7 +8,7 @@ use crate::vclock::Start;
 
 /// Messages to handle again once a partition has been loaded.
 #[derive(Default, Debug)]
-pub(super) struct Loading {
+pub(super) struct DeferredMessages {
     scans: Vec<(MemberId, ScanAsk)>,
     comparisons: Vec<(MemberId, Start, Comparing)>,
 }
@@ -19,14 +19,14 @@ impl Peer {
         let partitions = ask.partitions.iter().map(|partition| PartitionId(*partition));
         let can = self.replica.store_mut().ensure_some_loaded(partitions);
         if !can {
-            self.loading.scans.push((from, ask.clone()));
+            self.deferred.scans.push((from, ask.clone()));
         }
         can
     }
 
     /// Returns an anti-entropy message if it can be handled now, or defers it until its partition is loaded. Finding that both
     /// sides match does not need the index.
-    pub(super) fn with_keys(&mut self, from: MemberId, start: Start, message: Comparing) -> Option<Comparing> {
+    pub(super) fn defer_unless_loaded(&mut self, from: MemberId, start: Start, message: Comparing) -> Option<Comparing> {
         let partition = match &message {
             Comparing::Walk(walk) => Some(PartitionId(walk.partition)),
             Comparing::Walked(_) => self.partition_of_pull(message.pull()),
@@ -36,7 +36,7 @@ impl Peer {
         if self.replica.store_mut().ensure_some_loaded(partition.into_iter()) {
             return Some(message);
         }
-        self.loading.comparisons.push((from, start, message));
+        self.deferred.comparisons.push((from, start, message));
         None
     }
 
@@ -45,12 +45,12 @@ impl Peer {
         for task in self.replica.release_loaded(partition) {
             self.run_in_order(now, partition, task, outbox);
         }
-        let Loading { scans, comparisons } = std::mem::take(&mut self.loading);
+        let DeferredMessages { scans, comparisons } = std::mem::take(&mut self.deferred);
         for (from, ask) in scans {
             self.on_scan_ask(from, &ask, outbox);
         }
         for (from, start, message) in comparisons {
-            self.take_message(now, from, start, Message::Comparing(Box::new(message)), outbox);
+            self.handle_message(now, from, start, Message::Comparing(Box::new(message)), outbox);
         }
     }
 }

@@ -42,24 +42,24 @@ use crate::message::{MemberRecord, Message, OperationId, Position, Request, Requ
 use crate::ring::{MemberId, PartitionId, Placement};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store, Whereabouts};
 use crate::vclock::{Actor, HybridClock, Start};
-use cluster::handshake::KnownStart;
-use cluster::latency::Paces;
-use cluster::liveness::Gossiping;
+use cluster::handshake::KnownGeneration;
+use cluster::latency::LatencyTracker;
+use cluster::liveness::Liveness;
 use cluster::membership::Owners;
 use drain::Drain;
-use loading::Loading;
-use outgoing::acks::Acknowledgement;
-use outgoing::loopback::Words;
+use loading::DeferredMessages;
+use outgoing::acks::PendingAck;
+use outgoing::loopback::Loopback;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
-use repair::corruption::Healings;
+use repair::corruption::RecordRepairs;
 use repair::exchange::Pulls;
 use repair::losses::Losses;
 use replica::Replica;
-use replica::expiry::Expiring;
-use request::digest_read::Confirming;
+use replica::expiry::ExpirySweep;
+use request::digest_read::DigestReads;
 use request::operation::ReplyTo;
-use request::table::Operations;
+use request::table::OperationTable;
 use request::write::remembered;
 use sequence::Sequences;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -81,7 +81,7 @@ pub struct PeerConfig {
 
 /// The actor and generation at the remote end of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Linked {
+struct Link {
     actor: Actor,
     start: Start,
 }
@@ -96,31 +96,31 @@ pub struct Peer {
     /// The owners of each partition, in order of preference.
     owners: Owners,
     /// The links that are up.
-    links: BTreeMap<MemberId, Linked>,
+    links: BTreeMap<MemberId, Link>,
     /// The newest generation of each member seen on a link.
-    met: BTreeMap<MemberId, KnownStart>,
-    gossip: Gossiping,
+    generations: BTreeMap<MemberId, KnownGeneration>,
+    gossip: Liveness,
     clock: HybridClock,
     retries: RetryMemory,
-    folding: Folding,
-    operations: Operations,
+    counter_compaction: Folding,
+    operations: OperationTable,
     sequences: Sequences,
     /// When each operation is next checked for a timeout or a retransmission, earliest first.
     checks: VecDeque<(u64, OperationId)>,
     /// Retransmission budget.
-    asking_again: Budget,
+    resend_budget: Budget,
     /// Loopback queue.
-    words: Words,
+    loopback: Loopback,
     /// Write acks to send at the end of this batch.
-    acknowledgements: Vec<Acknowledgement>,
+    acks: Vec<PendingAck>,
     effects: Effects,
     /// Hint delivery state.
     handoff: Handoff,
     /// Anti-entropy schedule.
     rounds: Rounds,
     pulls: Pulls,
-    paces: Paces,
-    confirming: Confirming,
+    latency: LatencyTracker,
+    digest_reads: DigestReads,
     counts: RequestCounts,
     repairs: u64,
     /// Number of reads served with the help of fallback nodes.
@@ -129,27 +129,27 @@ pub struct Peer {
     now: Now,
     started_ms: u64,
     stripped_ms: u64,
-    expiring: Expiring,
+    expiry: ExpirySweep,
     drain: Drain,
     stopping: bool,
     /// The current batch arrived during a very long process pause, so its messages and requests are discarded.
-    is_hanging_up: bool,
-    closing: Closing,
-    strangers: Strangers,
-    healings: Healings,
-    loading: Loading,
+    discards_batch: bool,
+    gap_sealing: Closing,
+    orphans: Strangers,
+    record_repairs: RecordRepairs,
+    deferred: DeferredMessages,
     losses: Losses,
     /// Partitions that count as complete though acknowledged writes may be missing.
     doubtful: BTreeSet<PartitionId>,
     /// Operator alarms, kept until the process exits.
     alarms: Vec<String>,
     /// Process memory used outside this peer (bytes), as reported by the driver.
-    beside: usize,
-    /// The value of `beside` at the last memory accounting.
-    beside_weighed: usize,
+    overhead: usize,
+    /// The value of `overhead` at the last memory accounting.
+    overhead_accounted: usize,
     rng: ChaCha8Rng,
     /// Random salt, drawn per batch, that selects the replicas its reads query.
-    turn: u128,
+    batch_salt: u128,
 }
 
 /// Interval between checks of an operation: the granularity of deadlines, and the retransmission timeout.
@@ -158,8 +158,8 @@ const CHECK_MS: u64 = 250;
 /// Minimum interval between passes that shrink explicit contexts by removing dots the partition clock now contains.
 const STRIP_MS: u64 = 1_000;
 
-/// Memory is recounted immediately when the driver's overhead changes by more than `1 / BESIDE_SHARE` of the memory limit.
-const BESIDE_SHARE: usize = 64;
+/// Memory is recounted immediately when the driver's overhead changes by more than `1 / OVERHEAD_SHARE` of the memory limit.
+const OVERHEAD_SHARE: usize = 64;
 
 impl Peer {
     /// Creates a peer over an open store. All of its randomness derives from `seed`.
@@ -172,57 +172,57 @@ impl Peer {
         for note in store.take_retries() {
             retries.insert(now.monotonic_ms, note.session, note.number, remembered(&note, 0));
         }
-        let gossip = Gossiping::new(&store, &config, seed);
+        let gossip = Liveness::new(&store, &config, seed);
         let me = store.member();
         let mut peer = Peer {
             sequences: Sequences::new(store.start(), seed),
-            paces: Paces::new(config.hedges),
+            latency: LatencyTracker::new(config.hedges),
             config,
             me,
             replica: Replica::new(store),
             owners: placement.as_ref().map(|placement| Owners::new(placement, me)).unwrap_or_default(),
             placement,
             links: BTreeMap::new(),
-            met: BTreeMap::new(),
+            generations: BTreeMap::new(),
             gossip,
             clock: HybridClock::default(),
             retries,
-            folding: Folding::default(),
-            operations: Operations::new(),
+            counter_compaction: Folding::default(),
+            operations: OperationTable::new(),
             checks: VecDeque::new(),
-            asking_again: Budget::new(ASKED_AGAIN_PERCENT, ASKED_AGAIN_BURST),
-            words: Words::default(),
-            acknowledgements: Vec::new(),
+            resend_budget: Budget::new(ASKED_AGAIN_PERCENT, ASKED_AGAIN_BURST),
+            loopback: Loopback::default(),
+            acks: Vec::new(),
             effects: Effects::default(),
             handoff: Handoff::default(),
             rounds: Rounds::default(),
             pulls: Pulls::default(),
-            confirming: Confirming::default(),
+            digest_reads: DigestReads::default(),
             counts: RequestCounts::default(),
             repairs: 0,
             stood_in: 0,
             now,
             started_ms: now.monotonic_ms,
             stripped_ms: now.monotonic_ms,
-            expiring: Expiring::new(now),
+            expiry: ExpirySweep::new(now),
             drain: Drain::default(),
             stopping: false,
-            is_hanging_up: false,
-            closing: Closing::new(now.monotonic_ms),
-            strangers: Strangers::default(),
-            healings: Healings::default(),
-            loading: Loading::default(),
+            discards_batch: false,
+            gap_sealing: Closing::new(now.monotonic_ms),
+            orphans: Strangers::default(),
+            record_repairs: RecordRepairs::default(),
+            deferred: DeferredMessages::default(),
             losses: Losses::default(),
             doubtful: BTreeSet::new(),
             alarms: Vec::new(),
-            beside: 0,
-            beside_weighed: 0,
+            overhead: 0,
+            overhead_accounted: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
-            turn: 0,
+            batch_salt: 0,
         };
         peer.set_pairs(now.monotonic_ms);
-        peer.gossip_with_members(now);
-        peer.settle_alone(now);
+        peer.init_gossip(now);
+        peer.resolve_unshared_partitions(now);
         peer
     }
 
@@ -241,34 +241,34 @@ impl Peer {
         if self.stopping {
             return self.step_stopping(now, std::mem::replace(input, Input::Wake), outbox);
         }
-        self.is_hanging_up |= self.notice_pause(now, outbox);
+        self.discards_batch |= self.detect_pause(now, outbox);
         // The fast paths borrow the input to avoid moving it.
         let first = || found.first().copied().unwrap_or_default();
-        let is_done = !self.is_hanging_up
+        let is_done = !self.discards_batch
             && match input {
                 Input::Message { from, start, message: Message::Apply(apply) } => {
-                    self.may_say(*from, *start) && self.apply_at_once(now, *from, apply, first())
+                    self.accepts_from(*from, *start) && self.try_fast_apply(now, *from, apply, first())
                 }
-                Input::Message { from, start, message: Message::ApplyAll(all) } if self.may_say(*from, *start) => {
+                Input::Message { from, start, message: Message::ApplyAll(all) } if self.accepts_from(*from, *start) => {
                     self.apply_all(now, *from, (all, found), outbox);
                     true
                 }
-                Input::Request { from, request: Request::Get(get) } => self.get_at_once(now, *from, get, first(), outbox),
-                Input::Request { from, request } => self.put_at_once(now, *from, request, first()),
+                Input::Request { from, request: Request::Get(get) } => self.try_fast_get(now, *from, get, first(), outbox),
+                Input::Request { from, request } => self.try_fast_put(now, *from, request, first()),
                 _ => false,
             };
         if !is_done {
-            self.take_any(now, std::mem::replace(input, Input::Wake), outbox);
+            self.handle_input(now, std::mem::replace(input, Input::Wake), outbox);
         }
     }
 
-    fn take_any(&mut self, now: Now, input: Input, outbox: &mut Vec<Output>) {
+    fn handle_input(&mut self, now: Now, input: Input, outbox: &mut Vec<Output>) {
         match input {
             // Discard what was queued during a very long process pause.
-            Input::Message { .. } | Input::Request { .. } if self.is_hanging_up => {}
-            Input::LinkUp { member, actor, start } => self.on_link_up(now, member, Linked { actor, start }, outbox),
+            Input::Message { .. } | Input::Request { .. } if self.discards_batch => {}
+            Input::LinkUp { member, actor, start } => self.on_link_up(now, member, Link { actor, start }, outbox),
             Input::LinkDown { member } => self.on_link_down(now, member, outbox),
-            Input::Message { from, start, message } => self.take_message(now, from, start, message, outbox),
+            Input::Message { from, start, message } => self.handle_message(now, from, start, message, outbox),
             Input::Request { from, request } => self.on_request(now, ReplyTo::Client(from), request, outbox),
             Input::Disk(done) => self.on_disk(now, done, outbox),
             Input::Wake => self.on_wake(now, outbox),
@@ -276,10 +276,10 @@ impl Peer {
     }
 
     /// Handles a message unless the sender's generation is outdated or fenced.
-    fn take_message(&mut self, now: Now, from: MemberId, start: Start, message: Message, outbox: &mut Vec<Output>) {
-        if self.may_say(from, start) {
+    fn handle_message(&mut self, now: Now, from: MemberId, start: Start, message: Message, outbox: &mut Vec<Output>) {
+        if self.accepts_from(from, start) {
             match message {
-                Message::Comparing(comparing) => self.on_comparing(now, from, start, *comparing, outbox),
+                Message::Comparing(comparing) => self.on_exchange(now, from, start, *comparing, outbox),
                 message => self.on_message(now, from, message, outbox),
             }
         }
@@ -288,25 +288,25 @@ impl Peer {
     /// The second half of a step: runs the work that the batch deferred. After a batch of [`Peer::take`] calls, this must be called
     /// before any other method.
     pub fn settle(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        self.is_hanging_up = false;
-        self.turn = self.rng.random();
+        self.discards_batch = false;
+        self.batch_salt = self.rng.random();
         if self.stopping {
             return;
         }
-        self.hear_itself(now, outbox);
-        self.ask_to_confirm(now, outbox);
+        self.drain_loopback(now, outbox);
+        self.send_digest_requests(now, outbox);
         self.reclaim_expired(now, outbox);
         if self.replica.store().is_to_be_weighed() {
-            self.weigh();
+            self.account_memory();
         }
-        self.pay_hints(now, outbox);
+        self.deliver_hints(now, outbox);
         self.settle_pulls(now);
         self.drive_pulls(now, outbox);
         while let Some(job) = self.replica.store_mut().take_background_job(now.monotonic_ms, now.wall_ms) {
             outbox.push(Output::Disk(job));
         }
         self.drop_idle_hedges();
-        self.send_acknowledgements(outbox);
+        self.flush_acks(outbox);
         self.drive_drain(outbox);
     }
 
@@ -328,29 +328,29 @@ impl Peer {
             return store.next_wake();
         }
         let check = self.checks.front().map(|check| check.0);
-        let hedge = self.paces.next_wake().into_iter().chain(self.confirming.next_wake()).min();
+        let hedge = self.latency.next_wake().into_iter().chain(self.digest_reads.next_wake()).min();
         let pulls = [self.rounds.next_wake(), self.pulls.next_wake()];
-        let closing = self.placement.is_some().then(|| self.closing.next_wake());
-        let own = [check, hedge, store.next_wake(), store.next_unload(), self.next_reclaim(), self.next_payment()];
-        let rest = own.into_iter().chain([self.gossip.next_wake(), closing, self.next_healing()]);
+        let gap_sealing = self.placement.is_some().then(|| self.gap_sealing.next_wake());
+        let own = [check, hedge, store.next_wake(), store.next_unload(), self.next_reclaim(), self.next_hint_delivery()];
+        let rest = own.into_iter().chain([self.gossip.next_wake(), gap_sealing, self.next_record_repair()]);
         rest.chain(pulls).flatten().min()
     }
 
     /// True while requests are rejected with `Overloaded`. The driver can leave them unread in their sockets instead.
     pub fn is_overloaded(&self) -> bool {
-        self.under_way() >= crate::limits::REQUESTS_IN_FLIGHT_MAX || self.replica.store().has_much_to_write()
+        self.in_flight() >= crate::limits::REQUESTS_IN_FLIGHT_MAX || self.replica.store().has_much_to_write()
     }
 
     /// The number of requests in flight.
-    fn under_way(&self) -> usize {
-        self.operations.len() + self.confirming.len()
+    fn in_flight(&self) -> usize {
+        self.operations.len() + self.digest_reads.len()
     }
 
     /// Reports the process memory used outside this peer (bytes), for code and connection buffers. The cache shrinks to make room.
     pub fn takes_beside(&mut self, bytes: usize) {
-        self.beside = bytes;
-        if bytes.abs_diff(self.beside_weighed) > self.replica.store().memory().bytes_max / BESIDE_SHARE {
-            self.weigh();
+        self.overhead = bytes;
+        if bytes.abs_diff(self.overhead_accounted) > self.replica.store().memory().bytes_max / OVERHEAD_SHARE {
+            self.account_memory();
         }
     }
 
@@ -360,10 +360,10 @@ impl Peer {
     }
 
     /// Recounts memory use and assigns the rest of the budget to the cache.
-    fn weigh(&mut self) {
-        self.beside_weighed = self.beside;
-        let beside = self.beside + self.retries.bytes();
-        self.replica.store_mut().weigh(beside);
+    fn account_memory(&mut self) {
+        self.overhead_accounted = self.overhead;
+        let overhead = self.overhead + self.retries.bytes();
+        self.replica.store_mut().weigh(overhead);
     }
 
     /// Begins a clean shutdown, which ends the WAL with a marker for this generation. Only disk completions are handled from now
@@ -414,11 +414,11 @@ impl Peer {
             self.replica.store_mut().strip_contexts();
             // A hint in a corrupt range may have been delivered in the meantime.
             self.replica.store_mut().close_gaps();
-            self.weigh();
+            self.account_memory();
         }
-        let is_calm = !self.replica.has_waiting() && self.healings.are_none();
+        let is_calm = !self.replica.has_waiting() && self.record_repairs.is_empty();
         self.replica.store_mut().unload_unused(now.monotonic_ms, is_calm);
-        self.expiring.on_wake(now);
+        self.expiry.on_wake(now);
         self.wake_gossip(now, outbox);
         while self.checks.front().is_some_and(|check| check.0 <= now.monotonic_ms) {
             let Some((_, id)) = self.checks.pop_front() else { break };
@@ -426,9 +426,9 @@ impl Peer {
         }
         self.wake_pulls(now, outbox);
         self.hedge(now, outbox);
-        self.wake_confirming(now, outbox);
-        self.wake_closing(now, outbox);
-        self.wake_healings(now, outbox);
+        self.wake_digest_reads(now, outbox);
+        self.wake_gap_sealing(now, outbox);
+        self.wake_record_repairs(now, outbox);
         self.restart_if_low_on_dots(outbox);
     }
 
@@ -437,7 +437,7 @@ impl Peer {
             DiskEvent::Progress => {}
             DiskEvent::Record { ticket, result } => self.on_record(now, ticket, result, outbox),
             DiskEvent::Loaded { partition } => self.on_loaded(now, partition, outbox),
-            DiskEvent::Damage { keys } => self.on_damage(now, keys, outbox),
+            DiskEvent::Damage { keys } => self.on_corruption(now, keys, outbox),
             DiskEvent::Lost { reason } => outbox.push(Output::StartAnew { reason }),
             DiskEvent::Failed { reason } => outbox.push(Output::Halt { reason }),
         }
@@ -451,13 +451,13 @@ impl Peer {
             Message::ScanAsk(ask) => self.on_scan_ask(from, &ask, outbox),
             Message::Forward(forward) => self.on_forward(now, from, *forward, outbox),
             Message::Applied(applied) => {
-                self.paces.on_applied(from);
+                self.latency.on_applied(from);
                 self.on_applied(now, from, &applied, outbox);
             }
             Message::Fetched(fetched) => self.on_fetched(now, from, &fetched, outbox),
             Message::Agreed(agreed) => self.on_agreed(now, from, agreed, outbox),
-            Message::Confirm(confirm) => self.on_confirm(from, &confirm, outbox),
-            Message::Confirmed(confirmed) => self.on_confirmed(now, from, &confirmed, outbox),
+            Message::Confirm(confirm) => self.on_digest_request(from, &confirm, outbox),
+            Message::Confirmed(confirmed) => self.on_digest_response(now, from, &confirmed, outbox),
             Message::ScanPage(page) => self.on_scan_page(now, from, page, outbox),
             Message::Forwarded(forwarded) => self.on_forwarded(now, from, *forwarded, outbox),
             Message::FenceAsk(ask) => self.on_fence_ask(from, &ask, outbox),

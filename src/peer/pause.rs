@@ -12,16 +12,16 @@ use crate::message::OperationId;
 
 impl Peer {
     /// Records the time of a step and detects a pause from overdue timers. Returns true if the backlog must be dropped.
-    pub(super) fn notice_pause(&mut self, now: Now, outbox: &mut Vec<Output>) -> bool {
+    pub(super) fn detect_pause(&mut self, now: Now, outbox: &mut Vec<Output>) -> bool {
         let silent = now.monotonic_ms > self.now.monotonic_ms + PAUSE_MS;
         // A long interval between steps is not enough: an idle peer has missed no timer.
         let late_ms = if silent { self.next_wake().map_or(0, |due| now.monotonic_ms.saturating_sub(due)) } else { 0 };
         self.now = now;
         if silent {
-            self.paces.forget();
+            self.latency.forget();
         }
         if late_ms > PAUSE_MS {
-            self.end_what_is_over(outbox);
+            self.end_overdue_operations(outbox);
         }
         let is_stale = late_ms > STALE_MS;
         if is_stale {
@@ -31,12 +31,12 @@ impl Peer {
         is_stale
     }
 
-    fn end_what_is_over(&mut self, outbox: &mut Vec<Output>) {
+    fn end_overdue_operations(&mut self, outbox: &mut Vec<Output>) {
         let is_over = |operation: &Operation| operation.deadline_ms <= self.now.monotonic_ms;
         let over: Vec<OperationId> = self.operations.iter().filter(|(_, operation)| is_over(operation)).map(|(id, _)| id).collect();
         if !over.is_empty() {
             tracing::warn!(operations = over.len(), "process pause detected; timing out in-flight operations");
         }
-        over.into_iter().for_each(|id| self.end_late(id, outbox));
+        over.into_iter().for_each(|id| self.end_without_quorum(id, outbox));
     }
 }

@@ -65,7 +65,7 @@ impl Peer {
             Input::Request { request: Request::Get(Get { key, r, .. }), .. } => {
                 let partition = placement.partition(key);
                 // Reads that wait for a partition digest are looked up later, when their responses are built.
-                return Some((partition, if self.is_to_wait(partition, *r) { &[] } else { key }, true));
+                return Some((partition, if self.expects_digest_read(partition, *r) { &[] } else { key }, true));
             }
             Input::Disk(DiskDone::Read(RecordRead { ticket, .. })) => (self.replica.key_of(*ticket)?, false),
             _ => return None,

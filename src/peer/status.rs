@@ -29,13 +29,13 @@ impl Peer {
     pub fn load(&self) -> Load {
         let store = self.replica.store();
         Load {
-            operations: self.under_way(),
-            pulls: self.pulls.under_way(),
+            operations: self.in_flight(),
+            pulls: self.pulls.in_flight(),
             settling: self.pulls.settling(),
             retries: self.retries.len(),
             hints: store.hints(),
             hint_bytes: store.hint_bytes(),
-            healings: self.healings(),
+            healings: self.record_repairs(),
         }
     }
 
@@ -62,14 +62,14 @@ impl Peer {
             memory_bytes_max: memory.bytes_max as u64,
             memory_held_bytes: memory.held as u64,
             memory_cache_bytes: memory.cached as u64,
-            in_flight: self.under_way() as u32,
+            in_flight: self.in_flight() as u32,
             requests: self.counts,
             repairs: self.repairs,
-            debts: self.debts(now),
+            debts: self.pending_hints(now),
             hints_full: store.hints_full(),
             shared,
             in_step,
-            hedges: self.paces.hedges,
+            hedges: self.latency.hedges,
             stood_in: self.stood_in,
             incomplete_partitions: incomplete.partitions,
             comparisons_done: incomplete.compared,

@@ -22,7 +22,7 @@ pub(super) struct Machine {
 pub(super) type Filter = Box<dyn Fn(usize, &Message) -> bool>;
 
 /// An in-process test cluster.
-pub(super) struct Cluster {
+pub(super) struct TestCluster {
     pub now: Now,
     pub machines: Vec<Machine>,
     pub mail: VecDeque<(usize, (MemberId, Start), Message)>,
@@ -37,16 +37,16 @@ pub(super) struct Cluster {
     pub options: StoreOptions,
 }
 
-impl Cluster {
-    pub fn new(peers: usize) -> Cluster {
-        Cluster::with_sync(peers, SyncMode::Always)
+impl TestCluster {
+    pub fn new(peers: usize) -> TestCluster {
+        TestCluster::with_sync(peers, SyncMode::Always)
     }
 
-    pub fn with_sync(peers: usize, sync: SyncMode) -> Cluster {
+    pub fn with_sync(peers: usize, sync: SyncMode) -> TestCluster {
         let log = OpenOptions { segment_bytes_min: 1 << 16, segment_bytes_max: 1 << 20, ..OpenOptions::new(1_700_000_000_000, 0) };
         let options = StoreOptions { sync, cache_bytes: 1 << 20, log };
         let machine = |_| Machine { disk: MemoryDisk::default(), files: OpenFiles::default(), peer: None, held: Vec::new() };
-        let mut cluster = Cluster {
+        let mut cluster = TestCluster {
             now: Now { monotonic_ms: 1_000, wall_ms: 1_700_000_000_000 },
             machines: (0..peers).map(machine).collect(),
             mail: VecDeque::new(),
@@ -330,7 +330,7 @@ pub(super) fn bytes(text: &str) -> Bytes {
 pub(super) const NONE: Bytes = Bytes::new();
 
 /// Submits requests to a peer as one batch and returns their ids.
-pub(super) fn turn<const N: usize>(cluster: &mut Cluster, at: usize, requests: [Request; N]) -> [u64; N] {
+pub(super) fn submit_batch<const N: usize>(cluster: &mut TestCluster, at: usize, requests: [Request; N]) -> [u64; N] {
     let ids = std::array::from_fn(|n| cluster.requests + 1 + n as u64);
     cluster.requests += N as u64;
     let inputs: Vec<Input> = ids
@@ -338,12 +338,12 @@ pub(super) fn turn<const N: usize>(cluster: &mut Cluster, at: usize, requests: [
         .zip(requests)
         .map(|(request, asked)| Input::Request { from: Origin { client: 1, request }, request: asked })
         .collect();
-    take_together(cluster, at, inputs);
+    submit_inputs(cluster, at, inputs);
     ids
 }
 
 /// Submits inputs to a peer as one batch.
-pub(super) fn take_together(cluster: &mut Cluster, at: usize, mut inputs: Vec<Input>) {
+pub(super) fn submit_inputs(cluster: &mut TestCluster, at: usize, mut inputs: Vec<Input>) {
     let (now, machine) = (cluster.now, &mut cluster.machines[at]);
     let peer = machine.peer.as_mut().expect("it is up");
     let mut found = peer.look_ahead(inputs.iter());
@@ -357,7 +357,7 @@ pub(super) fn take_together(cluster: &mut Cluster, at: usize, mut inputs: Vec<In
 }
 
 /// Advances time in 1 ms steps and fires the due timers of all peers except the paused ones in `still`.
-pub(super) fn pass(cluster: &mut Cluster, ms: u64, still: &[usize]) {
+pub(super) fn pass(cluster: &mut TestCluster, ms: u64, still: &[usize]) {
     for _ in 0..ms {
         cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 1, wall_ms: cluster.now.wall_ms + 1 };
         for at in (0..cluster.machines.len()).filter(|at| !still.contains(at)) {

@@ -22,17 +22,17 @@ pub enum Verdict {
 
 /// A known generation of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::peer) struct KnownStart {
+pub(in crate::peer) struct KnownGeneration {
     pub actor: Actor,
     pub start: Start,
     /// `None` if the link came up without a call to `Peer::welcome`.
     pub(super) nonce: Option<u64>,
 }
 
-impl KnownStart {
+impl KnownGeneration {
     /// Returns a reason if this generation proves that `other` runs from a copied data directory. A different actor means a
     /// different store, about which it proves nothing.
-    fn objection(&self, other: &Introduction) -> Option<String> {
+    fn copy_evidence(&self, other: &Introduction) -> Option<String> {
         let Introduction { member, actor, start, previous, nonce, .. } = *other;
         if actor != self.actor {
             return None;
@@ -74,8 +74,8 @@ impl Peer {
             return Verdict::Refused(reason);
         }
         let record = self.gossip.record(other.member);
-        let recorded = record.map(|record| KnownStart { actor: record.actor, start: record.start, nonce: Some(record.nonce) });
-        let known = [self.met.get(&other.member).copied(), recorded].into_iter().flatten();
+        let recorded = record.map(|record| KnownGeneration { actor: record.actor, start: record.start, nonce: Some(record.nonce) });
+        let known = [self.generations.get(&other.member).copied(), recorded].into_iter().flatten();
         let ended = record.and_then(|record| record.ended_at(other.actor)).map(|last| {
             format!(
                 "member {} uses actor {}, which was retired at generation {}: this is an old copy of its data directory; stop it \
@@ -83,8 +83,8 @@ impl Peer {
                 other.member, other.actor, last.0
             )
         });
-        let objection = ended.or_else(|| known.filter_map(|known| known.objection(other)).next());
-        match objection.or_else(|| self.old_copy(other)) {
+        let copy_evidence = ended.or_else(|| known.filter_map(|known| known.copy_evidence(other)).next());
+        match copy_evidence.or_else(|| self.old_copy(other)) {
             None => Verdict::Welcome,
             Some(reason) => {
                 let (them, me) = (format!("{} at {}", other.name, other.address), self.introduction());
@@ -103,12 +103,12 @@ impl Peer {
 
     /// The newest known generation of a member.
     pub fn newest_start(&self, member: MemberId) -> Option<Start> {
-        let met = self.met.get(&member).map(|met| met.start);
-        met.max(self.gossip.record(member).map(|record| record.start))
+        let generations = self.generations.get(&member).map(|generations| generations.start);
+        generations.max(self.gossip.record(member).map(|record| record.start))
     }
 
     /// Records an accepted handshake. Call this just before the link comes up.
     pub fn welcome(&mut self, other: &Introduction) {
-        self.met.insert(other.member, KnownStart { actor: other.actor, start: other.start, nonce: Some(other.nonce) });
+        self.generations.insert(other.member, KnownGeneration { actor: other.actor, start: other.start, nonce: Some(other.nonce) });
     }
 }

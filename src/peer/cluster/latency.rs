@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 /// Per-member latency and the hedge timers of in-flight reads.
 #[derive(Debug)]
-pub(in crate::peer) struct Paces {
+pub(in crate::peer) struct LatencyTracker {
     is_on: bool,
     members: BTreeMap<MemberId, Member>,
     budget: Budget,
@@ -33,15 +33,15 @@ struct Member {
     /// The latency of reads forwarded to this member.
     forwards: Latency,
     /// When the first read request since its last response was sent (monotonic milliseconds).
-    owes_since: Option<u64>,
+    read_pending_since: Option<u64>,
     /// When the first write since its last ack was sent (monotonic milliseconds).
-    owes_write_since: Option<u64>,
+    write_pending_since: Option<u64>,
     /// When it was last probed while slow.
-    tried_ms: u64,
+    probed_ms: u64,
 }
 
 /// Delay before a read that was denied a hedge tries again.
-pub(in crate::peer) const LOOK_AGAIN_MS: u64 = 10;
+pub(in crate::peer) const HEDGE_RETRY_MS: u64 = 10;
 
 /// An owner is slow if its p95 latency exceeds the fastest owner's by this factor, even if it always responds.
 const SLOW_FACTOR: u64 = 4;
@@ -51,13 +51,13 @@ impl Member {
     fn is_late(&self, now_ms: u64) -> bool {
         let is_over = |since: Option<u64>, bound| since.is_some_and(|since| now_ms.saturating_sub(since) >= bound);
         // Writes wait for the disk, so read latency is no guide to their timeout.
-        is_over(self.owes_since, self.latency.slow_ms()) || is_over(self.owes_write_since, SLOW_MS_MAX)
+        is_over(self.read_pending_since, self.latency.slow_ms()) || is_over(self.write_pending_since, SLOW_MS_MAX)
     }
 }
 
-impl Paces {
-    pub fn new(is_on: bool) -> Paces {
-        Paces { is_on, members: BTreeMap::new(), budget: Budget::default(), due: BinaryHeap::new(), hedges: 0 }
+impl LatencyTracker {
+    pub fn new(is_on: bool) -> LatencyTracker {
+        LatencyTracker { is_on, members: BTreeMap::new(), budget: Budget::default(), due: BinaryHeap::new(), hedges: 0 }
     }
 
     /// The next hedge timer (monotonic milliseconds).
@@ -76,24 +76,24 @@ impl Paces {
     }
 
     /// Records that a read request was sent to a member.
-    pub fn on_asked(&mut self, member: MemberId, now_ms: u64) {
-        self.members.entry(member).or_default().owes_since.get_or_insert(now_ms);
+    pub fn on_read_sent(&mut self, member: MemberId, now_ms: u64) {
+        self.members.entry(member).or_default().read_pending_since.get_or_insert(now_ms);
     }
 
     /// Records that a write was sent to a member.
-    pub fn on_told(&mut self, member: MemberId, now_ms: u64) {
-        self.members.entry(member).or_default().owes_write_since.get_or_insert(now_ms);
+    pub fn on_write_sent(&mut self, member: MemberId, now_ms: u64) {
+        self.members.entry(member).or_default().write_pending_since.get_or_insert(now_ms);
     }
 
     /// Records a write ack.
     pub fn on_applied(&mut self, member: MemberId) {
-        self.members.entry(member).or_default().owes_write_since = None;
+        self.members.entry(member).or_default().write_pending_since = None;
     }
 
     /// Records a response to a forwarded request.
     pub fn on_forwarded(&mut self, member: MemberId) {
         let member = self.members.entry(member).or_default();
-        (member.owes_since, member.owes_write_since) = (None, None);
+        (member.read_pending_since, member.write_pending_since) = (None, None);
     }
 
     /// Records the latency of a forwarded read. Without a response, `took_ms` is a lower bound.
@@ -105,13 +105,13 @@ impl Paces {
     }
 
     /// Records a read response. `took_ms` is `None` if no read is waiting for it.
-    pub fn on_answered(&mut self, from: MemberId, id: OperationId, took_ms: Option<u64>, now_ms: u64) {
+    pub fn on_read_response(&mut self, from: MemberId, id: OperationId, took_ms: Option<u64>, now_ms: u64) {
         let member = self.members.entry(from).or_default();
-        member.owes_since = None;
+        member.read_pending_since = None;
         match took_ms {
             Some(ms) => member.latency.note(ms),
             // A fast response to a probe clears the member's latency history.
-            None if id == OperationId(0) && now_ms < member.tried_ms + SLOW_MS_MIN => member.latency = Latency::default(),
+            None if id == OperationId(0) && now_ms < member.probed_ms + SLOW_MS_MIN => member.latency = Latency::default(),
             None => {}
         }
     }
@@ -122,7 +122,7 @@ impl Paces {
 
     /// Credits the hedging budget for one request to `members`, and returns the earliest of their hedge times (monotonic
     /// milliseconds).
-    pub fn ask_together(&mut self, members: &[MemberId], now_ms: u64) -> u64 {
+    pub fn plan_shared_hedge(&mut self, members: &[MemberId], now_ms: u64) -> u64 {
         let late_ms = now_ms + CHECK_MS;
         if !self.is_on {
             return late_ms;
@@ -154,11 +154,11 @@ impl Paces {
     }
 
     /// Rate-limits probes of a slow member: true at most once per `SLOW_TRY_MS`.
-    fn is_to_be_tried(&mut self, member: MemberId, now_ms: u64) -> bool {
+    fn take_probe(&mut self, member: MemberId, now_ms: u64) -> bool {
         let Some(known) = self.members.get_mut(&member) else { return false };
-        let is_due = now_ms >= known.tried_ms + SLOW_TRY_MS;
+        let is_due = now_ms >= known.probed_ms + SLOW_TRY_MS;
         if is_due {
-            known.tried_ms = now_ms;
+            known.probed_ms = now_ms;
         }
         is_due
     }
@@ -168,10 +168,10 @@ impl Peer {
     /// The replicas that a read can query, and their responsiveness. While all owners are live, fallback nodes are needed only for
     /// versions that a session has seen.
     pub(in crate::peer) fn reach(&self, partition: PartitionId, has_session: bool) -> Reach {
-        let owners = self.owner_paces(partition);
+        let owners = self.classify_owners(partition);
         let is_owner_down = owners.iter().any(|(_, pace)| *pace == Pace::Down);
         let stand_ins = match is_owner_down || has_session {
-            true => self.live_stand_ins(partition).take(READ_STAND_INS_MAX).collect(),
+            true => self.live_fallbacks(partition).take(READ_STAND_INS_MAX).collect(),
             false => Vec::new(),
         };
         Reach { owners, stand_ins }
@@ -181,13 +181,13 @@ impl Peer {
     /// while the reads of one batch prefer the same peer, so they share a socket write and their responses arrive together.
     pub(in crate::peer) fn shuffle(&self, owners: &mut OwnerPaces) {
         const ODD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
-        owners.sort_unstable_by_key(|(owner, _)| (owner.0 ^ self.turn).wrapping_mul(ODD));
+        owners.sort_unstable_by_key(|(owner, _)| (owner.0 ^ self.batch_salt).wrapping_mul(ODD));
     }
 
     /// Classifies each owner as quick, slow or down, in preference order.
-    pub(in crate::peer) fn owner_paces(&self, partition: PartitionId) -> OwnerPaces {
+    pub(in crate::peer) fn classify_owners(&self, partition: PartitionId) -> OwnerPaces {
         let owners = self.owners_of(partition);
-        let known = |owner: &MemberId| if self.paces.is_on { self.paces.members.get(owner) } else { None };
+        let known = |owner: &MemberId| if self.latency.is_on { self.latency.members.get(owner) } else { None };
         let mut paces = OwnerPaces::with_capacity(owners.len());
         let (mut quickest, mut slowest) = (u64::MAX, 0);
         for owner in owners {
@@ -216,9 +216,9 @@ impl Peer {
 
     /// Occasionally probes slow owners with a request that no read waits for. Reads avoid them, so their recovery would otherwise
     /// go unnoticed.
-    pub(in crate::peer) fn try_the_slow(&mut self, now: Now, key: &Bytes, owners: &[(MemberId, Pace)]) {
+    pub(in crate::peer) fn probe_slow_owners(&mut self, now: Now, key: &Bytes, owners: &[(MemberId, Pace)]) {
         for (owner, _) in owners.iter().filter(|(_, pace)| *pace == Pace::Slow) {
-            if self.paces.is_to_be_tried(*owner, now.monotonic_ms) {
+            if self.latency.take_probe(*owner, now.monotonic_ms) {
                 let fetch = Fetch { operation: OperationId(0), key: key.clone(), mode: FetchMode::Dots, hash: 0 };
                 self.effects.send(*owner, Message::Fetch(fetch));
             }
@@ -227,24 +227,24 @@ impl Peer {
 
     /// Credits the hedging budget and sets the hedge timer of a new read.
     pub(in crate::peer) fn plan_hedge(&mut self, now: Now, id: OperationId) {
-        if !self.paces.is_on {
+        if !self.latency.is_on {
             return;
         }
-        self.paces.budget.earn();
+        self.latency.budget.earn();
         self.plan_next_hedge(now, id);
     }
 
     fn plan_next_hedge(&mut self, now: Now, id: OperationId) {
         // A time in the past means that the hedge was denied for lack of budget. Try again shortly.
         if let Some(due) = self.hedge_due(id) {
-            let due = if due > now.monotonic_ms { due } else { now.monotonic_ms + LOOK_AGAIN_MS };
-            self.paces.due.push(Reverse((due, id)));
+            let due = if due > now.monotonic_ms { due } else { now.monotonic_ms + HEDGE_RETRY_MS };
+            self.latency.due.push(Reverse((due, id)));
         }
     }
 
     /// The earliest hedge time among a read's outstanding requests, or `None` if there is no other owner to query.
     fn hedge_due(&self, id: OperationId) -> Option<u64> {
-        let paces = &self.paces;
+        let paces = &self.latency;
         let known = |member| paces.members.get(&member);
         match &self.operations.get(&id)?.machine {
             Machine::Read { read, .. } if read.has_another() => {
@@ -261,29 +261,29 @@ impl Peer {
 
     /// Hedges the reads whose timers have fired.
     pub(in crate::peer) fn hedge(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        while let Some(Reverse((due, id))) = self.paces.due.peek().copied()
+        while let Some(Reverse((due, id))) = self.latency.due.peek().copied()
             && due <= now.monotonic_ms
         {
-            self.paces.due.pop();
+            self.latency.due.pop();
             if self.hedge_due(id).is_none() {
                 continue;
             }
             // An unresponsive member stalls more reads than the budget allows for, so those hedges bypass it.
-            if self.waits_for_the_late(now, id) || self.paces.budget.take() {
-                self.paces.hedges += 1;
+            if self.waits_for_overdue(now, id) || self.latency.budget.take() {
+                self.latency.hedges += 1;
                 if let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
                     read.ask_another(id, now.monotonic_ms, &mut self.effects);
                     self.flush_effects(outbox);
                 } else {
-                    self.forward_on(now, id, outbox);
+                    self.forward_to_next(now, id, outbox);
                 }
             }
             self.plan_next_hedge(now, id);
         }
     }
 
-    fn waits_for_the_late(&self, now: Now, id: OperationId) -> bool {
-        let is_late = |(member, _)| member != self.me && self.paces.is_late(member, now.monotonic_ms);
+    fn waits_for_overdue(&self, now: Now, id: OperationId) -> bool {
+        let is_late = |(member, _)| member != self.me && self.latency.is_late(member, now.monotonic_ms);
         match self.operations.get(&id).map(|operation| &operation.machine) {
             Some(Machine::Read { read, .. }) => read.waits_for().any(is_late),
             Some(Machine::Forward(forwarding)) => forwarding.waits_for().any(is_late),
@@ -293,17 +293,17 @@ impl Peer {
 
     /// Removes the timers of finished reads to avoid needless wake-ups.
     pub(in crate::peer) fn drop_idle_hedges(&mut self) {
-        while let Some(Reverse((_, id))) = self.paces.due.peek()
+        while let Some(Reverse((_, id))) = self.latency.due.peek()
             && !self.operations.contains_key(id)
         {
-            self.paces.due.pop();
+            self.latency.due.pop();
         }
     }
 
     /// Records latency lower bounds for the members that had not responded when a read ended.
     pub(in crate::peer) fn note_unanswered(&mut self, now: Now, read: &crate::coordinator::Read) {
         for (member, since) in read.waits_for().filter(|(member, _)| *member != self.me) {
-            self.paces.note_waited(member, now.monotonic_ms.saturating_sub(since));
+            self.latency.note_waited(member, now.monotonic_ms.saturating_sub(since));
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::gossip::{Event, MemberState, Moment, Outcome, Pace, Swim, View};
 use crate::limits::ENDED_ACTORS_MAX;
 use crate::message::{EndedActor, Gossip, GossipStatus, MemberRecord, MemberView, Message, Position, Rank, ViewState};
-use crate::peer::{Linked, Now, Output, Peer, PeerConfig};
+use crate::peer::{Link, Now, Output, Peer, PeerConfig};
 use crate::ring::MemberId;
 use crate::storage::Store;
 use crate::vclock::Start;
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 /// Gossip state and the reachability derived from it.
 #[derive(Debug)]
-pub(in crate::peer) struct Gossiping {
+pub(in crate::peer) struct Liveness {
     swim: Swim,
     /// Members whose link is up and that are not marked dead. The rest of the peer uses this set for liveness.
     reachable: BTreeSet<MemberId>,
@@ -22,9 +22,9 @@ pub(in crate::peer) struct Gossiping {
     former: Option<String>,
 }
 
-impl Gossiping {
+impl Liveness {
     /// All gossip randomness, including this generation's nonce, derives from `seed`.
-    pub fn new(store: &Store, config: &PeerConfig, seed: u64) -> Gossiping {
+    pub fn new(store: &Store, config: &PeerConfig, seed: u64) -> Liveness {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         // `Peer` uses stream 0 of the same seed.
         rng.set_stream(1);
@@ -42,7 +42,7 @@ impl Gossiping {
         let swim = Swim::new(record, Pace::default(), rng.next_u64());
         let own = store.members().find(|record| record.member == store.member());
         let former = own.map(|record| record.address.clone()).filter(|address| *address != config.address);
-        Gossiping { swim, reachable: BTreeSet::new(), former }
+        Liveness { swim, reachable: BTreeSet::new(), former }
     }
 
     pub fn own_record(&self) -> &MemberRecord {
@@ -132,13 +132,13 @@ impl Peer {
 
     /// True if the wall clock is safe for dropping expired data: it is close to the measured clocks of other members, or there are
     /// no others.
-    pub(in crate::peer) fn believes_its_clock(&self) -> bool {
+    pub(in crate::peer) fn is_clock_trusted(&self) -> bool {
         let is_alone = self.founders().len() <= 1;
         self.clock_trouble().is_none() && (is_alone || self.gossip.swim.is_clock_right(moment(self.now)))
     }
 
     /// Initializes gossip with the member list and the persisted member records.
-    pub(in crate::peer) fn gossip_with_members(&mut self, now: Now) {
+    pub(in crate::peer) fn init_gossip(&mut self, now: Now) {
         let members: Vec<MemberId> = self.founders().iter().map(|founder| founder.member).collect();
         self.gossip.swim.set_members(moment(now), members);
         for record in self.replica.store().members().filter(|record| record.member != self.me) {
@@ -158,14 +158,14 @@ impl Peer {
         });
     }
 
-    pub(super) fn gossip_link_up(&mut self, now: Now, member: MemberId, linked: Linked, outbox: &mut Vec<Output>) {
+    pub(super) fn gossip_link_up(&mut self, now: Now, member: MemberId, linked: Link, outbox: &mut Vec<Output>) {
         self.with_gossip(now, outbox, |swim, now, out| swim.on_link_up(now, member, linked.actor, linked.start, out));
-        self.tell_reach(now, member, outbox);
+        self.refresh_reachability(now, member, outbox);
     }
 
     pub(super) fn gossip_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
         self.with_gossip(now, outbox, |swim, now, out| swim.on_link_down(now, member, out));
-        self.tell_reach(now, member, outbox);
+        self.refresh_reachability(now, member, outbox);
     }
 
     fn with_gossip(&mut self, now: Now, outbox: &mut Vec<Output>, tell: impl FnOnce(&mut Swim, Moment, &mut Outcome)) {
@@ -187,11 +187,11 @@ impl Peer {
             match event {
                 Event::Died(member) => {
                     tracing::warn!(%member, "member marked dead");
-                    self.tell_reach(now, member, outbox);
+                    self.refresh_reachability(now, member, outbox);
                 }
                 Event::Returned(member) => {
                     tracing::info!(%member, "member previously marked dead is alive");
-                    self.tell_reach(now, member, outbox);
+                    self.refresh_reachability(now, member, outbox);
                 }
                 Event::Copy(reason) => outbox.push(Output::Refused { reason }),
             }
@@ -199,7 +199,7 @@ impl Peer {
     }
 
     /// Notifies the rest of the peer if a member's reachability has changed.
-    fn tell_reach(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+    fn refresh_reachability(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
         let is_reachable = self.links.contains_key(&member) && !self.gossip.swim.is_dead(member);
         let was_reachable = self.gossip.reachable.contains(&member);
         if is_reachable && !was_reachable {

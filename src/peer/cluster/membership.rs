@@ -1,8 +1,8 @@
 //! Cluster membership and link state.
 
-use super::handshake::KnownStart;
+use super::handshake::KnownGeneration;
 use crate::message::Position;
-use crate::peer::{Linked, Now, Output, Peer};
+use crate::peer::{Link, Now, Output, Peer};
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId, Placement};
 use crate::vclock::{Actor, Start};
 
@@ -124,10 +124,14 @@ impl Peer {
         self.placement.as_ref().map_or(&[], Placement::members)
     }
 
-    pub(in crate::peer) fn on_link_up(&mut self, now: Now, member: MemberId, linked: Linked, outbox: &mut Vec<Output>) {
-        let known = KnownStart { actor: linked.actor, start: linked.start, nonce: None };
-        if self.met.get(&member).is_none_or(|met| (met.actor, met.start) != (known.actor, known.start)) {
-            self.met.insert(member, known);
+    pub(in crate::peer) fn on_link_up(&mut self, now: Now, member: MemberId, linked: Link, outbox: &mut Vec<Output>) {
+        let known = KnownGeneration { actor: linked.actor, start: linked.start, nonce: None };
+        if self
+            .generations
+            .get(&member)
+            .is_none_or(|generations| (generations.actor, generations.start) != (known.actor, known.start))
+        {
+            self.generations.insert(member, known);
         }
         self.links.insert(member, linked);
         self.gossip_link_up(now, member, linked, outbox);
@@ -136,26 +140,26 @@ impl Peer {
 
     pub(in crate::peer) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
         if self.links.remove(&member).is_some() {
-            self.paces.on_link_down(member);
+            self.latency.on_link_down(member);
             self.gossip_link_down(now, member, outbox);
         }
     }
 
     /// Called when a member becomes reachable.
     pub(super) fn on_member_up(&mut self, now: Now, member: MemberId, _outbox: &mut Vec<Output>) {
-        self.compare_with_returned(now, member);
-        self.closing.look_soon(now.monotonic_ms);
+        self.start_exchanges_with(now, member);
+        self.gap_sealing.look_soon(now.monotonic_ms);
     }
 
     /// Called when a member becomes unreachable. Work that was waiting for it continues without it.
     pub(super) fn on_member_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        self.stop_comparing_with(now, member);
+        self.stop_exchanges_with(now, member);
         self.on_link_lost(member, outbox);
-        self.closing.on_member_down(now.monotonic_ms, member);
+        self.gap_sealing.on_member_down(now.monotonic_ms, member);
     }
 
     /// Whether messages from this generation of a member are accepted.
-    pub(in crate::peer) fn may_say(&self, from: MemberId, start: Start) -> bool {
+    pub(in crate::peer) fn accepts_from(&self, from: MemberId, start: Start) -> bool {
         self.is_current(from, start) && !self.is_fenced(from, start)
     }
 
@@ -192,7 +196,7 @@ impl Peer {
         self.owners = Owners::new(&placement, self.me);
         self.placement = Some(placement);
         self.set_pairs(now.monotonic_ms);
-        self.gossip_with_members(now);
+        self.init_gossip(now);
         outbox.push(Output::Members);
         Ok(position)
     }

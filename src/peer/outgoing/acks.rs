@@ -8,13 +8,13 @@ use smallvec::smallvec;
 
 /// A pending response to one or more writes.
 #[derive(Debug)]
-pub(in crate::peer) struct Acknowledgement {
+pub(in crate::peer) struct PendingAck {
     to: MemberId,
     applied: Applied,
     /// The LSN that must be durable before it is sent.
     after: Position,
     /// Whether it can be coalesced: it has no per-write payload and waits for no forced sync.
-    joins: bool,
+    can_coalesce: bool,
 }
 
 impl Peer {
@@ -26,38 +26,35 @@ impl Peer {
         (uncovered, complete): (Dots, bool),
         (after, relief): (Position, bool),
     ) {
-        let joins = uncovered.is_empty() && !relief;
+        let can_coalesce = uncovered.is_empty() && !relief;
         let applied = Applied { operations: smallvec![operation], sync: self.sync_mode(), uncovered, refused: None, complete };
         if to == self.me {
-            return self.tell_itself(Message::Applied(applied), after);
+            return self.send_loopback(Message::Applied(applied), after);
         }
         // Coalesce only with the latest ack, so that two responses to one operation stay in order.
-        match self.acknowledgements.iter_mut().rfind(|last| last.to == to) {
-            Some(last) if joins && last.joins && last.applied.complete == complete => {
+        match self.acks.iter_mut().rfind(|last| last.to == to) {
+            Some(last) if can_coalesce && last.can_coalesce && last.applied.complete == complete => {
                 last.applied.operations.push(operation);
                 last.after = last.after.max(after);
             }
-            _ => self.acknowledgements.push(Acknowledgement { to, applied, after, joins }),
+            _ => self.acks.push(PendingAck { to, applied, after, can_coalesce }),
         }
     }
 
     /// Queues the rejection of a write, with a human-readable reason.
-    pub(in crate::peer) fn refuse_write(&mut self, to: MemberId, operation: OperationId, reason: String) {
+    pub(in crate::peer) fn reject_write(&mut self, to: MemberId, operation: OperationId, reason: String) {
         let (operations, sync) = (smallvec![operation], self.sync_mode());
         let applied = Applied { operations, sync, uncovered: Dots::new(), refused: Some(reason), complete: false };
         match to == self.me {
-            true => self.tell_itself(Message::Applied(applied), Position(0)),
-            false => self.acknowledgements.push(Acknowledgement { to, applied, after: Position(0), joins: false }),
+            true => self.send_loopback(Message::Applied(applied), Position(0)),
+            false => self.acks.push(PendingAck { to, applied, after: Position(0), can_coalesce: false }),
         }
     }
 
     /// Sends the acks and rejections queued in this batch.
-    pub(in crate::peer) fn send_acknowledgements(&mut self, outbox: &mut Vec<Output>) {
-        let message = |Acknowledgement { to, applied, after, .. }| Output::Send {
-            to: smallvec![to],
-            message: Message::Applied(applied),
-            after,
-        };
-        outbox.extend(self.acknowledgements.drain(..).map(message));
+    pub(in crate::peer) fn flush_acks(&mut self, outbox: &mut Vec<Output>) {
+        let message =
+            |PendingAck { to, applied, after, .. }| Output::Send { to: smallvec![to], message: Message::Applied(applied), after };
+        outbox.extend(self.acks.drain(..).map(message));
     }
 }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 /// Pending loopback messages.
 #[derive(Debug, Default)]
-pub(in crate::peer) struct Words {
+pub(in crate::peer) struct Loopback {
     /// Messages to handle, in order, before the step ends.
     ready: VecDeque<Message>,
     /// A filter for the writes in `ready`: one bit per partition number modulo 256.
@@ -17,20 +17,20 @@ pub(in crate::peer) struct Words {
     held: VecDeque<(Position, Message)>,
 }
 
-impl Words {
-    pub fn say(&mut self, message: Message) {
+impl Loopback {
+    pub fn push(&mut self, message: Message) {
         self.ready.push_back(message);
     }
 
     /// Records that a write to this partition is about to be queued.
     pub fn note_write(&mut self, partition: PartitionId) {
-        let (word, bit) = place_in(partition);
+        let (word, bit) = filter_bit(partition);
         self.writes[word] |= bit;
     }
 
     /// True if a write to this key is pending.
     pub fn has_write_of(&self, partition: PartitionId, key: &Bytes) -> bool {
-        let (word, bit) = place_in(partition);
+        let (word, bit) = filter_bit(partition);
         let is_it = |message: &Message| matches!(message, Message::Apply(apply) if apply.key == *key);
         self.writes[word] & bit != 0 && self.ready.iter().any(is_it)
     }
@@ -60,24 +60,24 @@ impl Words {
     }
 }
 
-/// The word index and bit mask of a partition in `Words::writes`.
-fn place_in(partition: PartitionId) -> (usize, u64) {
+/// The word index and bit mask of a partition in `Loopback::writes`.
+fn filter_bit(partition: PartitionId) -> (usize, u64) {
     (usize::from(partition.0 >> 6) % 4, 1 << (partition.0 & 63))
 }
 
 impl Peer {
     /// Queues a loopback message for delivery once the WAL is durable up to `after`.
-    pub(super) fn tell_itself(&mut self, message: Message, after: Position) {
+    pub(super) fn send_loopback(&mut self, message: Message, after: Position) {
         match after <= self.released() {
-            true => self.words.say(message),
-            false => self.words.hold(message, after),
+            true => self.loopback.push(message),
+            false => self.loopback.hold(message, after),
         }
     }
 
     /// Handles loopback messages until none is ready.
-    pub(in crate::peer) fn hear_itself(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        self.words.release(self.released());
-        while let Some(message) = self.words.next() {
+    pub(in crate::peer) fn drain_loopback(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        self.loopback.release(self.released());
+        while let Some(message) = self.loopback.next() {
             self.on_message(now, self.me, message, outbox);
         }
     }

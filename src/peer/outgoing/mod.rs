@@ -16,16 +16,16 @@ impl Peer {
             return;
         }
         for (mut to, message) in self.effects.sends.drain(..) {
-            let hears_it_itself = to.contains(&self.me);
+            let includes_self = to.contains(&self.me);
             to.retain(|member| *member != self.me && self.links.contains_key(member));
             if to.is_empty() {
-                if hears_it_itself {
-                    self.words.say(message);
+                if includes_self {
+                    self.loopback.push(message);
                 }
                 continue;
             }
-            if hears_it_itself {
-                self.words.say(message.clone());
+            if includes_self {
+                self.loopback.push(message.clone());
             }
             // `None` if latency tracking expects no response.
             let is_read = match &message {
@@ -38,8 +38,8 @@ impl Peer {
             };
             for member in &to {
                 match is_read {
-                    Some(true) => self.paces.on_asked(*member, self.now.monotonic_ms),
-                    Some(false) => self.paces.on_told(*member, self.now.monotonic_ms),
+                    Some(true) => self.latency.on_read_sent(*member, self.now.monotonic_ms),
+                    Some(false) => self.latency.on_write_sent(*member, self.now.monotonic_ms),
                     None => {}
                 }
             }
@@ -50,7 +50,7 @@ impl Peer {
     /// Responds to a coordinator, possibly this peer, once the WAL is durable up to `after`.
     pub(super) fn respond(&mut self, to: MemberId, message: Message, after: Position, outbox: &mut Vec<Output>) {
         match to == self.me {
-            true => self.tell_itself(message, after),
+            true => self.send_loopback(message, after),
             false => outbox.push(Output::Send { to: smallvec![to], message, after }),
         }
     }

@@ -20,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The fence bound of an ended actor, which includes all of its generations.
 const ENDED: Start = Start(u32::MAX);
 /// Placeholder member id for an orphaned actor.
-const NOBODY: MemberId = MemberId(0);
+const NO_MEMBER: MemberId = MemberId(0);
 /// Explicit contexts per partition that are scanned for gaps. Any others wait until the gaps in these are sealed.
-const CONTEXTS_LOOKED_AT: usize = 256;
+const CONTEXTS_SCANNED_MAX: usize = 256;
 
 impl Peer {
     /// Whether a message comes from a fenced generation.
@@ -35,18 +35,18 @@ impl Peer {
             Some(linked) if linked.start == start => store.fence(linked.actor).is_some_and(|below| start < below),
             // The sender's actor is unknown, so apply every fence on that member or on an orphaned actor. A valid message will be
             // resent over a link.
-            _ => store.fences().any(|(_, fence)| (fence.member == from || fence.member == NOBODY) && start < fence.below),
+            _ => store.fences().any(|(_, fence)| (fence.member == from || fence.member == NO_MEMBER) && start < fence.below),
         }
     }
 
     /// Periodically looks for open gaps, and resends unanswered fence requests.
-    pub(in crate::peer) fn wake_closing(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        if self.closing.is_due(now.monotonic_ms) {
+    pub(in crate::peer) fn wake_gap_sealing(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        if self.gap_sealing.is_due(now.monotonic_ms) {
             self.look_for_gaps(now);
         }
-        self.closing.ask(now.monotonic_ms, &mut self.effects);
+        self.gap_sealing.ask(now.monotonic_ms, &mut self.effects);
         self.flush_effects(outbox);
-        self.close_what_is_pulled(now);
+        self.seal_pulled_gaps(now);
     }
 
     /// Starts sealing the open gaps that this peer is responsible for. Nothing can be sealed while a member is down.
@@ -55,7 +55,7 @@ impl Peer {
         if members.is_empty() || !members.iter().all(|member| self.is_live(*member)) {
             return;
         }
-        let told = self.told_ended();
+        let told = self.reported_ended_actors();
         let ended = self.ended_actors();
         let mut strange = BTreeSet::new();
         let mut open: BTreeMap<Gap, BTreeSet<PartitionId>> = BTreeMap::new();
@@ -70,28 +70,28 @@ impl Peer {
                 continue;
             }
             let gaps = self.open_gaps(partition, &ended);
-            let strangers = self.strangers_of(partition, &told);
-            if gaps.is_empty() && strangers.is_empty() {
+            let orphans = self.orphan_candidates(partition, &told);
+            if gaps.is_empty() && orphans.is_empty() {
                 continue;
             }
-            if !self.closing.may_care(now.monotonic_ms, rank) {
+            if !self.gap_sealing.may_care(now.monotonic_ms, rank) {
                 later = later.max(Some(rank));
                 continue;
             }
-            strange.extend(strangers);
+            strange.extend(orphans);
             for gap in gaps {
                 open.entry(gap).or_default().insert(partition);
             }
         }
         if let Some(rank) = later {
-            self.closing.look_for_rank(rank);
+            self.gap_sealing.look_for_rank(rank);
         }
         if !open.is_empty() {
             let operation = self.next_operation_id();
-            self.closing.begin(now.monotonic_ms, operation, open, &members);
+            self.gap_sealing.begin(now.monotonic_ms, operation, open, &members);
         }
         let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != self.me).collect();
-        for (to, actor) in self.strangers.look_into(&strange, &others) {
+        for (to, actor) in self.orphans.look_into(&strange, &others) {
             self.effects.send(to, Message::ActorAsk(ActorAsk { actor }));
         }
     }
@@ -99,13 +99,13 @@ impl Peer {
     /// All ended actors, including orphans that every member has denied, with their members.
     fn ended_actors(&self) -> BTreeMap<Actor, MemberId> {
         let mut ended: BTreeMap<Actor, MemberId> =
-            self.strangers.denied_by_all().filter(|actor| !self.is_present(*actor)).map(|actor| (actor, NOBODY)).collect();
-        ended.extend(self.told_ended());
+            self.orphans.denied_by_all().filter(|actor| !self.is_active_actor(*actor)).map(|actor| (actor, NO_MEMBER)).collect();
+        ended.extend(self.reported_ended_actors());
         ended
     }
 
     /// The actors that have ended according to gossip records and fences, with their members.
-    fn told_ended(&self) -> BTreeMap<Actor, MemberId> {
+    fn reported_ended_actors(&self) -> BTreeMap<Actor, MemberId> {
         let records = self.founders().iter().filter_map(|founder| self.gossip.record(founder.member));
         let told = records.chain([self.gossip.own_record()]).flat_map(|record| {
             let member = record.member;
@@ -117,24 +117,24 @@ impl Peer {
 
     /// The open gaps of a partition. Requires: all members are live, and so linked.
     fn open_gaps(&self, partition: PartitionId, ended: &BTreeMap<Actor, MemberId>) -> Vec<Gap> {
-        self.open_of(partition, |actor| self.gap_of(actor, ended))
+        self.filter_open_gaps(partition, |actor| self.gap_of(actor, ended))
     }
 
     /// Possibly orphaned actors of a partition: those of unknown status that leave an open gap if they have ended. Requires: all
     /// members are live.
-    fn strangers_of(&self, partition: PartitionId, told: &BTreeMap<Actor, MemberId>) -> Vec<Actor> {
+    fn orphan_candidates(&self, partition: PartitionId, told: &BTreeMap<Actor, MemberId>) -> Vec<Actor> {
         let gap = |actor| {
-            let is_known = self.gap_of(actor, told).is_some() || self.is_present(actor);
-            (!is_known).then_some(Gap { actor, member: NOBODY, below: ENDED })
+            let is_known = self.gap_of(actor, told).is_some() || self.is_active_actor(actor);
+            (!is_known).then_some(Gap { actor, member: NO_MEMBER, below: ENDED })
         };
-        self.open_of(partition, gap).into_iter().map(|gap| gap.actor).collect()
+        self.filter_open_gaps(partition, gap).into_iter().map(|gap| gap.actor).collect()
     }
 
     /// Applies `gap_of` to each actor of a partition and returns the gaps that are open.
-    fn open_of(&self, partition: PartitionId, gap_of: impl Fn(Actor) -> Option<Gap>) -> Vec<Gap> {
+    fn filter_open_gaps(&self, partition: PartitionId, gap_of: impl Fn(Actor) -> Option<Gap>) -> Vec<Gap> {
         let store = self.replica.store();
         let clock = store.clock(partition);
-        let contexts: Vec<&Seen> = store.contexts_of(partition).take(CONTEXTS_LOOKED_AT).collect();
+        let contexts: Vec<&Seen> = store.contexts_of(partition).take(CONTEXTS_SCANNED_MAX).collect();
         let actors: BTreeSet<Actor> =
             clock.runs().chain(contexts.iter().flat_map(|context| context.runs())).map(|(actor, _)| actor).collect();
         actors.into_iter().filter_map(gap_of).filter(|gap| gap.is_open(clock, contexts.iter().copied())).collect()
@@ -159,12 +159,12 @@ impl Peer {
         let FenceAsk { operation, actor, member, below } = *ask;
         let store = self.replica.store();
         let is_mine = actor == store.actor() && below > store.start();
-        let is_somebodys = below == ENDED && self.is_present(actor);
+        let is_active = below == ENDED && self.is_active_actor(actor);
         // A write from that generation still queued on disk I/O would be applied after the fence. The requester will retry.
-        let is_waiting = self.replica.waits_with_words_of(member);
+        let is_waiting = self.replica.has_queued_write_from(member);
         // A fence that cannot be written would hold up every scan behind it.
         let is_log_full = !store.takes_removals();
-        if self.placement.is_none() || is_mine || is_somebodys || is_waiting || is_log_full {
+        if self.placement.is_none() || is_mine || is_active || is_waiting || is_log_full {
             return;
         }
         let position = self.replica.store_mut().raise_fence(actor, member, below);
@@ -177,7 +177,7 @@ impl Peer {
     /// sync.
     pub(in crate::peer) fn on_actor_ask(&mut self, from: MemberId, ask: ActorAsk, outbox: &mut Vec<Output>) {
         let ActorAsk { actor } = ask;
-        if self.placement.is_some() && actor != self.replica.store().actor() && !self.is_present(actor) {
+        if self.placement.is_some() && actor != self.replica.store().actor() && !self.is_active_actor(actor) {
             outbox.push(Output::Send {
                 to: smallvec![from],
                 message: Message::ActorDenial(ActorDenial { actor }),
@@ -188,13 +188,13 @@ impl Peer {
 
     /// Records that a member does not use an actor. Once all members have denied it, the actor has ended.
     pub(in crate::peer) fn on_actor_denial(&mut self, now: Now, from: MemberId, denial: ActorDenial) {
-        if self.strangers.on_denial(from, denial.actor) {
-            self.closing.look_again(now.monotonic_ms);
+        if self.orphans.on_denial(from, denial.actor) {
+            self.gap_sealing.look_again(now.monotonic_ms);
         }
     }
 
     /// True if a link or a gossip record shows that a member currently writes as this actor.
-    fn is_present(&self, actor: Actor) -> bool {
+    fn is_active_actor(&self, actor: Actor) -> bool {
         let of_record = |member: MemberId| self.gossip.record(member).is_some_and(|record| record.actor == actor);
         self.links.values().any(|linked| linked.actor == actor) || self.founders().iter().any(|founder| of_record(founder.member))
     }
@@ -206,19 +206,19 @@ impl Peer {
 
     /// Records a member's fence. Once all members have fenced, schedules a pull from every other owner.
     pub(in crate::peer) fn on_fence_promise(&mut self, now: Now, from: MemberId, promise: &FencePromise) {
-        let partitions = self.closing.on_promise(now.monotonic_ms, from, promise);
+        let partitions = self.gap_sealing.on_promise(now.monotonic_ms, from, promise);
         for partition in partitions {
             let others: Vec<MemberId> = self.owners_of(partition).iter().copied().filter(|owner| *owner != self.me).collect();
             let wishes = others.into_iter().map(|other| (other, self.rounds.want(partition, other))).collect();
-            self.closing.wait_for(partition, wishes);
+            self.gap_sealing.wait_for(partition, wishes);
         }
-        self.close_what_is_pulled(now);
+        self.seal_pulled_gaps(now);
     }
 
     /// Seals the gaps whose pulls have finished. No replica can hold their missing dots, so they are added to the partition clock.
-    pub(super) fn close_what_is_pulled(&mut self, now: Now) {
+    pub(super) fn seal_pulled_gaps(&mut self, now: Now) {
         let rounds = &self.rounds;
-        let closed = self.closing.take_closed(now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
+        let closed = self.gap_sealing.take_closed(now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
         for (partition, seen) in closed {
             if self.owners_of(partition).contains(&self.me) && self.replica.store().is_complete(partition) {
                 self.replica.store_mut().take_clock(partition, &seen);

@@ -23,11 +23,11 @@ impl Peer {
     /// Called once everything that `partner` held in the partition when the pull started is durable here.
     pub(super) fn on_pull_finished(&mut self, now: Now, partition: PartitionId, partner: MemberId, partner_is_complete: bool) {
         self.note_compared(now, partition, Some((partner, partner_is_complete)));
-        self.close_what_is_pulled(now);
+        self.seal_pulled_gaps(now);
     }
 
     /// Resolves the completeness of partitions that have no other owner to pull from.
-    pub(in crate::peer) fn settle_alone(&mut self, now: Now) {
+    pub(in crate::peer) fn resolve_unshared_partitions(&mut self, now: Now) {
         for partition in self.partitions() {
             if self.owners_of(partition) == [self.me] {
                 self.note_compared(now, partition, None);
@@ -42,9 +42,9 @@ impl Peer {
         let others: Vec<MemberId> = self.owners_of(partition).iter().copied().filter(|owner| *owner != self.me).collect();
         let (_, progress) = self.replica.store_mut().note_compared(partition, partner, &others);
         match progress {
-            Completeness::Restored => self.closing.look_soon(now.monotonic_ms),
+            Completeness::Restored => self.gap_sealing.look_soon(now.monotonic_ms),
             Completeness::Doubtful => {
-                self.closing.look_soon(now.monotonic_ms);
+                self.gap_sealing.look_soon(now.monotonic_ms);
                 self.doubtful.insert(partition);
                 let count = self.doubtful.len();
                 self.alarm_in_place(
@@ -69,8 +69,8 @@ impl Peer {
     ///
     /// Requires: the partition is loaded, and no other peer is pulling it from this one.
     pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
-        self.closing.give_up(partition);
-        self.stop_comparing(partition);
+        self.gap_sealing.give_up(partition);
+        self.stop_exchanges_of(partition);
         let store = self.replica.store();
         self.losses.note_copy(partition, store.clock(partition), store.actor());
         self.replica.store_mut().begin_anew(partition)

@@ -12,32 +12,32 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Running and queued repairs.
 #[derive(Debug, Default)]
-pub(in crate::peer) struct Healings {
-    by_place: BTreeMap<(PartitionId, Bytes), Healing>,
-    places: BTreeMap<OperationId, (PartitionId, Bytes)>,
-    /// Corrupt keys that no request is waiting for. They are repaired as `HEALINGS_MAX` allows.
+pub(in crate::peer) struct RecordRepairs {
+    by_key: BTreeMap<(PartitionId, Bytes), RecordRepair>,
+    keys: BTreeMap<OperationId, (PartitionId, Bytes)>,
+    /// Corrupt keys that no request is waiting for. They are repaired as `REPAIRS_MAX` allows.
     queue: VecDeque<(PartitionId, Bytes)>,
 }
 
-impl Healings {
+impl RecordRepairs {
     /// True if no repair is running or queued.
-    pub fn are_none(&self) -> bool {
-        self.by_place.is_empty() && self.queue.is_empty()
+    pub fn is_empty(&self) -> bool {
+        self.by_key.is_empty() && self.queue.is_empty()
     }
 }
 
 #[derive(Debug)]
-struct Healing {
+struct RecordRepair {
     operation: OperationId,
-    lost: Damaged,
-    answers: BTreeMap<MemberId, Entry>,
+    lost: Corrupt,
+    responses: BTreeMap<MemberId, Entry>,
     begun_ms: u64,
     /// When to query all members again (monotonic milliseconds).
-    ask_ms: u64,
+    resend_ms: u64,
 }
 
 /// How to rebuild a corrupt record.
-struct Verdict {
+struct Rebuild {
     /// The versions that the record held, or their replacements.
     versions: Vec<Version>,
     /// The merged responses, applied after the record is rebuilt.
@@ -48,18 +48,18 @@ struct Verdict {
 
 /// The metadata of a corrupt record.
 #[derive(Clone, Debug)]
-enum Damaged {
+enum Corrupt {
     /// The record of an owned key.
     Record(Lost),
     /// The record of a hint.
     Hint(LostHint),
 }
 
-impl Damaged {
+impl Corrupt {
     fn location(&self) -> Location {
         match self {
-            Damaged::Record(lost) => lost.location,
-            Damaged::Hint(lost) => lost.location,
+            Corrupt::Record(lost) => lost.location,
+            Corrupt::Hint(lost) => lost.location,
         }
     }
 }
@@ -67,17 +67,17 @@ impl Damaged {
 /// How long a key's tasks wait for a repair. They are then rejected, so that other replicas serve them.
 const TASKS_WAIT_MS: u64 = 1_000;
 /// Interval between repeated queries to all members.
-const ASK_AGAIN_MS: u64 = 1_000;
+const RESEND_MS: u64 = 1_000;
 /// Versions that no member has are declared lost after this long, by when in-flight messages have arrived.
 const GIVE_UP_MS: u64 = 5_000;
 /// Background repairs start only while fewer than this many repairs are running.
-const HEALINGS_MAX: usize = 64;
+const REPAIRS_MAX: usize = 64;
 /// The ticket of tasks waiting for a repair. No disk read uses it.
 const NO_TICKET: u64 = 0;
 
 impl Peer {
     /// Starts or joins the repair of a corrupt record, and holds `tasks` until it finishes or `TASKS_WAIT_MS` has passed.
-    pub(in crate::peer) fn heal(
+    pub(in crate::peer) fn repair_record(
         &mut self,
         now: Now,
         place: (PartitionId, Bytes),
@@ -85,121 +85,127 @@ impl Peer {
         reason: &str,
         outbox: &mut Vec<Output>,
     ) {
-        let Some(lost) = self.damaged(&place) else {
-            return tasks.into_iter().for_each(|task| self.refuse(now, task, reason, outbox));
+        let Some(lost) = self.corrupt_record(&place) else {
+            return tasks.into_iter().for_each(|task| self.reject_task(now, task, reason, outbox));
         };
-        let known = self.healings.by_place.get(&place);
-        if known.is_some_and(|healing| {
-            healing.lost.location() == lost.location() && now.monotonic_ms >= healing.begun_ms + TASKS_WAIT_MS
-        }) {
-            return tasks.into_iter().for_each(|task| self.refuse(now, task, reason, outbox));
+        let known = self.record_repairs.by_key.get(&place);
+        if known
+            .is_some_and(|repair| repair.lost.location() == lost.location() && now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS)
+        {
+            return tasks.into_iter().for_each(|task| self.reject_task(now, task, reason, outbox));
         }
         self.replica.hold(place.clone(), NO_TICKET, tasks);
-        if known.is_some_and(|healing| healing.lost.location() == lost.location()) {
+        if known.is_some_and(|repair| repair.lost.location() == lost.location()) {
             return;
         }
         tracing::warn!(%reason, "corrupt record; repairing it from the other owners");
-        self.forget_healing(&place);
+        self.remove_repair(&place);
         let operation = self.next_operation_id();
-        let healing = Healing { operation, lost, answers: BTreeMap::new(), begun_ms: now.monotonic_ms, ask_ms: now.monotonic_ms };
-        self.healings.places.insert(operation, place.clone());
-        self.healings.by_place.insert(place, healing);
-        self.wake_healings(now, outbox);
+        let repair =
+            RecordRepair { operation, lost, responses: BTreeMap::new(), begun_ms: now.monotonic_ms, resend_ms: now.monotonic_ms };
+        self.record_repairs.keys.insert(operation, place.clone());
+        self.record_repairs.by_key.insert(place, repair);
+        self.wake_record_repairs(now, outbox);
     }
 
     /// The in-memory metadata of a key's record.
-    fn damaged(&self, (partition, key): &(PartitionId, Bytes)) -> Option<Damaged> {
+    fn corrupt_record(&self, (partition, key): &(PartitionId, Bytes)) -> Option<Corrupt> {
         let store = self.replica.store();
         match self.is_owner(*partition) {
-            true => store.lost(*partition, key).map(Damaged::Record),
-            false => store.lost_hint(*partition, key).map(Damaged::Hint),
+            true => store.lost(*partition, key).map(Corrupt::Record),
+            false => store.lost_hint(*partition, key).map(Corrupt::Hint),
         }
     }
 
     /// Queues repairs for the keys in corrupt WAL ranges. Once all are repaired, the next startup can skip those ranges.
-    pub(in crate::peer) fn on_damage(&mut self, now: Now, keys: Vec<(PartitionId, Bytes)>, outbox: &mut Vec<Output>) {
-        self.healings.queue.extend(keys);
-        self.heal_queued(now, outbox);
+    pub(in crate::peer) fn on_corruption(&mut self, now: Now, keys: Vec<(PartitionId, Bytes)>, outbox: &mut Vec<Output>) {
+        self.record_repairs.queue.extend(keys);
+        self.start_queued_repairs(now, outbox);
     }
 
-    fn heal_queued(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        while self.healings.by_place.len() < HEALINGS_MAX
-            && let Some(place) = self.healings.queue.pop_front()
+    fn start_queued_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        while self.record_repairs.by_key.len() < REPAIRS_MAX
+            && let Some(place) = self.record_repairs.queue.pop_front()
         {
             // A task already waiting for the record will detect the corruption itself.
             if self.replica.store().is_in_gap(&place) && !self.replica.is_held(&place) {
-                self.heal(now, place, VecDeque::new(), "found next to another corrupt record", outbox);
+                self.repair_record(now, place, VecDeque::new(), "found next to another corrupt record", outbox);
             }
         }
         self.replica.store_mut().close_gaps();
     }
 
     /// The number of running repairs.
-    pub(in crate::peer) fn healings(&self) -> usize {
-        self.healings.by_place.len()
+    pub(in crate::peer) fn record_repairs(&self) -> usize {
+        self.record_repairs.by_key.len()
     }
 
     /// The next repair timer (monotonic milliseconds).
-    pub(in crate::peer) fn next_healing(&self) -> Option<u64> {
-        self.healings.by_place.values().map(|healing| healing.ask_ms).min()
+    pub(in crate::peer) fn next_record_repair(&self) -> Option<u64> {
+        self.record_repairs.by_key.values().map(|repair| repair.resend_ms).min()
     }
 
     /// Queries all members again, rejects timed-out tasks, and gives up on versions that no member has.
-    pub(in crate::peer) fn wake_healings(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        let due = |healing: &&mut Healing| now.monotonic_ms >= healing.ask_ms;
+    pub(in crate::peer) fn wake_record_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        let due = |repair: &&mut RecordRepair| now.monotonic_ms >= repair.resend_ms;
         let mut late = Vec::new();
-        for (place, healing) in &mut self.healings.by_place {
-            let Some(healing) = Some(healing).filter(due) else { continue };
-            healing.ask_ms = now.monotonic_ms + ASK_AGAIN_MS;
-            let fetch = Fetch { operation: healing.operation, key: place.1.clone(), mode: FetchMode::Full, hash: 0 };
+        for (place, repair) in &mut self.record_repairs.by_key {
+            let Some(repair) = Some(repair).filter(due) else { continue };
+            repair.resend_ms = now.monotonic_ms + RESEND_MS;
+            let fetch = Fetch { operation: repair.operation, key: place.1.clone(), mode: FetchMode::Full, hash: 0 };
             // Non-owners may hold a hint for the key.
             let others = self.placement.iter().flat_map(|placement| placement.members()).map(|founder| founder.member);
             for member in others.filter(|member| *member != self.me) {
                 self.effects.send(member, Message::Fetch(fetch.clone()));
             }
-            if now.monotonic_ms >= healing.begun_ms + TASKS_WAIT_MS {
+            if now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS {
                 late.push(place.clone());
             }
         }
         self.flush_effects(outbox);
         for place in late {
             for task in self.replica.release(&place, NO_TICKET) {
-                self.refuse(now, task, "the key's record is corrupt and has not been repaired from the other owners yet", outbox);
+                self.reject_task(
+                    now,
+                    task,
+                    "the key's record is corrupt and has not been repaired from the other owners yet",
+                    outbox,
+                );
             }
-            self.settle_healing(now, &place, outbox);
+            self.try_finish_repair(now, &place, outbox);
         }
     }
 
     /// Handles a member's response to a repair query. Returns false if the response belongs to no repair.
-    pub(in crate::peer) fn on_fetched_for_healing(
+    pub(in crate::peer) fn on_repair_response(
         &mut self,
         now: Now,
         from: MemberId,
         fetched: &Fetched,
         outbox: &mut Vec<Output>,
     ) -> bool {
-        let Some(place) = self.healings.places.get(&fetched.operation).cloned() else { return false };
+        let Some(place) = self.record_repairs.keys.get(&fetched.operation).cloned() else { return false };
         if fetched.mode == FetchMode::Full
             && !fetched.entry.is_empty()
             && let Ok(entry) = unpack(&fetched.entry)
-            && let Some(healing) = self.healings.by_place.get_mut(&place)
+            && let Some(repair) = self.record_repairs.by_key.get_mut(&place)
         {
-            healing.answers.insert(from, entry);
-            self.settle_healing(now, &place, outbox);
+            repair.responses.insert(from, entry);
+            self.try_finish_repair(now, &place, outbox);
         }
         true
     }
 
     /// If the responses suffice, rewrites the record and resumes the key's tasks.
-    fn settle_healing(&mut self, now: Now, place: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
-        let Some(healing) = self.healings.by_place.get(place) else { return };
-        let lost = match healing.lost.clone() {
-            Damaged::Record(lost) => lost,
-            Damaged::Hint(lost) => return self.settle_hint(now, place, &lost, outbox),
+    fn try_finish_repair(&mut self, now: Now, place: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
+        let Some(repair) = self.record_repairs.by_key.get(place) else { return };
+        let lost = match repair.lost.clone() {
+            Corrupt::Record(lost) => lost,
+            Corrupt::Hint(lost) => return self.try_finish_hint_repair(now, place, &lost, outbox),
         };
-        let Some(Verdict { versions, merged, unaccounted }) = self.verdict(now, place, healing, &lost) else { return };
+        let Some(Rebuild { versions, merged, unaccounted }) = self.plan_rebuild(now, place, repair, &lost) else { return };
         let given_up = !unaccounted.is_empty();
-        self.forget_healing(place);
+        self.remove_repair(place);
         let store = self.replica.store_mut();
         if store.mend(place.0, &place.1, &lost, versions).is_some() {
             tracing::info!(partition = place.0.0, given_up, "repaired a corrupt record");
@@ -218,16 +224,16 @@ impl Peer {
                 ));
             }
         }
-        self.go_on(now, place, outbox);
+        self.resume_after_repair(now, place, outbox);
     }
 
-    /// Like `settle_healing`, for a hint.
-    fn settle_hint(&mut self, now: Now, place: &(PartitionId, Bytes), lost: &LostHint, outbox: &mut Vec<Output>) {
-        let Some(healing) = self.healings.by_place.get(place) else { return };
+    /// Like `try_finish_repair`, for a hint.
+    fn try_finish_hint_repair(&mut self, now: Now, place: &(PartitionId, Bytes), lost: &LostHint, outbox: &mut Vec<Output>) {
+        let Some(repair) = self.record_repairs.by_key.get(place) else { return };
         let present = self.replica.store().lost_hint(place.0, &place.1);
         // No repair is needed if the hint has since been delivered from memory or replaced.
         if present.is_some_and(|present| present.location == lost.location) {
-            let Some((entry, given_up)) = self.verdict_of_hint(now, place.0, healing, lost) else { return };
+            let Some((entry, given_up)) = self.plan_hint_rebuild(now, place.0, repair, lost) else { return };
             let store = self.replica.store_mut();
             if store.mend_hint(place.0, &place.1, lost, &entry).is_some() {
                 tracing::info!(partition = place.0.0, given_up, "repaired a corrupt hint");
@@ -242,66 +248,72 @@ impl Peer {
                 }
             }
         }
-        self.forget_healing(place);
-        self.go_on(now, place, outbox);
+        self.remove_repair(place);
+        self.resume_after_repair(now, place, outbox);
     }
 
     /// Resumes a key's tasks after its repair, and starts queued repairs.
-    fn go_on(&mut self, now: Now, place: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
+    fn resume_after_repair(&mut self, now: Now, place: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
         for task in self.replica.release(place, NO_TICKET) {
             self.run_in_order(now, place.0, task, outbox);
         }
-        self.heal_queued(now, outbox);
+        self.start_queued_repairs(now, outbox);
     }
 
     /// Decides how to rebuild the record, or returns `None` to keep waiting.
-    fn verdict(&self, now: Now, (partition, key): &(PartitionId, Bytes), healing: &Healing, lost: &Lost) -> Option<Verdict> {
-        let brought_back = |versions, merged| Some(Verdict { versions, merged, unaccounted: Seen::new() });
-        let merged = healing.merged();
-        for (member, answer) in &healing.answers {
+    fn plan_rebuild(
+        &self,
+        now: Now,
+        (partition, key): &(PartitionId, Bytes),
+        repair: &RecordRepair,
+        lost: &Lost,
+    ) -> Option<Rebuild> {
+        let restored = |versions, merged| Some(Rebuild { versions, merged, unaccounted: Seen::new() });
+        let merged = repair.merged();
+        for (member, answer) in &repair.responses {
             if self.replica.store().is_lost_state(key, lost, answer.versions()) {
-                return brought_back(answer.versions().to_vec(), merged);
+                return restored(answer.versions().to_vec(), merged);
             }
             let Some(dot) = lost.dot else { continue };
             let same: Vec<Version> = answer.versions().iter().filter(|version| version.dot == dot).cloned().collect();
             if self.replica.store().is_lost_state(key, lost, &same) {
-                return brought_back(same, merged);
+                return restored(same, merged);
             }
             // The version has been superseded, and this replica was merely stale.
             let is_gone = !answer.is_live(dot) && answer.context().contains(dot);
             if is_gone && self.owners_of(*partition).contains(member) {
-                return brought_back(Vec::new(), merged);
+                return restored(Vec::new(), merged);
             }
         }
         // A dot that is live elsewhere and is in the local clock may have been live here too.
         let versions: Vec<Version> = merged.versions().iter().filter(|version| lost.clock.contains(version.dot)).cloned().collect();
-        let told = told_by(&merged);
+        let seen = dots_seen_by(&merged);
         // If the responses account for the whole local clock, every lost version is either live or superseded elsewhere.
         let mut unaccounted = lost.clock.clone();
-        unaccounted.subtract(&told);
-        let is_told_of_all = unaccounted.is_empty();
+        unaccounted.subtract(&seen);
+        let is_accounted_for = unaccounted.is_empty();
         // Further responses can add nothing if these versions match the lost state exactly, or if every lost version has been
         // superseded, deleted or expired.
-        if self.replica.store().is_lost_state(key, lost, &versions) || (is_told_of_all && versions.is_empty()) {
-            return brought_back(versions, merged);
+        if self.replica.store().is_lost_state(key, lost, &versions) || (is_accounted_for && versions.is_empty()) {
+            return restored(versions, merged);
         }
-        if !self.have_all_answered(now, *partition, healing) {
+        if !self.have_all_answered(now, *partition, repair) {
             return None;
         }
         // All owners have responded, so no owner has superseded a version that survived the merge.
-        (is_told_of_all || healing.is_old(now)).then_some(Verdict { versions, merged, unaccounted })
+        (is_accounted_for || repair.is_old(now)).then_some(Rebuild { versions, merged, unaccounted })
     }
 
     /// The replacement for a corrupt hint, and whether data may have been lost. Returns `None` to keep waiting.
     ///
     /// The hint's context and dots are known. Each version is restored if it is live elsewhere, or recorded as superseded. A dot
     /// that no member has seen is omitted, as if it had never arrived.
-    fn verdict_of_hint(&self, now: Now, partition: PartitionId, healing: &Healing, lost: &LostHint) -> Option<(Entry, bool)> {
-        let merged = healing.merged();
+    fn plan_hint_rebuild(&self, now: Now, partition: PartitionId, repair: &RecordRepair, lost: &LostHint) -> Option<(Entry, bool)> {
+        let merged = repair.merged();
         let mut unknown = lost.live.clone();
-        unknown.subtract(&told_by(&merged));
+        unknown.subtract(&dots_seen_by(&merged));
         let given_up = !unknown.is_empty();
-        if given_up && !(healing.is_old(now) && self.have_all_answered(now, partition, healing)) {
+        if given_up && !(repair.is_old(now) && self.have_all_answered(now, partition, repair)) {
             return None;
         }
         let (mut versions, _) = merged.into_parts();
@@ -315,23 +327,23 @@ impl Peer {
     }
 
     /// True if all members have responded. After `GIVE_UP_MS`, only the owners are required.
-    fn have_all_answered(&self, now: Now, partition: PartitionId, healing: &Healing) -> bool {
-        let may_be_silent = |member: MemberId| healing.is_old(now) && !self.owners_of(partition).contains(&member);
-        let is_answered = |member: MemberId| member == self.me || healing.answers.contains_key(&member) || may_be_silent(member);
+    fn have_all_answered(&self, now: Now, partition: PartitionId, repair: &RecordRepair) -> bool {
+        let may_be_silent = |member: MemberId| repair.is_old(now) && !self.owners_of(partition).contains(&member);
+        let is_answered = |member: MemberId| member == self.me || repair.responses.contains_key(&member) || may_be_silent(member);
         self.founders().iter().all(|founder| is_answered(founder.member))
     }
 
-    fn forget_healing(&mut self, place: &(PartitionId, Bytes)) {
-        if let Some(healing) = self.healings.by_place.remove(place) {
-            self.healings.places.remove(&healing.operation);
+    fn remove_repair(&mut self, place: &(PartitionId, Bytes)) {
+        if let Some(repair) = self.record_repairs.by_key.remove(place) {
+            self.record_repairs.keys.remove(&repair.operation);
         }
     }
 }
 
-impl Healing {
+impl RecordRepair {
     /// The merge of all responses.
     fn merged(&self) -> Entry {
-        self.answers.values().fold(Entry::default(), |mut merged, answer| {
+        self.responses.values().fold(Entry::default(), |mut merged, answer| {
             merged.merge(answer.clone());
             merged
         })
@@ -344,8 +356,8 @@ impl Healing {
 }
 
 /// All dots that an entry has seen, live or superseded.
-fn told_by(entry: &Entry) -> Seen {
-    let mut told: Seen = entry.context().clone();
-    entry.dots().for_each(|dot| told.insert(dot));
-    told
+fn dots_seen_by(entry: &Entry) -> Seen {
+    let mut seen: Seen = entry.context().clone();
+    entry.dots().for_each(|dot| seen.insert(dot));
+    seen
 }

@@ -15,17 +15,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// The state of outgoing and incoming pulls.
 #[derive(Default, Debug)]
 pub(in crate::peer) struct Pulls {
-    under_way: BTreeMap<OperationId, Pull>,
+    in_flight: BTreeMap<OperationId, Pull>,
     /// Round-robin queue of pulls that may have a request to send.
     ready: VecDeque<OperationId>,
     /// Finished pulls whose results are not yet durable.
-    taken_over: VecDeque<TakenOver>,
+    awaiting_sync: VecDeque<FinishedPull>,
     throttle: Throttle,
     serving: Serving,
 }
 
 #[derive(Debug)]
-struct TakenOver {
+struct FinishedPull {
     after: Position,
     partition: PartitionId,
     partner: MemberId,
@@ -41,23 +41,23 @@ impl Pulls {
     }
 
     /// The number of running pulls.
-    pub fn under_way(&self) -> usize {
-        self.under_way.len()
+    pub fn in_flight(&self) -> usize {
+        self.in_flight.len()
     }
 
     /// The number of finished pulls whose results are not yet durable.
     pub fn settling(&self) -> usize {
-        self.taken_over.len()
+        self.awaiting_sync.len()
     }
 
     /// The next timeout or end of throttling (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
         let resume = (!self.ready.is_empty() && self.requests_in_flight() < PULL_QUESTIONS_MAX).then(|| self.throttle.resume_ms());
-        self.under_way.values().filter_map(Pull::due_ms).chain(resume).min()
+        self.in_flight.values().filter_map(Pull::due_ms).chain(resume).min()
     }
 
     fn requests_in_flight(&self) -> usize {
-        self.under_way.values().filter(|pull| pull.is_asking()).count()
+        self.in_flight.values().filter(|pull| pull.is_asking()).count()
     }
 }
 
@@ -69,11 +69,11 @@ impl Peer {
 
     /// True if this peer is currently pulling `partition` from `partner`.
     pub fn is_learning(&self, partition: PartitionId, partner: MemberId) -> bool {
-        self.pulls.under_way.values().any(|pull| (pull.partition(), pull.partner()) == (partition, partner))
+        self.pulls.in_flight.values().any(|pull| (pull.partition(), pull.partner()) == (partition, partner))
     }
 
     pub(in crate::peer) fn partition_of_pull(&self, pull: OperationId) -> Option<PartitionId> {
-        self.pulls.under_way.get(&pull).map(Pull::partition)
+        self.pulls.in_flight.get(&pull).map(Pull::partition)
     }
 
     /// Schedules anti-entropy for each (owned partition, other owner) pair, once the placement is known.
@@ -86,7 +86,7 @@ impl Peer {
     }
 
     /// Handles an anti-entropy message sent in generation `start`.
-    pub(in crate::peer) fn on_comparing(
+    pub(in crate::peer) fn on_exchange(
         &mut self,
         now: Now,
         from: MemberId,
@@ -94,16 +94,16 @@ impl Peer {
         message: Comparing,
         outbox: &mut Vec<Output>,
     ) {
-        let Some(message) = self.with_keys(from, start, message) else { return };
+        let Some(message) = self.defer_unless_loaded(from, start, message) else { return };
         match message {
             Comparing::Compare(_) | Comparing::Walk(_) | Comparing::FetchEntries(_) => {
-                self.on_question(now, from, message, outbox);
+                self.on_exchange_request(now, from, message, outbox);
             }
-            answer => self.on_answer(now, from, start, answer, outbox),
+            answer => self.on_exchange_response(now, from, start, answer, outbox),
         }
     }
 
-    fn on_question(&mut self, now: Now, from: MemberId, question: Comparing, outbox: &mut Vec<Output>) {
+    fn on_exchange_request(&mut self, now: Now, from: MemberId, question: Comparing, outbox: &mut Vec<Output>) {
         let pull = question.pull();
         let partition = PartitionId(match &question {
             Comparing::Compare(compare) => compare.partition,
@@ -114,7 +114,7 @@ impl Peer {
         let owners = self.owners_of(partition);
         if !owners.contains(&self.me) || !owners.contains(&from) {
             let reason = format!("{} and the requesting peer do not both own partition {}", self.config.name, partition.0);
-            return self.respond_comparing(from, Comparing::Declined(Declined { pull, reason }), outbox);
+            return self.respond_to_exchange(from, Comparing::Declined(Declined { pull, reason }), outbox);
         }
         let complete = self.replica.store().is_complete(partition);
         let answer = match question {
@@ -135,11 +135,11 @@ impl Peer {
             },
             _ => return,
         };
-        self.respond_comparing(from, answer, outbox);
+        self.respond_to_exchange(from, answer, outbox);
     }
 
     /// Sends a response behind the same durability barrier as an ack, since the requester relies on its contents.
-    fn respond_comparing(&mut self, to: MemberId, answer: Comparing, outbox: &mut Vec<Output>) {
+    fn respond_to_exchange(&mut self, to: MemberId, answer: Comparing, outbox: &mut Vec<Output>) {
         let store = self.replica.store();
         let after = store.promise(store.appended());
         self.respond(to, Message::Comparing(Box::new(answer)), after, outbox);
@@ -162,20 +162,20 @@ impl Peer {
     }
 
     /// Marks an entry of a pull response as unreadable.
-    pub(in crate::peer) fn refuse_serve(&mut self, answer: u64, place: u16, outbox: &mut Vec<Output>) {
+    pub(in crate::peer) fn reject_serve(&mut self, answer: u64, place: u16, outbox: &mut Vec<Output>) {
         self.pulls.serving.add_entry(answer, place, None);
         self.finish_entries(answer, outbox);
     }
 
     fn finish_entries(&mut self, answer: u64, outbox: &mut Vec<Output>) {
         if let Some((to, entries)) = self.pulls.serving.take_entries(answer) {
-            self.respond_comparing(to, entries, outbox);
+            self.respond_to_exchange(to, entries, outbox);
         }
     }
 
-    fn on_answer(&mut self, now: Now, from: MemberId, start: Start, answer: Comparing, outbox: &mut Vec<Output>) {
+    fn on_exchange_response(&mut self, now: Now, from: MemberId, start: Start, answer: Comparing, outbox: &mut Vec<Output>) {
         let id = answer.pull();
-        let Some(pull) = self.pulls.under_way.get_mut(&id) else { return };
+        let Some(pull) = self.pulls.in_flight.get_mut(&id) else { return };
         if pull.partner() != from || (pull.start() != start && !is_broken(Rule::StaleTakeover)) {
             return;
         }
@@ -184,7 +184,7 @@ impl Peer {
         match pull.on_answer(answer, self.replica.store_mut()) {
             Ok(takings) => {
                 for taking in takings {
-                    self.run_in_order(now, partition, Task::Take(id, taking), outbox);
+                    self.run_in_order(now, partition, Task::ApplyPulled(id, taking), outbox);
                 }
                 self.pulls.ready(id);
             }
@@ -193,7 +193,7 @@ impl Peer {
     }
 
     /// Applies a pulled entry or context.
-    pub(in crate::peer) fn try_take(
+    pub(in crate::peer) fn try_apply_pulled(
         &mut self,
         now: Now,
         partition: PartitionId,
@@ -207,13 +207,13 @@ impl Peer {
                 Err(format!("received a key of partition {} in an anti-entropy exchange for partition {}", own.0, partition.0))
             }
         }) {
-            self.refuse_take(pull, reason);
+            self.reject_pulled(pull, reason);
             return Ok(());
         }
         let store = self.replica.store_mut();
         let packed = match taking {
             Taking::Context { hash, .. } if store.state_hash(partition, key) != *hash => {
-                if let Some(pull) = self.pulls.under_way.get_mut(&pull) {
+                if let Some(pull) = self.pulls.in_flight.get_mut(&pull) {
                     pull.on_changed(key.clone());
                 }
                 self.pulls.ready(pull);
@@ -222,43 +222,43 @@ impl Peer {
             Taking::Context { context, .. } => pack(&Entry::new(Vec::new(), context.clone())),
             Taking::Entry { packed, .. } => packed.clone(),
         };
-        if let Err(reason) = self.room_for(partition, key, &packed) {
-            self.refuse_take(pull, reason);
+        if let Err(reason) = self.check_space(partition, key, &packed) {
+            self.reject_pulled(pull, reason);
             return Ok(());
         }
         let taken = self.replica.store_mut().take(partition, key, &packed, None)?;
         self.clock.follow(taken.newest, now.wall_ms, CLOCK_AHEAD_MS_MAX);
-        if let Some(under_way) = self.pulls.under_way.get_mut(&pull) {
-            under_way.on_taken(taking, self.replica.store_mut());
+        if let Some(in_flight) = self.pulls.in_flight.get_mut(&pull) {
+            in_flight.on_taken(taking, self.replica.store_mut());
             self.pulls.ready(pull);
         }
         Ok(())
     }
 
     /// Reports to a pull that one of its entries cannot be applied.
-    pub(in crate::peer) fn refuse_take(&mut self, pull: OperationId, reason: String) {
-        if let Some(under_way) = self.pulls.under_way.get_mut(&pull) {
-            under_way.on_refused(reason);
+    pub(in crate::peer) fn reject_pulled(&mut self, pull: OperationId, reason: String) {
+        if let Some(in_flight) = self.pulls.in_flight.get_mut(&pull) {
+            in_flight.on_refused(reason);
             self.pulls.ready(pull);
         }
     }
 
     /// Advances the ready pulls round-robin, within the concurrency and rate limits.
     pub(in crate::peer) fn drive_pulls(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        self.pulls.throttle.set_busy(self.under_way() >= PULL_YIELDS_FROM_OPERATIONS);
+        self.pulls.throttle.set_busy(self.in_flight() >= PULL_YIELDS_FROM_OPERATIONS);
         let mut asking = self.pulls.requests_in_flight();
         while asking < PULL_QUESTIONS_MAX && self.pulls.throttle.resume_ms() <= now.monotonic_ms {
             let Some(id) = self.pulls.ready.pop_front() else { return };
-            let Some(pull) = self.pulls.under_way.get_mut(&id) else { continue };
+            let Some(pull) = self.pulls.in_flight.get_mut(&id) else { continue };
             match pull.next(now.monotonic_ms, self.replica.store_mut()) {
                 Next::Ask(question, items) => {
                     asking += 1;
                     self.pulls.throttle.charge(now.monotonic_ms, items, 0);
-                    self.ask(id, question, outbox);
+                    self.send_pull_request(id, question, outbox);
                 }
                 Next::Wait => {}
                 Next::Finish => {
-                    self.take_over(now, id);
+                    self.finish_pull(now, id);
                     self.begin_pulls(now);
                 }
                 Next::Fail(reason) => {
@@ -269,15 +269,15 @@ impl Peer {
         }
     }
 
-    fn ask(&mut self, id: OperationId, question: Comparing, outbox: &mut Vec<Output>) {
-        let Some(to) = self.pulls.under_way.get(&id).map(Pull::partner) else { return };
+    fn send_pull_request(&mut self, id: OperationId, question: Comparing, outbox: &mut Vec<Output>) {
+        let Some(to) = self.pulls.in_flight.get(&id).map(Pull::partner) else { return };
         if self.links.contains_key(&to) {
             outbox.push(Output::Send { to: smallvec![to], message: Message::Comparing(Box::new(question)), after: Position(0) });
         }
     }
 
-    fn take_over(&mut self, now: Now, id: OperationId) {
-        let Some(pull) = self.pulls.under_way.remove(&id) else { return };
+    fn finish_pull(&mut self, now: Now, id: OperationId) {
+        let Some(pull) = self.pulls.in_flight.remove(&id) else { return };
         let (partition, partner) = (pull.partition(), pull.partner());
         let mut after = pull.finish(self.replica.store_mut());
         let ended = Ended::TakenOver { digest: pull.digest(), was_equal: pull.was_equal() };
@@ -290,11 +290,11 @@ impl Peer {
             }
         }
         let partner_is_complete = pull.partner_is_complete();
-        self.pulls.taken_over.push_back(TakenOver { after, partition, partner, began, partner_is_complete });
+        self.pulls.awaiting_sync.push_back(FinishedPull { after, partition, partner, began, partner_is_complete });
     }
 
     fn abandon(&mut self, now: Now, id: OperationId, reason: &str) {
-        let Some(pull) = self.pulls.under_way.remove(&id) else { return };
+        let Some(pull) = self.pulls.in_flight.remove(&id) else { return };
         let (partition, partner) = (pull.partition(), pull.partner());
         self.replica.store_mut().unwatch(id.0);
         tracing::debug!(partition = partition.0, from = ?partner, reason, "anti-entropy exchange did not complete");
@@ -303,14 +303,14 @@ impl Peer {
 
     /// Starts scheduled and requested pulls, up to the concurrency limits.
     pub(super) fn begin_pulls(&mut self, now: Now) {
-        let unfinished = self.pulls.under_way.len();
-        let room = PULLS_MAX.min(PULLS_SETTLING_MAX.saturating_sub(self.pulls.taken_over.len())).saturating_sub(unfinished);
+        let unfinished = self.pulls.in_flight.len();
+        let room = PULLS_MAX.min(PULLS_SETTLING_MAX.saturating_sub(self.pulls.awaiting_sync.len())).saturating_sub(unfinished);
         let live: BTreeSet<MemberId> = self.links.keys().copied().filter(|member| self.is_live(*member)).collect();
         let begun = self.rounds.begin(now.monotonic_ms, room, |member| live.contains(&member));
         for (partition, partner, known) in begun {
             let Some(start) = self.links.get(&partner).map(|link| link.start) else { continue };
             let id = self.next_operation_id();
-            self.pulls.under_way.insert(id, Pull::new(id, partition, partner, start, known));
+            self.pulls.in_flight.insert(id, Pull::new(id, partition, partner, start, known));
             self.pulls.ready(id);
         }
     }
@@ -318,11 +318,11 @@ impl Peer {
     /// Retries or abandons timed-out pull requests, and starts pulls that are due.
     pub(in crate::peer) fn wake_pulls(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let due = |pull: &Pull| pull.due_ms().is_some_and(|due_ms| due_ms <= now.monotonic_ms);
-        let late: Vec<OperationId> = self.pulls.under_way.iter().filter(|(_, pull)| due(pull)).map(|(id, _)| *id).collect();
+        let late: Vec<OperationId> = self.pulls.in_flight.iter().filter(|(_, pull)| due(pull)).map(|(id, _)| *id).collect();
         for id in late {
-            let Some(pull) = self.pulls.under_way.get_mut(&id) else { continue };
+            let Some(pull) = self.pulls.in_flight.get_mut(&id) else { continue };
             match pull.ask_again(now.monotonic_ms) {
-                Next::Ask(question, _) => self.ask(id, question, outbox),
+                Next::Ask(question, _) => self.send_pull_request(id, question, outbox),
                 Next::Fail(reason) => self.abandon(now, id, &reason),
                 Next::Wait | Next::Finish => {}
             }
@@ -335,15 +335,15 @@ impl Peer {
     /// Completes the pulls whose results have become durable.
     pub(in crate::peer) fn settle_pulls(&mut self, now: Now) {
         let durable = self.released();
-        while let Some(at) = self.pulls.taken_over.iter().position(|pull| pull.after <= durable) {
-            let Some(pull) = self.pulls.taken_over.remove(at) else { break };
+        while let Some(at) = self.pulls.awaiting_sync.iter().position(|pull| pull.after <= durable) {
+            let Some(pull) = self.pulls.awaiting_sync.remove(at) else { break };
             self.rounds.settle(now.monotonic_ms, pull.partition, pull.partner, pull.began);
             self.on_pull_finished(now, pull.partition, pull.partner, pull.partner_is_complete);
         }
     }
 
     /// Starts anti-entropy immediately with a member that has become reachable, since either side may have missed writes.
-    pub(in crate::peer) fn compare_with_returned(&mut self, now: Now, member: MemberId) {
+    pub(in crate::peer) fn start_exchanges_with(&mut self, now: Now, member: MemberId) {
         let start = self.links.get(&member).map(|link| link.start);
         let stale = |pull: &&Pull| pull.partner() == member && Some(pull.start()) != start;
         self.abandon_all(now, stale, "the remote peer restarted");
@@ -352,15 +352,15 @@ impl Peer {
     }
 
     /// Abandons the exchanges with a member that has become unreachable.
-    pub(in crate::peer) fn stop_comparing_with(&mut self, now: Now, member: MemberId) {
+    pub(in crate::peer) fn stop_exchanges_with(&mut self, now: Now, member: MemberId) {
         self.abandon_all(now, |pull| pull.partner() == member, "the remote peer is no longer reachable");
         self.pulls.serving.forget(member);
     }
 
     /// Discards the anti-entropy progress of a partition whose local copy is dropped: data that matched earlier is now missing.
-    pub(super) fn stop_comparing(&mut self, partition: PartitionId) {
+    pub(super) fn stop_exchanges_of(&mut self, partition: PartitionId) {
         self.abandon_all(self.now, |pull| pull.partition() == partition, "the local replica was dropped");
-        self.pulls.taken_over.retain(|pull| pull.partition != partition);
+        self.pulls.awaiting_sync.retain(|pull| pull.partition != partition);
         self.rounds.forget(partition);
     }
 
@@ -368,7 +368,7 @@ impl Peer {
         if is_broken(Rule::StaleTakeover) {
             return;
         }
-        let stale: Vec<OperationId> = self.pulls.under_way.iter().filter(|(_, pull)| is_meant(pull)).map(|(id, _)| *id).collect();
+        let stale: Vec<OperationId> = self.pulls.in_flight.iter().filter(|(_, pull)| is_meant(pull)).map(|(id, _)| *id).collect();
         stale.into_iter().for_each(|id| self.abandon(now, id, reason));
     }
 }

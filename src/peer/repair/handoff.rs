@@ -13,26 +13,26 @@ use smallvec::smallvec;
 
 /// The role in which a peer stores an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::peer) enum Capacity {
+pub(in crate::peer) enum Role {
     /// It owns the key.
     Owner,
     /// It is a fallback node and stores a hint for owners that are down.
-    StandIn,
+    Fallback,
 }
 
 impl Peer {
     /// The down owners and live fallback nodes in a partition's preference list. Both are empty while all owners are live.
-    pub(in crate::peer) fn walk_of(&self, partition: PartitionId) -> Walk {
+    pub(in crate::peer) fn preference_list(&self, partition: PartitionId) -> Walk {
         if self.are_all_live() {
             return Walk::default();
         }
         let down: Vec<MemberId> = self.owners_of(partition).iter().copied().filter(|owner| !self.is_live(*owner)).collect();
-        let stand_ins = if down.is_empty() { Vec::new() } else { self.live_stand_ins(partition).collect() };
+        let stand_ins = if down.is_empty() { Vec::new() } else { self.live_fallbacks(partition).collect() };
         Walk { down, stand_ins }
     }
 
     /// The live fallback nodes of a partition, in preference order.
-    pub(in crate::peer) fn live_stand_ins(&self, partition: PartitionId) -> impl Iterator<Item = MemberId> {
+    pub(in crate::peer) fn live_fallbacks(&self, partition: PartitionId) -> impl Iterator<Item = MemberId> {
         let placement = self.placement.as_ref();
         let all = placement
             .into_iter()
@@ -45,7 +45,7 @@ impl Peer {
     }
 
     /// The role in which this peer would store an entry, or a human-readable reason to reject it. `owed` lists the hint targets.
-    pub(in crate::peer) fn capacity_for(&self, key: &[u8], owed: &[MemberId]) -> Result<(PartitionId, Capacity), String> {
+    pub(in crate::peer) fn role_for(&self, key: &[u8], owed: &[MemberId]) -> Result<(PartitionId, Role), String> {
         let Some(placement) = &self.placement else {
             return Err(format!("{} belongs to no cluster yet", self.config.name));
         };
@@ -54,17 +54,17 @@ impl Peer {
         }
         let partition = placement.partition(key);
         if self.is_owner(partition) {
-            return Ok((partition, Capacity::Owner));
+            return Ok((partition, Role::Owner));
         }
         // A hint for a non-owner could never be delivered.
         if !owed.is_empty() && owed.iter().all(|member| self.owners_of(partition).contains(member)) {
-            return Ok((partition, Capacity::StandIn));
+            return Ok((partition, Role::Fallback));
         }
         Err(format!("{} does not own partition {}", self.config.name, partition.0))
     }
 
     /// Delivers hints to reachable targets, as fast as their send windows allow.
-    pub(in crate::peer) fn pay_hints(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    pub(in crate::peer) fn deliver_hints(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let store = self.replica.store();
         // A delivery needs a WAL record. Like a delete, it frees more space than it uses.
         if store.hints() == 0 || !store.takes_removals() {
@@ -73,7 +73,7 @@ impl Peer {
         let debtors: Vec<MemberId> = store.debtors().collect();
         for member in debtors {
             if self.is_live(member) {
-                self.pay_member(now, member, outbox);
+                self.deliver_hints_to(now, member, outbox);
             } else {
                 self.handoff.forget(member);
             }
@@ -81,11 +81,11 @@ impl Peer {
     }
 
     /// The next hint delivery timer (monotonic milliseconds). `None` while the disk has no space to record a delivery.
-    pub(in crate::peer) fn next_payment(&self) -> Option<u64> {
+    pub(in crate::peer) fn next_hint_delivery(&self) -> Option<u64> {
         if self.replica.store().takes_removals() { self.handoff.next_wake() } else { None }
     }
 
-    fn pay_member(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+    fn deliver_hints_to(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
         while let Some(after) = self.handoff.turn(now.monotonic_ms, member) {
             let Some(hint) = self.replica.store().next_hint_for(member, after) else {
                 if self.replica.store().next_hint_for(member, Position(0)).is_some() {
@@ -96,17 +96,22 @@ impl Peer {
             let id = self.next_operation_id();
             let (partition, key) = (hint.partition, hint.key.clone());
             self.handoff.send(now.monotonic_ms, id, member, hint);
-            self.run_in_order(now, partition, Task::Pay(key, id), outbox);
+            self.run_in_order(now, partition, Task::DeliverHint(key, id), outbox);
         }
     }
 
     /// Sends a hint, provided that its record is in memory.
-    pub(in crate::peer) fn try_pay(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) -> Result<(), StoreError> {
+    pub(in crate::peer) fn try_deliver_hint(
+        &mut self,
+        now: Now,
+        id: OperationId,
+        outbox: &mut Vec<Output>,
+    ) -> Result<(), StoreError> {
         let Some(payment) = self.handoff.payment(id).cloned() else { return Ok(()) };
         match self.replica.store_mut().hint_to_pay(payment.partition, &payment.key)? {
             Some((entry, position)) if position == payment.position => {
                 // Drop expired versions only if the wall clock is trusted.
-                let entry = match self.believes_its_clock() {
+                let entry = match self.is_clock_trusted() {
                     true => without_expired(&entry, now.wall_ms).unwrap_or(entry),
                     false => entry,
                 };
@@ -120,7 +125,7 @@ impl Peer {
                 };
                 outbox.push(Output::Send { to: smallvec![payment.member], message: Message::Apply(apply), after: Position(0) });
                 if is_broken(Rule::HintDropped) {
-                    self.on_hint_paid(payment.member, id);
+                    self.on_hint_delivered(payment.member, id);
                 }
             }
             // The hint has been updated and will be sent from its new LSN, or it is no longer needed.
@@ -135,7 +140,7 @@ impl Peer {
             return false;
         }
         match &applied.refused {
-            None => self.on_hint_paid(from, id),
+            None => self.on_hint_delivered(from, id),
             Some(reason) => {
                 if self.handoff.on_refused(now.monotonic_ms, id, from) {
                     tracing::debug!(from = ?from, reason, "the hint target rejected a hint");
@@ -153,14 +158,14 @@ impl Peer {
         }
     }
 
-    fn on_hint_paid(&mut self, from: MemberId, id: OperationId) {
+    fn on_hint_delivered(&mut self, from: MemberId, id: OperationId) {
         if let Some(payment) = self.handoff.on_paid(id, from) {
             self.replica.store_mut().pay_hint(payment.partition, &payment.key, payment.member, payment.position);
         }
     }
 
     /// The pending hints per target, for the status report.
-    pub(in crate::peer) fn debts(&self, now: Now) -> Vec<DebtStatus> {
+    pub(in crate::peer) fn pending_hints(&self, now: Now) -> Vec<DebtStatus> {
         let status = |debt: crate::storage::Debt| {
             let founder = self.founders().iter().find(|founder| founder.member == debt.member);
             let (paid, in_flight) = self.handoff.progress(debt.member);

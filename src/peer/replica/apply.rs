@@ -3,7 +3,7 @@
 use super::Task;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
 use crate::message::{Apply, Naming, OperationId, Position, Scope, Uncovered};
-use crate::peer::repair::handoff::Capacity;
+use crate::peer::repair::handoff::Role;
 use crate::peer::{Now, Output, Peer};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Held, StoreError, Taken, Whereabouts};
@@ -15,14 +15,14 @@ const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
 
 impl Peer {
     pub(in crate::peer) fn on_apply(&mut self, now: Now, from: MemberId, apply: Apply, outbox: &mut Vec<Output>) {
-        let capacity = self.capacity_for(&apply.key, &apply.owed).and_then(|(partition, _)| match from == self.me {
+        let role = self.role_for(&apply.key, &apply.owed).and_then(|(partition, _)| match from == self.me {
             true => Ok(partition),
-            false => self.room_for(partition, &apply.key, &apply.entry).map(|()| partition),
+            false => self.check_space(partition, &apply.key, &apply.entry).map(|()| partition),
         });
-        match capacity {
+        match role {
             Ok(partition) => self.run_in_order(now, partition, Task::Apply(from, apply), outbox),
             Err(reason) => {
-                self.refuse_write(from, apply.operation, reason);
+                self.reject_write(from, apply.operation, reason);
             }
         }
     }
@@ -37,7 +37,7 @@ impl Peer {
     ) {
         let mut found = found.iter().copied();
         for apply in all {
-            if !self.apply_at_once(now, from, apply, found.next().unwrap_or_default()) {
+            if !self.try_fast_apply(now, from, apply, found.next().unwrap_or_default()) {
                 self.on_apply(now, from, apply.clone(), outbox);
             }
         }
@@ -45,20 +45,20 @@ impl Peer {
 
     /// Fast path for a replicated write: a plain value that supersedes everything stored for the key. Returns false, with no
     /// effect, if the write needs the general path. `found` is the prefetched lookup, if any.
-    pub(in crate::peer) fn apply_at_once(&mut self, now: Now, from: MemberId, apply: &Apply, found: Whereabouts) -> bool {
+    pub(in crate::peer) fn try_fast_apply(&mut self, now: Now, from: MemberId, apply: &Apply, found: Whereabouts) -> bool {
         let partition = found.partition.unwrap_or_else(|| self.partition_of(&apply.key));
         let is_usual = from != self.me && apply.owed.is_empty() && !apply.relief && (1..=KEY_BYTES_MAX).contains(&apply.key.len());
-        if !is_usual || !self.is_at_ease() || !self.is_owner(partition) || !self.replica.store.ensure_loaded(partition) {
+        if !is_usual || !self.has_no_backpressure() || !self.is_owner(partition) || !self.replica.store.ensure_loaded(partition) {
             return false;
         }
         let Some(taken) = self.replica.store.take_plain(partition, (&apply.key, found), &apply.entry, None) else { return false };
-        self.tell_taken(now, from, (apply, &taken), self.counts_for(partition));
+        self.finish_apply(now, from, (apply, &taken), self.counts_as_complete(partition));
         true
     }
 
     /// Rejects an entry from another peer if the disk is full, or if the key is new and memory is exhausted. Deletes free space, so
     /// they are accepted as long as they can be logged.
-    pub(in crate::peer) fn room_for(&self, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), String> {
+    pub(in crate::peer) fn check_space(&self, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), String> {
         let store = self.replica.store();
         let brings_something = || unpack(packed).is_ok_and(|entry| !entry.versions().is_empty());
         if store.has_no_room() || (store.is_full() && brings_something()) {
@@ -72,15 +72,15 @@ impl Peer {
 
     pub(super) fn try_apply(&mut self, now: Now, partition: PartitionId, from: MemberId, apply: &Apply) -> Result<(), StoreError> {
         // For a non-owner, `on_apply` has already validated the hint targets.
-        let capacity = if self.is_owner(partition) { Capacity::Owner } else { Capacity::StandIn };
-        let retry = match from == self.me && capacity == Capacity::Owner {
+        let role = if self.is_owner(partition) { Role::Owner } else { Role::Fallback };
+        let retry = match from == self.me && role == Role::Owner {
             true => self.operations.get(&apply.operation).and_then(|operation| operation.retry.clone()),
             false => None,
         };
         let store = &mut self.replica.store;
-        let taken = match capacity {
-            Capacity::Owner => store.take(partition, &apply.key, &apply.entry, retry.as_deref())?,
-            Capacity::StandIn => store.take_hint(partition, &apply.key, &apply.entry, &apply.owed, now.wall_ms)?,
+        let taken = match role {
+            Role::Owner => store.take(partition, &apply.key, &apply.entry, retry.as_deref())?,
+            Role::Fallback => store.take_hint(partition, &apply.key, &apply.entry, &apply.owed, now.wall_ms)?,
         };
         if retry.is_some()
             && let Some(operation) = self.operations.get_mut(&apply.operation)
@@ -88,26 +88,26 @@ impl Peer {
             // The dedup entry is logged, so a retransmission need not log it again.
             operation.retry = None;
         }
-        self.tell_taken(now, from, (apply, &taken), capacity == Capacity::Owner && self.counts_for(partition));
+        self.finish_apply(now, from, (apply, &taken), role == Role::Owner && self.counts_as_complete(partition));
         Ok(())
     }
 
     /// Advances the hybrid clock and acknowledges an applied entry. `complete` means that this peer is an owner that has lost no
     /// data.
-    fn tell_taken(&mut self, now: Now, from: MemberId, (apply, taken): (&Apply, &Taken), complete: bool) {
+    fn finish_apply(&mut self, now: Now, from: MemberId, (apply, taken): (&Apply, &Taken), complete: bool) {
         if !self.clock.follow(taken.newest, now.wall_ms, CLOCK_AHEAD_MS_MAX) && now.monotonic_ms >= self.replica.next_warning_ms {
             self.replica.next_warning_ms = now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
             tracing::warn!(from = ?from, ahead_ms = taken.newest.wall_ms() - now.wall_ms, "a write has a timestamp in the future; check the clocks");
         }
         if apply.operation != OperationId(0) {
-            let after = self.promise_of(apply, taken);
+            let after = self.ack_barrier(apply, taken);
             self.acknowledge(from, apply.operation, (uncovered(apply, taken), complete), (after, apply.relief));
         }
     }
 
     /// The LSN that an ack waits for. With `relief` the sender will drop its copy, so it relies on all state behind the ack,
     /// including clocks merged by anti-entropy. The whole WAL must then be synced.
-    fn promise_of(&mut self, apply: &Apply, taken: &Taken) -> Position {
+    fn ack_barrier(&mut self, apply: &Apply, taken: &Taken) -> Position {
         let store = &mut self.replica.store;
         if !apply.relief {
             return store.promise(taken.position);
@@ -123,12 +123,14 @@ fn uncovered(apply: &Apply, taken: &Taken) -> Dots {
     let Held::Entry(entry) = &taken.held else { return Dots::new() };
     match &apply.naming {
         Naming::Nothing => Dots::new(),
-        Naming::Rest => unpack(&apply.entry).map_or_else(|_| Dots::new(), |written| name_in(&Uncovered::by_whole(&written), entry)),
-        Naming::Of(naming) => name_in(naming, entry),
+        Naming::Rest => {
+            unpack(&apply.entry).map_or_else(|_| Dots::new(), |written| superseded_dots(&Uncovered::by_whole(&written), entry))
+        }
+        Naming::Of(naming) => superseded_dots(naming, entry),
     }
 }
 
-fn name_in(naming: &Uncovered, entry: &Entry) -> Dots {
+fn superseded_dots(naming: &Uncovered, entry: &Entry) -> Dots {
     let live: Seen = entry.dots().collect();
     if !naming.dots.iter().all(|dot| live.contains(*dot)) {
         return Dots::new();

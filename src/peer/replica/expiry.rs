@@ -20,7 +20,7 @@ const SWEEP_INTERVAL_MS_MIN: u64 = 250;
 const SWEEP_INTERVAL_MS_MAX: u64 = 60_000;
 
 #[derive(Debug)]
-pub(in crate::peer) struct Expiring {
+pub(in crate::peer) struct ExpirySweep {
     last_sweep: Now,
     /// Where the running sweep continues in the expiry index. The cursor keeps unreadable keys from blocking later ones.
     cursor: Option<(u64, PartitionId, Bytes)>,
@@ -28,9 +28,9 @@ pub(in crate::peer) struct Expiring {
     reading: Vec<(PartitionId, Bytes)>,
 }
 
-impl Expiring {
-    pub fn new(now: Now) -> Expiring {
-        Expiring { last_sweep: now, cursor: None, reading: Vec::new() }
+impl ExpirySweep {
+    pub fn new(now: Now) -> ExpirySweep {
+        ExpirySweep { last_sweep: now, cursor: None, reading: Vec::new() }
     }
 
     /// Starts a sweep unless one is running or the last one was too recent.
@@ -45,16 +45,16 @@ impl Expiring {
 impl Peer {
     /// Reclaims the next batch of the running sweep.
     pub(in crate::peer) fn reclaim_expired(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        let Some(mut cursor) = self.expiring.cursor.take() else { return };
-        if !self.believes_its_clock() {
+        let Some(mut cursor) = self.expiry.cursor.take() else { return };
+        if !self.is_clock_trusted() {
             return;
         }
         let mut cutoff_ms = now.wall_ms.saturating_sub(EXPIRED_KEPT_MS);
         if is_broken(Rule::ExpiredEarly) {
             cutoff_ms = now.wall_ms;
         }
-        self.expiring.reading.retain(|place| self.replica.is_held(place));
-        for _ in self.expiring.reading.len()..EXPIRED_PER_TURN {
+        self.expiry.reading.retain(|place| self.replica.is_held(place));
+        for _ in self.expiry.reading.len()..EXPIRED_PER_TURN {
             let store = self.replica.store();
             // Each reclaimed key costs a log record, which would pile up in memory while the disk has no room for it.
             let Some(next) = store.expiry_after(&cursor).filter(|next| next.0 <= cutoff_ms && store.takes_removals()) else {
@@ -62,20 +62,20 @@ impl Peer {
             };
             cursor = next.clone();
             let place = (cursor.1, cursor.2.clone());
-            if self.expiring.reading.contains(&place) {
+            if self.expiry.reading.contains(&place) {
                 continue;
             }
             self.expire(now, place.clone(), cutoff_ms, outbox);
             if self.replica.is_held(&place) {
-                self.expiring.reading.push(place);
+                self.expiry.reading.push(place);
             }
         }
-        self.expiring.cursor = Some(cursor);
+        self.expiry.cursor = Some(cursor);
     }
 
     /// When reclaiming continues if no other input arrives (monotonic milliseconds).
     pub(in crate::peer) fn next_reclaim(&self) -> Option<u64> {
-        let Expiring { last_sweep, cursor, reading } = &self.expiring;
+        let ExpirySweep { last_sweep, cursor, reading } = &self.expiry;
         if cursor.is_some() {
             // A finished disk read is an input, so it continues the sweep.
             return (reading.len() < EXPIRED_PER_TURN).then_some(self.now.monotonic_ms + 1);

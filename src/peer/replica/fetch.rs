@@ -18,45 +18,45 @@ impl Peer {
     }
 
     /// True if this peer owns the key and can read it immediately, with no queued task or pending loopback write.
-    fn is_at_hand(&mut self, partition: PartitionId, key: &Bytes) -> bool {
+    fn can_read_locally(&mut self, partition: PartitionId, key: &Bytes) -> bool {
         let is_held = self.replica.has_waiting() && self.replica.is_held(&(partition, key.clone()));
         !is_held
             && self.is_owner(partition)
-            && !self.words.has_write_of(partition, key)
+            && !self.loopback.has_write_of(partition, key)
             && self.replica.store.ensure_loaded(partition)
     }
 
     /// Reads a key locally, if it holds a plain value that is available immediately. `found` is the prefetched lookup.
-    pub(in crate::peer) fn plain_at_hand(
+    pub(in crate::peer) fn read_local_plain(
         &mut self,
         partition: PartitionId,
         key: &Bytes,
         found: Whereabouts,
     ) -> Option<(Plain, Bytes)> {
-        if !self.is_at_hand(partition, key) {
+        if !self.can_read_locally(partition, key) {
             return None;
         }
         let (plain, value, position) = self.replica.store.read_plain(partition, key, found)?;
-        (self.told_after(position) <= self.released()).then_some((plain, value))
+        (self.read_barrier(position) <= self.released()).then_some((plain, value))
     }
 
     /// Reads an owned key locally, if its entry is available immediately.
-    pub(in crate::peer) fn at_hand(&mut self, partition: PartitionId, key: &Bytes) -> Option<Own> {
-        if !self.is_at_hand(partition, key) {
+    pub(in crate::peer) fn read_local(&mut self, partition: PartitionId, key: &Bytes) -> Option<Own> {
+        if !self.can_read_locally(partition, key) {
             return None;
         }
         let (mut entry, position, hash) = self.replica.store.read_with_hash(partition, key).ok()?;
-        if self.told_after(position) > self.released() {
+        if self.read_barrier(position) > self.released() {
             return None;
         }
         entry.fill(self.replica.store.clock(partition));
-        Some(Own { entry, hash, complete: self.counts_for(partition) })
+        Some(Own { entry, hash, complete: self.counts_as_complete(partition) })
     }
 
     /// Reads the local state of the key for a write that this peer coordinates, and passes it to [`Peer::on_view`].
     pub(in crate::peer) fn view_for(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(drafting) = self.drafting(id) else { return };
-        let (partition, key) = (drafting.partition, drafting.key.clone());
+        let Some(pending) = self.pending(id) else { return };
+        let (partition, key) = (pending.partition, pending.key.clone());
         self.run_in_order(now, partition, Task::View(key, id), outbox);
     }
 
@@ -70,7 +70,7 @@ impl Peer {
         let item = |Listed { key, hash, hidden_ms }: Listed| ScanItem { key: key.into(), hash, hidden_ms };
         let items = items.into_iter().map(item).collect();
         let incomplete: Vec<u16> =
-            ask.partitions.iter().copied().filter(|partition| !self.counts_for(PartitionId(*partition))).collect();
+            ask.partitions.iter().copied().filter(|partition| !self.counts_as_complete(PartitionId(*partition))).collect();
         let page = ScanPage { operation: ask.operation, items, more, complete: incomplete.is_empty(), incomplete };
         let after = store.promise(store.appended());
         self.respond(from, Message::ScanPage(page), after, outbox);
@@ -84,10 +84,10 @@ impl Peer {
         outbox: &mut Vec<Output>,
     ) -> Result<(), StoreError> {
         let is_owner = self.is_owner(partition);
-        let complete = is_owner && self.counts_for(partition);
+        let complete = is_owner && self.counts_as_complete(partition);
         if is_owner && let Some(position) = self.replica.store.agrees(partition, &fetch.key, fetch.hash) {
             let agreed = Agreed { operation: fetch.operation, complete };
-            self.respond(from, Message::Agreed(agreed), self.told_after(position), outbox);
+            self.respond(from, Message::Agreed(agreed), self.read_barrier(position), outbox);
             return Ok(());
         }
         let (mut entry, position) = match fetch.mode {
@@ -103,7 +103,7 @@ impl Peer {
         if is_owner {
             entry.fill(self.replica.store.clock(partition));
         }
-        let after = self.told_after(position);
+        let after = self.read_barrier(position);
         let entry = match fetch.mode {
             FetchMode::Full | FetchMode::Explain => pack(&entry),
             FetchMode::Dots => pack_bare(&entry),
@@ -121,7 +121,7 @@ impl Peer {
         id: OperationId,
         outbox: &mut Vec<Output>,
     ) -> Result<(), StoreError> {
-        let entry = match (self.is_owner(partition), self.drafting_needs_values(id)) {
+        let entry = match (self.is_owner(partition), self.pending_needs_values(id)) {
             (true, true) => self.replica.store.read(partition, key)?.0,
             (true, false) => self.replica.store.read_dots(partition, key)?.0,
             // A fallback node has only its hint for the key.

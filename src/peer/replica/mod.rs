@@ -38,11 +38,11 @@ pub(super) enum Task {
     Fetch(MemberId, Fetch),
     View(Bytes, OperationId),
     /// Deliver a hint under this operation id.
-    Pay(Bytes, OperationId),
+    DeliverHint(Bytes, OperationId),
     /// Drop the versions that expired by this time (Unix milliseconds).
     Expire(Bytes, u64),
     /// Apply a pulled entry or context.
-    Take(OperationId, Taking),
+    ApplyPulled(OperationId, Taking),
     /// Read an entry for a pull: the key, the response id and the slot in the response.
     Serve(Bytes, u64, u16),
 }
@@ -51,8 +51,8 @@ impl Task {
     fn key(&self) -> &Bytes {
         match self {
             Task::Apply(_, Apply { key, .. }) | Task::Fetch(_, Fetch { key, .. }) => key,
-            Task::View(key, _) | Task::Pay(key, _) | Task::Expire(key, _) | Task::Serve(key, ..) => key,
-            Task::Take(_, taking) => taking.key(),
+            Task::View(key, _) | Task::DeliverHint(key, _) | Task::Expire(key, _) | Task::Serve(key, ..) => key,
+            Task::ApplyPulled(_, taking) => taking.key(),
         }
     }
 }
@@ -63,7 +63,7 @@ impl Replica {
     }
 
     /// True if a write from `member` is queued on disk I/O. Member 0 matches any sender.
-    pub fn waits_with_words_of(&self, member: MemberId) -> bool {
+    pub fn has_queued_write_from(&self, member: MemberId) -> bool {
         let is_of = |task: &Task| matches!(task, Task::Apply(from, _) if *from == member || member == MemberId(0));
         self.waiting.values().any(|(_, tasks)| tasks.iter().any(is_of))
     }
@@ -115,13 +115,13 @@ impl Replica {
 
 impl Peer {
     /// True if no key is waiting for the disk, and neither disk space nor memory is low.
-    pub(super) fn is_at_ease(&self) -> bool {
+    pub(super) fn has_no_backpressure(&self) -> bool {
         let store = &self.replica.store;
         !self.replica.has_waiting() && !store.is_full() && !store.is_short_of_memory() && !store.is_out_of_memory()
     }
 
     /// The LSN that must be durable before a read of the record at `position` is answered.
-    pub(super) fn told_after(&self, position: Position) -> Position {
+    pub(super) fn read_barrier(&self, position: Position) -> Position {
         if is_broken(Rule::ReadEarly) { Position(0) } else { self.replica.store.promise(position) }
     }
 
@@ -132,8 +132,8 @@ impl Peer {
         let (partition, key) = place;
         match record {
             Ok(()) => tasks.into_iter().for_each(|task| self.run_in_order(now, partition, task, outbox)),
-            Err(unread) if unread.is_damaged => self.heal(now, (partition, key), tasks, &unread.reason, outbox),
-            Err(unread) => tasks.into_iter().for_each(|task| self.refuse(now, task, &unread.reason, outbox)),
+            Err(unread) if unread.is_damaged => self.repair_record(now, (partition, key), tasks, &unread.reason, outbox),
+            Err(unread) => tasks.into_iter().for_each(|task| self.reject_task(now, task, &unread.reason, outbox)),
         }
     }
 
@@ -151,9 +151,9 @@ impl Peer {
             Task::Apply(from, apply) => self.try_apply(now, partition, *from, apply),
             Task::Fetch(from, fetch) => self.try_fetch(partition, *from, fetch, outbox),
             Task::View(key, id) => self.try_view(now, partition, key, *id, outbox),
-            Task::Pay(_, id) => self.try_pay(now, *id, outbox),
+            Task::DeliverHint(_, id) => self.try_deliver_hint(now, *id, outbox),
             Task::Expire(key, by_ms) => self.replica.store.expire(partition, key, *by_ms),
-            Task::Take(pull, taking) => self.try_take(now, partition, *pull, taking),
+            Task::ApplyPulled(pull, taking) => self.try_apply_pulled(now, partition, *pull, taking),
             Task::Serve(key, answer, place) => self.try_serve(partition, key, *answer, *place, outbox),
         };
         match done {
@@ -166,19 +166,19 @@ impl Peer {
                 let job = DiskJob::Read(self.replica.store.read_job(ticket, location));
                 outbox.push(Output::Disk(job));
             }
-            Err(StoreError::Unreadable(reason)) => self.refuse(now, task, &reason, outbox),
+            Err(StoreError::Unreadable(reason)) => self.reject_task(now, task, &reason, outbox),
             Err(StoreError::HintsFull) => {
                 let name = &self.config.name;
                 let reason = format!("hint storage on {name} is full; rejecting new hints");
-                self.refuse(now, task, &reason, outbox);
+                self.reject_task(now, task, &reason, outbox);
             }
         }
     }
 
-    pub(super) fn refuse(&mut self, now: Now, task: Task, reason: &str, outbox: &mut Vec<Output>) {
+    pub(super) fn reject_task(&mut self, now: Now, task: Task, reason: &str, outbox: &mut Vec<Output>) {
         match task {
             Task::Apply(from, apply) => {
-                self.refuse_write(from, apply.operation, reason.to_string());
+                self.reject_write(from, apply.operation, reason.to_string());
             }
             Task::Fetch(from, fetch) => {
                 // Empty bytes mean that the key exists but is unreadable.
@@ -187,16 +187,16 @@ impl Peer {
                 self.respond(from, Message::Fetched(fetched), Default::default(), outbox);
             }
             Task::View(_, id) => self.on_view(now, id, Err(reason.to_string()), outbox),
-            Task::Pay(_, id) => self.on_hint_unreadable(now, id, reason),
+            Task::DeliverHint(_, id) => self.on_hint_unreadable(now, id, reason),
             // The expired version stays hidden, and a later sweep retries.
             Task::Expire(..) => {}
-            Task::Take(pull, _) => self.refuse_take(pull, reason.to_string()),
-            Task::Serve(_, answer, place) => self.refuse_serve(answer, place, outbox),
+            Task::ApplyPulled(pull, _) => self.reject_pulled(pull, reason.to_string()),
+            Task::Serve(_, answer, place) => self.reject_serve(answer, place, outbox),
         }
     }
 
     /// Whether this peer's responses for a partition count as those of a complete replica, one that has lost no data.
-    pub(super) fn counts_for(&self, partition: PartitionId) -> bool {
+    pub(super) fn counts_as_complete(&self, partition: PartitionId) -> bool {
         self.replica.store.is_complete(partition) || is_broken(Rule::IncompleteCounts)
     }
 

@@ -1,6 +1,6 @@
 //! Validates, routes and starts requests.
 
-use super::operation::{Drafting, Machine, Operation, ReplyTo, Wanted};
+use super::operation::{Machine, Operation, PendingWrite, ReadParams, ReplyTo};
 use crate::broken::{Rule, is_broken};
 use crate::coordinator::{Demand, DraftError, Intent, Remembered, Scan, quorum_size};
 use crate::limits::{
@@ -19,7 +19,7 @@ use bytes::Bytes;
 use std::hash::Hasher;
 
 /// The routing and quorum fields common to all write requests.
-pub(in crate::peer) struct Write<'a> {
+pub(in crate::peer) struct WriteRequest<'a> {
     pub key: &'a Bytes,
     context: &'a Bytes,
     w: Quorum,
@@ -34,9 +34,9 @@ pub(in crate::peer) struct Write<'a> {
     wants_context: bool,
 }
 
-impl Write<'_> {
+impl WriteRequest<'_> {
     /// Returns `None` if the request is not a write.
-    pub fn of(request: &Request) -> Option<Write<'_>> {
+    pub fn of(request: &Request) -> Option<WriteRequest<'_>> {
         let ttl_ms = match request {
             Request::Put(put) => put.ttl_ms,
             Request::Update(update) => update.ttl_ms,
@@ -58,7 +58,7 @@ impl Write<'_> {
                 };
                 let is_removal = matches!(request, Request::Remove(_));
                 let wants_context = if let Request::Put(put) = request { put.wants_context } else { true };
-                Some(Write { key, context, w, deadline_ms, retry, strict, ttl_ms, expiry_ms, is_removal, wants_context })
+                Some(WriteRequest { key, context, w, deadline_ms, retry, strict, ttl_ms, expiry_ms, is_removal, wants_context })
             }
             _ => None,
         }
@@ -116,17 +116,17 @@ impl Write<'_> {
 
 /// The digest that detects a session's sequence number being reused for a different write.
 pub(in crate::peer) fn digest(request: &Request) -> u64 {
-    Write::of(request).map_or(0, |write| write.digest(request))
+    WriteRequest::of(request).map_or(0, |write| write.digest(request))
 }
 
 /// The dedup entry of a write's first attempt, and the entry to record for this attempt.
-type Tries = (Option<Box<Remembered>>, Option<Box<RetryNote>>);
+type DedupEntries = (Option<Box<Remembered>>, Option<Box<RetryNote>>);
 
 /// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
-pub(in crate::peer) struct Refusal(pub FailureKind, pub String, pub u32);
+pub(in crate::peer) struct Rejection(pub FailureKind, pub String, pub u32);
 
-impl From<Refusal> for Reply {
-    fn from(Refusal(kind, message, retry_after_ms): Refusal) -> Reply {
+impl From<Rejection> for Reply {
+    fn from(Rejection(kind, message, retry_after_ms): Rejection) -> Reply {
         Reply::Failed(Failure { kind, message, retry_after_ms })
     }
 }
@@ -139,7 +139,7 @@ impl Peer {
         }
     }
 
-    fn try_request(&mut self, now: Now, to: ReplyTo, request: Request, outbox: &mut Vec<Output>) -> Result<(), Refusal> {
+    fn try_request(&mut self, now: Now, to: ReplyTo, request: Request, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
         match request {
             Request::Describe => self.reply(to, Reply::Description(self.description()), Position(0), outbox),
             Request::Status => {
@@ -147,7 +147,7 @@ impl Peer {
                 self.reply(to, Reply::Status(Box::new(status)), Position(0), outbox);
             }
             Request::Form(form) => {
-                let after = self.form(now, form.change, outbox).map_err(|reason| Refusal(FailureKind::BadRequest, reason, 0))?;
+                let after = self.form(now, form.change, outbox).map_err(|reason| Rejection(FailureKind::BadRequest, reason, 0))?;
                 self.reply(to, Reply::Formed, after, outbox);
             }
             Request::Ring => {
@@ -160,7 +160,7 @@ impl Peer {
         Ok(())
     }
 
-    fn start(&mut self, now: Now, to: ReplyTo, request: Request, outbox: &mut Vec<Output>) -> Result<(), Refusal> {
+    fn start(&mut self, now: Now, to: ReplyTo, request: Request, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
         if self.placement.is_none() {
             return Err(self.not_formed());
         }
@@ -169,11 +169,11 @@ impl Peer {
                 "{} is overloaded, with {} requests in flight (limit {REQUESTS_IN_FLIGHT_MAX}) or a write backlog: try again \
                  shortly",
                 self.config.name,
-                self.under_way()
+                self.in_flight()
             );
-            return Err(Refusal(FailureKind::Overloaded, message, RETRY_HINT_MS));
+            return Err(Rejection(FailureKind::Overloaded, message, RETRY_HINT_MS));
         }
-        let write = Write::of(&request);
+        let write = WriteRequest::of(&request);
         let key = match (&request, &write) {
             (_, Some(write)) => write.key,
             (Request::Get(get), _) => &get.key,
@@ -183,7 +183,7 @@ impl Peer {
         };
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             let message = format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len());
-            return Err(Refusal(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message, 0));
+            return Err(Rejection(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message, 0));
         }
         let partition = self.partition_of(key);
         if let Some(target) = self.forward_to(to, partition, write.as_ref())? {
@@ -214,26 +214,26 @@ impl Peer {
         &mut self,
         now: Now,
         to: ReplyTo,
-        (write, partition, digest): (&Write<'_>, PartitionId, u64),
+        (write, partition, digest): (&WriteRequest<'_>, PartitionId, u64),
         intent: Intent,
         outbox: &mut Vec<Output>,
-    ) -> Result<(), Refusal> {
-        if self.words.has_write_of(partition, write.key) {
+    ) -> Result<(), Rejection> {
+        if self.loopback.has_write_of(partition, write.key) {
             // Apply the earlier write to this key first, so that this one sees it.
-            self.hear_itself(now, outbox);
+            self.drain_loopback(now, outbox);
         }
         let w = self.quorum(write.w, partition, "W")?;
         let needs_owners = write.context.is_empty() && intent.removes();
         let demand = Demand { w, strict: write.strict, needs_owners };
-        self.check_takers(partition, demand)?;
+        self.check_write_quorum(partition, demand)?;
         let is_expiry = matches!(intent, Intent::Expire { .. });
         if !self.is_owner(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
             let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
                  current value: try again when an owner is up, or write the whole key";
-            return Err(Refusal(FailureKind::Unavailable, message.to_string(), RETRY_HINT_MS));
+            return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_HINT_MS));
         }
         let sealed = self.open_context(write.key, write.context)?.map(Box::new);
-        let (again, retry) = self.remembered(write.retry, digest)?;
+        let (again, retry) = self.dedup_lookup(write.retry, digest)?;
         if again.is_none() {
             self.check_memory(partition, write, &intent)?;
         }
@@ -241,11 +241,20 @@ impl Peer {
         let expiry_ms = self.expiry_of(now, write)?;
         // Setting an expiry starts with a quorum read, except for a retry, which replicates the current state.
         let catches_up = is_expiry && again.is_none();
-        let drafting =
-            Drafting { partition, key: write.key.clone(), intent, sealed, demand, expiry_ms, retry, has_caught_up: false, again };
+        let pending = PendingWrite {
+            partition,
+            key: write.key.clone(),
+            intent,
+            sealed,
+            demand,
+            expiry_ms,
+            retry,
+            has_caught_up: false,
+            again,
+        };
         let id = self.next_operation_id();
         let deadline_ms = deadline(now, write.deadline_ms);
-        let machine = Machine::Drafting(Box::new(drafting));
+        let machine = Machine::PendingWrite(Box::new(pending));
         self.begin(now, id, Operation { to, deadline_ms, machine, retry: None, wants_context: write.wants_context });
         match catches_up {
             true => self.catch_up(now, id, outbox),
@@ -255,7 +264,7 @@ impl Peer {
     }
 
     /// Rejects a write that adds a key or an expiry entry while memory is low.
-    fn check_memory(&self, partition: PartitionId, write: &Write<'_>, intent: &Intent) -> Result<(), Refusal> {
+    fn check_memory(&self, partition: PartitionId, write: &WriteRequest<'_>, intent: &Intent) -> Result<(), Rejection> {
         let store = self.replica.store();
         if !store.is_short_of_memory() || intent.only_removes() {
             return Ok(());
@@ -274,13 +283,13 @@ impl Peer {
             self.config.name,
             if is_new_key { "new keys" } else { "new expiries" }
         );
-        Err(Refusal(FailureKind::OutOfMemory, message, 0))
+        Err(Rejection(FailureKind::OutOfMemory, message, 0))
     }
 
     /// A write's expiry time (Unix milliseconds), or 0 for none.
-    fn expiry_of(&self, now: Now, write: &Write<'_>) -> Result<u64, Refusal> {
+    fn expiry_of(&self, now: Now, write: &WriteRequest<'_>) -> Result<u64, Rejection> {
         match write.expiry_ms {
-            Some(expiry_ms) if expiry_ms > now.wall_ms.saturating_add(TTL_MS_MAX) => Err(lives_too_long()),
+            Some(expiry_ms) if expiry_ms > now.wall_ms.saturating_add(TTL_MS_MAX) => Err(ttl_too_long()),
             Some(expiry_ms) => Ok(expiry_ms),
             None if write.ttl_ms == 0 => Ok(0),
             None => Ok(now.wall_ms.saturating_add(write.ttl_ms)),
@@ -289,9 +298,9 @@ impl Peer {
 
     /// Rejects an excessive TTL, and any expiry while the wall clock is skewed. A skewed coordinator could expire values early on
     /// every replica, and cannot tell which values have already expired and must not get a new expiry.
-    fn check_ttl(&self, ttl_ms: u64, is_absolute: bool) -> Result<(), Refusal> {
+    fn check_ttl(&self, ttl_ms: u64, is_absolute: bool) -> Result<(), Rejection> {
         if ttl_ms > TTL_MS_MAX && !is_absolute {
-            return Err(lives_too_long());
+            return Err(ttl_too_long());
         }
         if ttl_ms == 0 && !is_absolute {
             return Ok(());
@@ -300,14 +309,14 @@ impl Peer {
             Some(trouble) => {
                 let message =
                     format!("{} cannot set an expiry: {trouble}. Correct its clock, or use another peer", self.config.name);
-                Err(Refusal(FailureKind::Unavailable, message, RETRY_HINT_MS))
+                Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS))
             }
             None => Ok(()),
         }
     }
 
     /// Looks up a write in the dedup table. Fails if its sequence number was reused or the first attempt's entry may be lost.
-    fn remembered(&self, retry: Option<Retry>, digest: u64) -> Result<Tries, Refusal> {
+    fn dedup_lookup(&self, retry: Option<Retry>, digest: u64) -> Result<DedupEntries, Rejection> {
         let Some(retry) = retry else { return Ok((None, None)) };
         match self.retries.get(retry.session, retry.number) {
             Some(first) if first.digest != digest => {
@@ -315,7 +324,7 @@ impl Peer {
                     "write number {} of this session was already used for a different request: give each write a unique number",
                     retry.number
                 );
-                return Err(Refusal(FailureKind::BadRequest, message, 0));
+                return Err(Rejection(FailureKind::BadRequest, message, 0));
             }
             _ => {}
         }
@@ -326,7 +335,7 @@ impl Peer {
                 "{} has restarted since the first attempt and has no record of it: read the key to see whether it took effect",
                 self.config.name
             );
-            return Err(Refusal(FailureKind::Unknown, message, 0));
+            return Err(Rejection(FailureKind::Unknown, message, 0));
         }
         let is_retry_here = retry.first.is_some_and(|first| first.member == self.me);
         if again.is_none() && is_retry_here && self.retries.may_have_evicted(self.now.monotonic_ms, retry.session, retry.number) {
@@ -334,13 +343,13 @@ impl Peer {
                 "{} has handled too many writes since the first attempt to recognize it: read the key to see whether it took effect",
                 self.config.name
             );
-            return Err(Refusal(FailureKind::Unknown, message, 0));
+            return Err(Rejection(FailureKind::Unknown, message, 0));
         }
-        Ok((again, Some(Box::new(self.note_of(retry, digest)))))
+        Ok((again, Some(Box::new(self.new_dedup_entry(retry, digest)))))
     }
 
     /// A new dedup entry, to be completed once the write is prepared.
-    pub(in crate::peer) fn note_of(&self, retry: Retry, digest: u64) -> RetryNote {
+    pub(in crate::peer) fn new_dedup_entry(&self, retry: Retry, digest: u64) -> RetryNote {
         let first = Dot { actor: self.replica.store().actor(), counter: 0 };
         RetryNote { session: retry.session, number: retry.number, digest, wall_ms: 0, first, count: 0, covered: Seen::new() }
     }
@@ -351,13 +360,13 @@ impl Peer {
         to: ReplyTo,
         (get, partition): (Get, PartitionId),
         outbox: &mut Vec<Output>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.counts.gets += 1;
         let r = self.quorum(get.r, partition, "R")?;
-        self.check_reach(partition, r)?;
-        let path = Path::parse(&get.path).map_err(|error| Refusal(FailureKind::BadRequest, error.to_string(), 0))?;
+        self.check_read_quorum(partition, r)?;
+        let path = Path::parse(&get.path).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
         let must_see = self.open_context(&get.key, &get.session)?.map(|sealed| sealed.live).filter(|live| !live.is_empty());
-        let wanted = Wanted {
+        let params = ReadParams {
             id: self.next_operation_id(),
             to,
             deadline_ms: deadline(now, get.deadline_ms),
@@ -369,20 +378,20 @@ impl Peer {
             last_writer_wins: get.last_writer_wins,
             wants_context: get.wants_context,
         };
-        self.read(now, wanted, Whereabouts::default(), outbox);
+        self.read(now, params, Whereabouts::default(), outbox);
         Ok(())
     }
 
-    fn start_scan(&mut self, now: Now, to: ReplyTo, list: &List, outbox: &mut Vec<Output>) -> Result<(), Refusal> {
+    fn start_scan(&mut self, now: Now, to: ReplyTo, list: &List, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
         self.counts.lists += 1;
         let Some(placement) = &self.placement else { return Err(self.not_formed()) };
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
             let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
-            return Err(Refusal(FailureKind::BadRequest, message, 0));
+            return Err(Rejection(FailureKind::BadRequest, message, 0));
         }
         if list.prefix.len() > KEY_BYTES_MAX || list.after.len() > KEY_BYTES_MAX {
             let message = format!("a scan's prefix and start key must each be at most {KEY_BYTES_MAX} bytes");
-            return Err(Refusal(FailureKind::TooLarge, message, 0));
+            return Err(Rejection(FailureKind::TooLarge, message, 0));
         }
         // Keys with the same `{group}` hash tag share a partition, so a prefix with a complete tag scans only that partition.
         let all = match group(&list.prefix) {
@@ -411,9 +420,9 @@ impl Peer {
         Ok(())
     }
 
-    fn quorum(&self, quorum: Quorum, partition: PartitionId, name: &str) -> Result<usize, Refusal> {
+    fn quorum(&self, quorum: Quorum, partition: PartitionId, name: &str) -> Result<usize, Rejection> {
         let replicas = self.owners_of(partition).len();
-        quorum_size(quorum, replicas, name).map_err(|message| Refusal(FailureKind::BadRequest, message, 0))
+        quorum_size(quorum, replicas, name).map_err(|message| Rejection(FailureKind::BadRequest, message, 0))
     }
 
     fn live_owners(&self, partition: PartitionId) -> usize {
@@ -422,9 +431,9 @@ impl Peer {
     }
 
     /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
-    fn check_reach(&self, partition: PartitionId, r: usize) -> Result<(), Refusal> {
+    fn check_read_quorum(&self, partition: PartitionId, r: usize) -> Result<(), Rejection> {
         let owners = self.live_owners(partition);
-        if owners >= r || owners + self.live_stand_ins(partition).take(READ_STAND_INS_MAX).count() >= r {
+        if owners >= r || owners + self.live_fallbacks(partition).take(READ_STAND_INS_MAX).count() >= r {
             Ok(())
         } else {
             Err(self.too_few(owners, r, "R", partition))
@@ -432,13 +441,13 @@ impl Peer {
     }
 
     /// Rejects a write if fewer than W eligible replicas are reachable.
-    fn check_takers(&self, partition: PartitionId, demand: Demand) -> Result<(), Refusal> {
+    fn check_write_quorum(&self, partition: PartitionId, demand: Demand) -> Result<(), Rejection> {
         let Demand { w, strict, needs_owners } = demand;
         let live = self.live_owners(partition);
         if live >= w {
             return Ok(());
         }
-        let walk = self.walk_of(partition);
+        let walk = self.preference_list(partition);
         // A fallback node counts once, even if it holds hints for several owners.
         let takers = live + walk.stand_ins.len().min(walk.down.len());
         if takers >= w && !strict && !needs_owners {
@@ -450,12 +459,12 @@ impl Peer {
                 "a delete without a context needs {w} owners of the key, and {live} can be reached (down: {down}): nothing was \
                  done; read the key first and delete with the returned context, or wait until they are back"
             );
-            return Err(Refusal(FailureKind::Unavailable, message, RETRY_HINT_MS));
+            return Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS));
         }
         Err(self.too_few(live, w, "W", partition))
     }
 
-    pub(super) fn too_few(&self, live: usize, needed: usize, name: &str, partition: PartitionId) -> Refusal {
+    pub(super) fn too_few(&self, live: usize, needed: usize, name: &str, partition: PartitionId) -> Rejection {
         let owners = self.owners_of(partition);
         let down = owners.iter().filter(|owner| !self.is_live(**owner)).map(|owner| self.name_of(*owner)).collect::<Vec<_>>();
         let message = format!(
@@ -464,26 +473,26 @@ impl Peer {
             owners.len(),
             down.join(", ")
         );
-        Refusal(FailureKind::Unavailable, message, RETRY_HINT_MS)
+        Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS)
     }
 
-    fn open_context(&self, key: &[u8], context: &[u8]) -> Result<Option<Sealed>, Refusal> {
+    fn open_context(&self, key: &[u8], context: &[u8]) -> Result<Option<Sealed>, Rejection> {
         if context.is_empty() {
             return Ok(None);
         }
         if context.len() > CONTEXT_BYTES_MAX {
             let message = format!("a context must be at most {CONTEXT_BYTES_MAX} bytes, got {}", context.len());
-            return Err(Refusal(FailureKind::TooLarge, message, 0));
+            return Err(Rejection(FailureKind::TooLarge, message, 0));
         }
         match Sealed::open(context, &self.seal_keys(), key) {
             Ok(sealed) => Ok(Some(sealed)),
-            Err(error) => Err(Refusal(FailureKind::BadContext, error.to_string(), 0)),
+            Err(error) => Err(Rejection(FailureKind::BadContext, error.to_string(), 0)),
         }
     }
 
-    pub(super) fn not_formed(&self) -> Refusal {
+    pub(super) fn not_formed(&self) -> Rejection {
         let message = format!("{} belongs to no cluster yet: form one with `henge form ADDR…`", self.config.name);
-        Refusal(FailureKind::NotFormed, message, 0)
+        Rejection(FailureKind::NotFormed, message, 0)
     }
 
     pub(super) fn seal_keys(&self) -> SealKeys {
@@ -495,30 +504,30 @@ impl Peer {
         self.placement.as_ref().map_or(PartitionId(0), |placement| placement.partition(key))
     }
 
-    pub(in crate::peer) fn drafting(&self, id: OperationId) -> Option<&Drafting> {
+    pub(in crate::peer) fn pending(&self, id: OperationId) -> Option<&PendingWrite> {
         match &self.operations.get(&id)?.machine {
-            Machine::Drafting(drafting) => Some(drafting),
+            Machine::PendingWrite(pending) => Some(pending),
             _ => None,
         }
     }
 
     /// Whether a write needs the key's values as well as its dots. A patch needs the document's paths; a retry replicates the
     /// current state.
-    pub(in crate::peer) fn drafting_needs_values(&self, id: OperationId) -> bool {
-        self.drafting(id).is_some_and(|drafting| drafting.again.is_some() || drafting.intent.needs_values())
+    pub(in crate::peer) fn pending_needs_values(&self, id: OperationId) -> bool {
+        self.pending(id).is_some_and(|pending| pending.again.is_some() || pending.intent.needs_values())
     }
 }
 
-fn lives_too_long() -> Refusal {
+fn ttl_too_long() -> Rejection {
     let message =
         format!("a TTL must be at most {} days; omit it for a value that never expires", TTL_MS_MAX / (24 * 3_600 * 1_000));
-    Refusal(FailureKind::BadRequest, message, 0)
+    Rejection(FailureKind::BadRequest, message, 0)
 }
 
-fn refused(error: DraftError) -> Refusal {
+fn refused(error: DraftError) -> Rejection {
     match error {
-        DraftError::ValueTooLarge(_) | DraftError::TooManyMembers(_) => Refusal(FailureKind::TooLarge, error.to_string(), 0),
-        _ => Refusal(FailureKind::BadRequest, error.to_string(), 0),
+        DraftError::ValueTooLarge(_) | DraftError::TooManyMembers(_) => Rejection(FailureKind::TooLarge, error.to_string(), 0),
+        _ => Rejection(FailureKind::BadRequest, error.to_string(), 0),
     }
 }
 

@@ -8,12 +8,12 @@
 //! This is only a fast path. A read falls back to a regular quorum read (`read`) if the partition changed recently, a hash
 //! differs, the value is not in memory, or the request times out.
 
-use super::operation::Wanted;
+use super::operation::ReadParams;
 use crate::broken::{Rule, is_broken};
 use crate::coordinator::{Merged, Pace, found_or_missing, plain_found};
 use crate::limits::REST_MS;
 use crate::message::{Confirm, Confirmed, Message, OperationId, Position, Quorum};
-use crate::peer::cluster::latency::LOOK_AGAIN_MS;
+use crate::peer::cluster::latency::HEDGE_RETRY_MS;
 use crate::peer::{CHECK_MS, Now, Output, Peer};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Whereabouts;
@@ -22,17 +22,17 @@ use std::collections::VecDeque;
 
 /// Reads that are waiting for a partition digest match.
 #[derive(Default, Debug)]
-pub(in crate::peer) struct Confirming {
+pub(in crate::peer) struct DigestReads {
     /// The state of each partition as of its last read.
-    rests: Vec<Rest>,
+    hashes: Vec<CachedHash>,
     /// The rounds of the current batch, not yet sent.
-    gathered: Vec<Round>,
+    unsent: Vec<Round>,
     /// Rounds awaiting responses, oldest first.
-    asked: VecDeque<Round>,
-    /// Total number of reads in `gathered` and `asked`.
+    sent: VecDeque<Round>,
+    /// Total number of reads in `unsent` and `sent`.
     reads: usize,
     /// Spare buffer, reused by the next round.
-    room: Vec<Waiting>,
+    spare: Vec<Waiting>,
 }
 
 /// After this long, reads fall back to quorum reads regardless of the retransmission budget.
@@ -43,10 +43,10 @@ const READS_KEPT_MAX: usize = 256;
 
 /// A partition's cached Merkle hash. Every read needs it, and getting it from the trie would cost CPU cache misses.
 #[derive(Clone, Copy, Debug)]
-struct Rest {
+struct CachedHash {
     /// The LSN of the partition's last record when the hash was cached.
     changed_at: Position,
-    sum: u64,
+    hash: u64,
     /// When this hash was first observed, or the fast path last failed (monotonic milliseconds).
     since_ms: u64,
 }
@@ -56,7 +56,7 @@ struct Rest {
 struct Round {
     /// Owners that have not responded yet.
     waits_for: Others,
-    asked_ms: u64,
+    sent_ms: u64,
     /// When to check next whether to stop waiting (monotonic milliseconds).
     due_ms: u64,
     reads: Vec<Waiting>,
@@ -67,20 +67,20 @@ type Others = SmallVec<[MemberId; 2]>;
 
 #[derive(Debug)]
 struct Waiting {
-    wanted: Wanted,
+    params: ReadParams,
     /// The partition's Merkle hash when the read arrived.
-    sum: u64,
+    hash: u64,
     is_confirmed: bool,
 }
 
 impl Round {
     /// A round uses the id of its first read.
     fn id(&self) -> OperationId {
-        self.reads[0].wanted.id
+        self.reads[0].params.id
     }
 }
 
-impl Confirming {
+impl DigestReads {
     /// The number of waiting reads.
     pub fn len(&self) -> usize {
         self.reads
@@ -88,13 +88,13 @@ impl Confirming {
 
     /// The earliest timeout of a round (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
-        self.asked.iter().map(|round| round.due_ms).min()
+        self.sent.iter().map(|round| round.due_ms).min()
     }
 
     /// Disables the fast path for a partition for `REST_MS` after a failed attempt.
-    fn disturb(&mut self, partition: PartitionId, now_ms: u64) {
-        if let Some(rest) = self.rests.get_mut(usize::from(partition.0)) {
-            rest.since_ms = now_ms;
+    fn back_off(&mut self, partition: PartitionId, now_ms: u64) {
+        if let Some(cached) = self.hashes.get_mut(usize::from(partition.0)) {
+            cached.since_ms = now_ms;
         }
     }
 }
@@ -103,97 +103,97 @@ impl Peer {
     /// Serves a read locally (R = 1), adds it to a digest round, or else starts a quorum read. `found` is the prefetched lookup, if
     /// any.
     #[inline]
-    pub(in crate::peer) fn read(&mut self, now: Now, wanted: Wanted, found: Whereabouts, outbox: &mut Vec<Output>) {
-        if wanted.must_see.is_none() && self.is_owner(wanted.partition) {
-            if wanted.r == 1 {
-                if self.answer_alone(now, &wanted, found, outbox) {
+    pub(in crate::peer) fn read(&mut self, now: Now, params: ReadParams, found: Whereabouts, outbox: &mut Vec<Output>) {
+        if params.must_see.is_none() && self.is_owner(params.partition) {
+            if params.r == 1 {
+                if self.reply_from_local(now, &params, found, outbox) {
                     return;
                 }
-            } else if let Some((at, sum)) = self.round_for(now, &wanted) {
-                self.asking_again.earn();
-                self.confirming.gathered[at].reads.push(Waiting { wanted, sum, is_confirmed: true });
-                self.confirming.reads += 1;
+            } else if let Some((at, hash)) = self.round_for(now, &params) {
+                self.resend_budget.earn();
+                self.digest_reads.unsent[at].reads.push(Waiting { params, hash, is_confirmed: true });
+                self.digest_reads.reads += 1;
                 return;
             }
         }
-        self.begin_read(now, wanted, outbox);
+        self.begin_read(now, params, outbox);
     }
 
     /// The index of a round that the read can join, and the partition's hash. `None` if the partition changed recently or too few
     /// owners are responsive.
     #[inline]
-    fn round_for(&mut self, now: Now, wanted: &Wanted) -> Option<(usize, u64)> {
-        let partition = wanted.partition;
-        let Rest { sum, since_ms, .. } = self.rest_of(partition);
+    fn round_for(&mut self, now: Now, params: &ReadParams) -> Option<(usize, u64)> {
+        let partition = params.partition;
+        let CachedHash { hash, since_ms, .. } = self.cached_hash(partition);
         if now.monotonic_ms < since_ms + REST_MS {
             return None;
         }
         let owners = &self.owners.all[usize::from(partition.0)];
         let is_for_it =
-            |round: &Round| round.waits_for.len() == wanted.r - 1 && round.waits_for.iter().all(|other| owners.contains(other));
-        if let Some(at) = self.confirming.gathered.iter().position(is_for_it) {
-            return Some((at, sum));
+            |round: &Round| round.waits_for.len() == params.r - 1 && round.waits_for.iter().all(|other| owners.contains(other));
+        if let Some(at) = self.digest_reads.unsent.iter().position(is_for_it) {
+            return Some((at, hash));
         }
-        let waits_for = self.others_to_ask(now, wanted)?;
-        let reads = std::mem::take(&mut self.confirming.room);
-        self.confirming.gathered.push(Round { waits_for, asked_ms: 0, due_ms: 0, reads });
-        Some((self.confirming.gathered.len() - 1, sum))
+        let waits_for = self.digest_targets(now, params)?;
+        let reads = std::mem::take(&mut self.digest_reads.spare);
+        self.digest_reads.unsent.push(Round { waits_for, sent_ms: 0, due_ms: 0, reads });
+        Some((self.digest_reads.unsent.len() - 1, hash))
     }
 
     /// Refreshes and returns a partition's cached hash. Requires: the partition exists.
-    fn rest_of(&mut self, partition: PartitionId) -> Rest {
+    fn cached_hash(&mut self, partition: PartitionId) -> CachedHash {
         let (store, now_ms) = (self.replica.store(), self.now.monotonic_ms);
         let changed_at = store.changed_at(partition);
-        let rests = &mut self.confirming.rests;
-        if rests.is_empty() {
-            rests.resize(self.owners.all.len(), Rest { changed_at: Position(u64::MAX), sum: 0, since_ms: now_ms });
+        let hashes = &mut self.digest_reads.hashes;
+        if hashes.is_empty() {
+            hashes.resize(self.owners.all.len(), CachedHash { changed_at: Position(u64::MAX), hash: 0, since_ms: now_ms });
         }
-        let rest = &mut rests[usize::from(partition.0)];
-        if rest.changed_at != changed_at {
-            let sum = store.summary(partition).1;
+        let cached = &mut hashes[usize::from(partition.0)];
+        if cached.changed_at != changed_at {
+            let hash = store.summary(partition).1;
             // Not every record changes the partition's contents.
-            let since_ms = if rest.sum == sum { rest.since_ms } else { now_ms };
-            *rest = Rest { changed_at, sum, since_ms };
+            let since_ms = if cached.hash == hash { cached.since_ms } else { now_ms };
+            *cached = CachedHash { changed_at, hash, since_ms };
         }
-        *rest
+        *cached
     }
 
     /// True if a read of this partition is likely to join a digest round.
-    pub(in crate::peer) fn is_to_wait(&self, partition: PartitionId, r: Quorum) -> bool {
-        let is_at_rest = |rest: &Rest| {
-            rest.changed_at == self.replica.store().changed_at(partition) && self.now.monotonic_ms >= rest.since_ms + REST_MS
+    pub(in crate::peer) fn expects_digest_read(&self, partition: PartitionId, r: Quorum) -> bool {
+        let is_unchanged = |cached: &CachedHash| {
+            cached.changed_at == self.replica.store().changed_at(partition) && self.now.monotonic_ms >= cached.since_ms + REST_MS
         };
-        r != Quorum::Exactly(1) && self.confirming.rests.get(usize::from(partition.0)).is_some_and(is_at_rest)
+        r != Quorum::Exactly(1) && self.digest_reads.hashes.get(usize::from(partition.0)).is_some_and(is_unchanged)
     }
 
     /// Selects R - 1 other owners that are neither slow nor down. All reads of a batch select the same ones where possible.
-    fn others_to_ask(&mut self, now: Now, wanted: &Wanted) -> Option<Others> {
-        let mut owners = self.owner_paces(wanted.partition);
-        self.try_the_slow(now, &wanted.key, &owners);
+    fn digest_targets(&mut self, now: Now, params: &ReadParams) -> Option<Others> {
+        let mut owners = self.classify_owners(params.partition);
+        self.probe_slow_owners(now, &params.key, &owners);
         self.shuffle(&mut owners);
         let quick = owners.iter().filter(|(owner, pace)| *owner != self.me && *pace == Pace::Quick);
-        let others: Others = quick.map(|(owner, _)| *owner).take(wanted.r - 1).collect();
-        (others.len() == wanted.r - 1).then_some(others)
+        let others: Others = quick.map(|(owner, _)| *owner).take(params.r - 1).collect();
+        (others.len() == params.r - 1).then_some(others)
     }
 
     /// Sends the digest requests of this batch.
-    pub(in crate::peer) fn ask_to_confirm(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        for mut round in std::mem::take(&mut self.confirming.gathered) {
-            let sums = round.reads.iter().map(|read| (read.wanted.partition, read.sum)).collect();
+    pub(in crate::peer) fn send_digest_requests(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        for mut round in std::mem::take(&mut self.digest_reads.unsent) {
+            let sums = round.reads.iter().map(|read| (read.params.partition, read.hash)).collect();
             let confirm = Message::Confirm(Confirm { operation: round.id(), sums });
             self.effects.send_to_all(round.waits_for.iter().copied().collect(), confirm);
-            round.asked_ms = now.monotonic_ms;
-            round.due_ms = self.paces.ask_together(&round.waits_for, now.monotonic_ms);
-            self.confirming.asked.push_back(round);
+            round.sent_ms = now.monotonic_ms;
+            round.due_ms = self.latency.plan_shared_hedge(&round.waits_for, now.monotonic_ms);
+            self.digest_reads.sent.push_back(round);
         }
         self.flush_effects(outbox);
     }
 
     /// Responds to a digest request with the indexes of the hashes that this peer cannot confirm.
-    pub(in crate::peer) fn on_confirm(&mut self, from: MemberId, confirm: &Confirm, outbox: &mut Vec<Output>) {
+    pub(in crate::peer) fn on_digest_request(&mut self, from: MemberId, confirm: &Confirm, outbox: &mut Vec<Output>) {
         let mut others = Vec::new();
-        for (place, (partition, sum)) in (0..).zip(&confirm.sums) {
-            if !self.holds_the_same(*partition, *sum) {
+        for (place, (partition, hash)) in (0..).zip(&confirm.sums) {
+            if !self.digest_matches(*partition, *hash) {
                 others.push(place);
             }
         }
@@ -201,23 +201,29 @@ impl Peer {
         self.respond(from, Message::Confirmed(confirmed), Position(0), outbox);
     }
 
-    /// True if this peer owns a complete copy of the partition whose hash is `sum` and whose last change is durable.
-    fn holds_the_same(&mut self, partition: PartitionId, sum: u64) -> bool {
+    /// True if this peer owns a complete copy of the partition whose hash is `hash` and whose last change is durable.
+    fn digest_matches(&mut self, partition: PartitionId, hash: u64) -> bool {
         let is_known = usize::from(partition.0) < self.owners.all.len();
-        if !is_known || !self.is_owner(partition) || !self.counts_for(partition) {
+        if !is_known || !self.is_owner(partition) || !self.counts_as_complete(partition) {
             return false;
         }
-        let rest = self.rest_of(partition);
-        (rest.sum == sum || is_broken(Rule::SumsUnread)) && self.told_after(rest.changed_at) <= self.released()
+        let cached = self.cached_hash(partition);
+        (cached.hash == hash || is_broken(Rule::SumsUnread)) && self.read_barrier(cached.changed_at) <= self.released()
     }
 
     /// Handles a digest response, which lists the mismatches.
-    pub(in crate::peer) fn on_confirmed(&mut self, now: Now, from: MemberId, confirmed: &Confirmed, outbox: &mut Vec<Output>) {
-        let at = self.confirming.asked.iter().position(|round| round.id() == confirmed.operation);
-        let took_ms = at.map(|at| now.monotonic_ms.saturating_sub(self.confirming.asked[at].asked_ms));
-        self.paces.on_answered(from, confirmed.operation, took_ms, now.monotonic_ms);
+    pub(in crate::peer) fn on_digest_response(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        confirmed: &Confirmed,
+        outbox: &mut Vec<Output>,
+    ) {
+        let at = self.digest_reads.sent.iter().position(|round| round.id() == confirmed.operation);
+        let took_ms = at.map(|at| now.monotonic_ms.saturating_sub(self.digest_reads.sent[at].sent_ms));
+        self.latency.on_read_response(from, confirmed.operation, took_ms, now.monotonic_ms);
         let Some(at) = at else { return };
-        let round = &mut self.confirming.asked[at];
+        let round = &mut self.digest_reads.sent[at];
         round.waits_for.retain(|other| *other != from);
         for place in &confirmed.others {
             if let Some(read) = round.reads.get_mut(*place as usize) {
@@ -231,70 +237,70 @@ impl Peer {
 
     /// Serves the reads that every queried owner confirmed, and starts quorum reads for the rest.
     fn end_round(&mut self, now: Now, at: usize, outbox: &mut Vec<Output>) {
-        let Some(mut round) = self.confirming.asked.remove(at) else { return };
+        let Some(mut round) = self.digest_reads.sent.remove(at) else { return };
         for other in &round.waits_for {
-            self.paces.note_waited(*other, now.monotonic_ms.saturating_sub(round.asked_ms));
+            self.latency.note_waited(*other, now.monotonic_ms.saturating_sub(round.sent_ms));
         }
-        self.confirming.reads -= round.reads.len();
+        self.digest_reads.reads -= round.reads.len();
         let has_all = round.waits_for.is_empty();
         let store = self.replica.store();
-        let found = store.look_ahead(round.reads.iter().map(|read| Some((read.wanted.partition, &read.wanted.key[..], true))));
-        for (Waiting { wanted, sum, is_confirmed }, found) in round.reads.drain(..).zip(found) {
+        let found = store.look_ahead(round.reads.iter().map(|read| Some((read.params.partition, &read.params.key[..], true))));
+        for (Waiting { params, hash, is_confirmed }, found) in round.reads.drain(..).zip(found) {
             // Local changes made since the request are unconfirmed.
-            let is_confirmed = is_confirmed && has_all && self.rest_of(wanted.partition).sum == sum;
-            if !(is_confirmed && self.answer_alone(now, &wanted, found, outbox)) {
-                self.confirming.disturb(wanted.partition, now.monotonic_ms);
-                self.begin_read(now, wanted, outbox);
+            let is_confirmed = is_confirmed && has_all && self.cached_hash(params.partition).hash == hash;
+            if !(is_confirmed && self.reply_from_local(now, &params, found, outbox)) {
+                self.digest_reads.back_off(params.partition, now.monotonic_ms);
+                self.begin_read(now, params, outbox);
             }
         }
         if round.reads.capacity() <= READS_KEPT_MAX {
-            self.confirming.room = round.reads;
+            self.digest_reads.spare = round.reads;
         }
     }
 
     /// Serves a read from the local copy, which R owners are known to hold. Returns false if that is not possible immediately.
     /// `found` is the prefetched lookup.
-    fn answer_alone(&mut self, now: Now, wanted: &Wanted, found: Whereabouts, outbox: &mut Vec<Output>) -> bool {
-        if !self.counts_for(wanted.partition) {
+    fn reply_from_local(&mut self, now: Now, params: &ReadParams, found: Whereabouts, outbox: &mut Vec<Output>) -> bool {
+        if !self.counts_as_complete(params.partition) {
             return false;
         }
-        let answered = wanted.r as u8;
-        if wanted.path.is_root()
-            && !wanted.wants_context
-            && let Some((plain, value)) = self.plain_at_hand(wanted.partition, &wanted.key, found)
+        let answered = params.r as u8;
+        if params.path.is_root()
+            && !params.wants_context
+            && let Some((plain, value)) = self.read_local_plain(params.partition, &params.key, found)
             && let Some(reply) = plain_found(&plain, value, answered, now.wall_ms)
         {
-            self.reply(wanted.to, reply, Position(0), outbox);
+            self.reply(params.to, reply, Position(0), outbox);
             return true;
         }
-        let Some(own) = self.at_hand(wanted.partition, &wanted.key) else { return false };
+        let Some(own) = self.read_local(params.partition, &params.key) else { return false };
         let merged = Merged { entry: own.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
-        let seal = wanted.wants_context.then(|| self.seal_keys());
-        let reply = found_or_missing(&merged, &wanted.key, &wanted.path, now.wall_ms, wanted.last_writer_wins, seal);
-        self.reply(wanted.to, reply, Position(0), outbox);
+        let seal = params.wants_context.then(|| self.seal_keys());
+        let reply = found_or_missing(&merged, &params.key, &params.path, now.wall_ms, params.last_writer_wins, seal);
+        self.reply(params.to, reply, Position(0), outbox);
         true
     }
 
     /// Checks rounds that have exceeded the usual latency. Their reads fall back to quorum reads if the hedging budget allows or a
     /// queried owner is unresponsive. Treating a request as lost is budgeted too: when everything is late, few requests are
     /// actually lost, and quorum reads would multiply the load on a busy cluster.
-    pub(in crate::peer) fn wake_confirming(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        while let Some(at) = self.confirming.asked.iter().position(|round| round.due_ms <= now.monotonic_ms) {
-            let round = &self.confirming.asked[at];
-            let waited_ms = now.monotonic_ms.saturating_sub(round.asked_ms);
-            let is_lost = waited_ms >= WAIT_MS_MAX || (waited_ms >= CHECK_MS && self.asking_again.take_all(round.reads.len()));
-            let is_late = round.waits_for.iter().any(|other| self.paces.is_late(*other, now.monotonic_ms));
-            if is_lost || is_late || self.paces.may_hedge() {
+    pub(in crate::peer) fn wake_digest_reads(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        while let Some(at) = self.digest_reads.sent.iter().position(|round| round.due_ms <= now.monotonic_ms) {
+            let round = &self.digest_reads.sent[at];
+            let waited_ms = now.monotonic_ms.saturating_sub(round.sent_ms);
+            let is_lost = waited_ms >= WAIT_MS_MAX || (waited_ms >= CHECK_MS && self.resend_budget.take_all(round.reads.len()));
+            let is_late = round.waits_for.iter().any(|other| self.latency.is_late(*other, now.monotonic_ms));
+            if is_lost || is_late || self.latency.may_hedge() {
                 self.end_round(now, at, outbox);
             } else {
-                self.confirming.asked[at].due_ms = now.monotonic_ms + LOOK_AGAIN_MS;
+                self.digest_reads.sent[at].due_ms = now.monotonic_ms + HEDGE_RETRY_MS;
             }
         }
     }
 
     /// Falls back to quorum reads for the rounds waiting on a member that has become unreachable.
-    pub(super) fn confirm_without(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        while let Some(at) = self.confirming.asked.iter().position(|round| round.waits_for.contains(&member)) {
+    pub(super) fn fail_over_digest_reads(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+        while let Some(at) = self.digest_reads.sent.iter().position(|round| round.waits_for.contains(&member)) {
             self.end_round(now, at, outbox);
         }
     }

@@ -2,7 +2,7 @@
 //! result.
 
 use super::admit::deadline;
-use super::operation::{ReplyTo, Wanted};
+use super::operation::{ReadParams, ReplyTo};
 use crate::coordinator::quorum_size;
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::Get;
@@ -14,7 +14,7 @@ impl Peer {
     /// Starts a read. Returns false, with no effect, if it needs the general path, for example because it has a document path or a
     /// session, or a member is down. `found` is the prefetched lookup, if any.
     #[inline]
-    pub(in crate::peer) fn get_at_once(
+    pub(in crate::peer) fn try_fast_get(
         &mut self,
         now: Now,
         from: Origin,
@@ -32,7 +32,7 @@ impl Peer {
             return false;
         }
         self.counts.gets += 1;
-        let wanted = Wanted {
+        let params = ReadParams {
             id: self.next_operation_id(),
             to: ReplyTo::Client(from),
             deadline_ms: deadline(now, get.deadline_ms),
@@ -44,7 +44,7 @@ impl Peer {
             last_writer_wins: get.last_writer_wins,
             wants_context: get.wants_context,
         };
-        self.read(now, wanted, found, outbox);
+        self.read(now, params, found, outbox);
         true
     }
 }

@@ -16,7 +16,7 @@ impl Peer {
     /// Applies a put locally and replicates it to the other owners. Returns false, with no effect, if the request needs the general
     /// path: for example, it is not a put, has a context or TTL, or is a retry; a member is down; or the key holds more than one
     /// plain version. `found` is the prefetched lookup, if any.
-    pub(in crate::peer) fn put_at_once(&mut self, now: Now, from: Origin, request: &Request, found: Whereabouts) -> bool {
+    pub(in crate::peer) fn try_fast_put(&mut self, now: Now, from: Origin, request: &Request, found: Whereabouts) -> bool {
         let Request::Put(put) = request else { return false };
         let Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms: 0, wants_context: false } = put else {
             return false;
@@ -27,7 +27,7 @@ impl Peer {
             Body::Json(_) => return false,
         };
         let is_usual = context.is_empty() && (1..=KEY_BYTES_MAX).contains(&key.len()) && value.len() <= VALUE_BYTES_MAX;
-        if !is_usual || !self.is_at_ease() || self.is_overloaded() || !self.are_all_live() {
+        if !is_usual || !self.has_no_backpressure() || self.is_overloaded() || !self.are_all_live() {
             return false;
         }
         if retry.is_some_and(|retry| retry.first.is_some() || self.retries.get(retry.session, retry.number).is_some()) {
@@ -36,7 +36,7 @@ impl Peer {
         let partition = found.partition.unwrap_or_else(|| self.partition_of(key));
         // With W = 1 the write would complete before it reaches the other owners.
         let Ok(w @ 2..) = quorum_size(*w, self.owners_of(partition).len(), "W") else { return false };
-        if !self.is_owner(partition) || self.words.has_write_of(partition, key) {
+        if !self.is_owner(partition) || self.loopback.has_write_of(partition, key) {
             return false;
         }
         let store = self.replica.store_mut();
@@ -47,7 +47,7 @@ impl Peer {
         self.counts.puts += 1;
         let time = self.clock.issue(now.wall_ms);
         let deadline_ms = deadline(now, *deadline_ms);
-        let mut note = retry.map(|retry| self.note_of(retry, digest(request)));
+        let mut note = retry.map(|retry| self.new_dedup_entry(retry, digest(request)));
         if let Some(note) = &mut note {
             (note.count, note.wall_ms, note.covered) = (1, now.wall_ms, held.dot.into_iter().collect());
         }
@@ -66,7 +66,7 @@ impl Peer {
             shown: None,
         };
         let mut write = Write::new(plan, self.owners_of(partition), Demand { w, strict: *strict, needs_owners: false });
-        let (id, complete) = (self.next_operation_id(), self.counts_for(partition));
+        let (id, complete) = (self.next_operation_id(), self.counts_as_complete(partition));
         // Sent together with the other writes of this batch.
         write.send_to_others(self.me, id, &mut self.effects);
         if after == Position(0) {

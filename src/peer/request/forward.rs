@@ -5,7 +5,7 @@
 //! tables, so two would apply it twice. The next owner is tried only after an `Unavailable` response, which means that nothing was
 //! written.
 
-use super::admit::{Refusal, Write, deadline, deadline_of};
+use super::admit::{Rejection, WriteRequest, deadline, deadline_of};
 use super::operation::{Machine, Operation, ReplyTo};
 use crate::broken::{Rule, is_broken};
 use crate::coordinator::Pace;
@@ -50,7 +50,7 @@ impl Forwarding {
 impl Peer {
     /// The first reachable owner. Slow ones are chosen only if there is no other, and draining ones last of all.
     fn best_owner(&self, partition: PartitionId, counts: impl Fn(MemberId) -> bool) -> Option<MemberId> {
-        let paces = self.owner_paces(partition).into_iter();
+        let paces = self.classify_owners(partition).into_iter();
         let best = paces
             .filter(|(owner, pace)| *pace != Pace::Down && counts(*owner))
             .min_by_key(|(owner, pace)| (self.is_draining(*owner), *pace));
@@ -61,7 +61,7 @@ impl Peer {
     pub(in crate::peer) fn another_owner(&self, forwarding: &Forwarding) -> Option<MemberId> {
         let key = match forwarding.request.as_deref()? {
             Request::Get(get) => &get.key,
-            write => Write::of(write)?.key,
+            write => WriteRequest::of(write)?.key,
         };
         let is_new = |owner| forwarding.asked.iter().all(|(asked, _)| *asked != owner);
         self.best_owner(self.partition_of(key), is_new)
@@ -72,8 +72,8 @@ impl Peer {
         &self,
         to: ReplyTo,
         partition: PartitionId,
-        write: Option<&Write<'_>>,
-    ) -> Result<Option<MemberId>, Refusal> {
+        write: Option<&WriteRequest<'_>>,
+    ) -> Result<Option<MemberId>, Rejection> {
         let (retry, strict) = write.map_or((None, false), |write| (write.retry, write.strict));
         let is_write = write.is_some();
         let owners = self.owners_of(partition);
@@ -89,7 +89,7 @@ impl Peer {
                     "{} no longer has a record of the first attempt: read the key to see whether it took effect",
                     self.name_of(first.member)
                 );
-                return Err(Refusal(FailureKind::Unknown, message, 0));
+                return Err(Rejection(FailureKind::Unknown, message, 0));
             }
             if self.is_live(first.member) {
                 return Ok(Some(first.member));
@@ -98,7 +98,7 @@ impl Peer {
                 "{}, which received the first attempt, is unreachable: read the key to see whether the write took effect",
                 self.name_of(first.member)
             );
-            return Err(Refusal(FailureKind::Unknown, message, 0));
+            return Err(Rejection(FailureKind::Unknown, message, 0));
         }
         if retry.is_some_and(|retry| self.retries.get(retry.session, retry.number).is_some()) {
             // This peer has already started the write, as an owner or a fallback node, and no other coordinator could deduplicate
@@ -107,21 +107,21 @@ impl Peer {
         }
         if owners.contains(&self.me) {
             let was_tried = retry.is_some_and(|retry| retry.first.is_some());
-            return match self.has_room_for(write) {
+            return match self.has_space_for(write) {
                 true => Ok(None),
                 false => self.other_coordinator(partition, was_forwarded || was_tried),
             };
         }
         let live = self.best_owner(partition, |_| true);
         if is_write && !strict && live.is_none() {
-            return self.stand_in_coordinator(partition, retry, was_forwarded);
+            return self.fallback_coordinator(partition, retry, was_forwarded);
         }
         if was_forwarded && (is_write || live.is_some()) {
             let message = format!(
                 "{} does not own partition {}: the peers disagree about the ring; try again",
                 self.config.name, partition.0
             );
-            return Err(Refusal(FailureKind::Unavailable, message, RETRY_HINT_MS));
+            return Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS));
         }
         match live {
             Some(owner) => Ok(Some(owner)),
@@ -146,7 +146,7 @@ impl Peer {
 
     /// Tracks a write that an owner forwards. For a first attempt, records the target and returns the session and sequence number.
     /// For a retry, rewrites the request to name the original coordinator and its generation.
-    fn remember_handing_on(&mut self, now: Now, target: MemberId, request: &mut Request) -> Option<(u64, u64)> {
+    fn track_forwarded_write(&mut self, now: Now, target: MemberId, request: &mut Request) -> Option<(u64, u64)> {
         let (key, retry) = match request {
             Request::Put(put) => (&put.key, &mut put.retry),
             Request::Update(update) => (&update.key, &mut update.retry),
@@ -174,21 +174,21 @@ impl Peer {
 
     /// Selects a write's coordinator when no owner is reachable: the first fallback node, which reads also query. Returns `None`
     /// for this peer, which never forwards a request that was forwarded to it.
-    fn stand_in_coordinator(
+    fn fallback_coordinator(
         &self,
         partition: PartitionId,
         retry: Option<Retry>,
         was_forwarded: bool,
-    ) -> Result<Option<MemberId>, Refusal> {
+    ) -> Result<Option<MemberId>, Rejection> {
         let name = &self.config.name;
         if retry.is_some_and(|retry| retry.first.is_some()) {
             let message = format!(
                 "{name} has no record of the first attempt, and no owner of the key is reachable: read the key later to \
                      see whether it took effect"
             );
-            return Err(Refusal(FailureKind::Unknown, message, 0));
+            return Err(Rejection(FailureKind::Unknown, message, 0));
         }
-        match self.live_stand_ins(partition).next() {
+        match self.live_fallbacks(partition).next() {
             Some(first) if first != self.me && !was_forwarded => Ok(Some(first)),
             _ if self.replica.store().is_full() => Err(self.disk_is_full()),
             _ => Ok(None),
@@ -196,7 +196,7 @@ impl Peer {
     }
 
     /// Selects another owner to coordinate a write because the local disk is full.
-    fn other_coordinator(&self, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Refusal> {
+    fn other_coordinator(&self, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Rejection> {
         match self.best_owner(partition, |owner| owner != self.me).filter(|_| !was_forwarded) {
             Some(other) => Ok(Some(other)),
             None => Err(self.disk_is_full()),
@@ -204,17 +204,17 @@ impl Peer {
     }
 
     /// Whether there is disk space for the request. A full disk still accepts deletes for a while, since they free space.
-    fn has_room_for(&self, write: Option<&Write<'_>>) -> bool {
+    fn has_space_for(&self, write: Option<&WriteRequest<'_>>) -> bool {
         let store = self.replica.store();
         write.is_none_or(|write| if write.is_removal { store.takes_removals() } else { !store.is_full() })
     }
 
-    fn disk_is_full(&self) -> Refusal {
+    fn disk_is_full(&self) -> Rejection {
         let message = format!(
             "the disk of {} is full: writes are rejected until space is freed; reads still work, and so do deletes while they fit",
             self.config.name
         );
-        Refusal(FailureKind::Storage, message, RETRY_HINT_MS)
+        Rejection(FailureKind::Storage, message, RETRY_HINT_MS)
     }
 
     pub(in crate::peer) fn forward(
@@ -224,18 +224,18 @@ impl Peer {
         target: MemberId,
         mut request: Request,
         outbox: &mut Vec<Output>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let id = self.next_operation_id();
-        let first_try = self.remember_handing_on(now, target, &mut request);
+        let first_try = self.track_forwarded_write(now, target, &mut request);
         let deadline_ms = deadline(now, deadline_of(&request));
         // A retry belongs to the coordinator of its first attempt, and an owner that forwards has recorded the target for retries.
-        let is_tied = Write::of(&request).is_some_and(|write| {
+        let is_tied = WriteRequest::of(&request).is_some_and(|write| {
             write.retry.is_some_and(|retry| retry.first.is_some()) || self.is_owner(self.partition_of(write.key))
         });
         let kept = (!is_tied).then(|| Box::new(request.clone()));
         if let Request::Get(get) = &request {
-            let owners = self.owner_paces(self.partition_of(&get.key));
-            self.try_the_slow(now, &get.key, &owners);
+            let owners = self.classify_owners(self.partition_of(&get.key));
+            self.probe_slow_owners(now, &get.key, &owners);
         }
         let forwarding = Forwarding { asked: vec![(target, Some(now.monotonic_ms))], request: kept, first_try };
         let is_read = !forwarding.is_write();
@@ -253,7 +253,7 @@ impl Peer {
     }
 
     /// Forwards a request to one more owner, if there is one. True if it did.
-    pub(in crate::peer) fn forward_on(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) -> bool {
+    pub(in crate::peer) fn forward_to_next(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) -> bool {
         let Some(Machine::Forward(forwarding)) = self.operations.get(&id).map(|operation| &operation.machine) else { return false };
         let Some(another) = self.another_owner(forwarding) else { return false };
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
@@ -278,7 +278,7 @@ impl Peer {
     /// Handles the response to a forwarded request. A failure is held back while another owner may still succeed.
     pub(in crate::peer) fn on_forwarded(&mut self, now: Now, from: MemberId, forwarded: Forwarded, outbox: &mut Vec<Output>) {
         let id = forwarded.operation;
-        self.paces.on_forwarded(from);
+        self.latency.on_forwarded(from);
         if id == DRAIN_NOTICE {
             return self.drain.on_acknowledged(from);
         }
@@ -288,12 +288,12 @@ impl Peer {
         let Some(since) = forwarding.take(from) else { return };
         let is_last = forwarding.waits_for().next().is_none();
         if !forwarding.is_write() {
-            self.paces.note_forward(from, now.monotonic_ms.saturating_sub(since), true);
+            self.latency.note_forward(from, now.monotonic_ms.saturating_sub(since), true);
         }
         // An owner that has just restarted may be linked to this peer before it reaches a quorum.
         let is_unavailable = matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == FailureKind::Unavailable);
         let has_time = self.operations.get(&id).is_some_and(|operation| now.monotonic_ms < operation.deadline_ms);
-        if is_last && is_unavailable && has_time && self.forward_on(now, id, outbox) {
+        if is_last && is_unavailable && has_time && self.forward_to_next(now, id, outbox) {
             return;
         }
         if (is_last || !matches!(forwarded.reply, Reply::Failed(_)))
@@ -301,7 +301,7 @@ impl Peer {
         {
             if let Machine::Forward(forwarding) = &operation.machine {
                 let late = forwarding.waits_for();
-                late.for_each(|(member, since)| self.paces.note_forward(member, now.monotonic_ms.saturating_sub(since), false));
+                late.for_each(|(member, since)| self.latency.note_forward(member, now.monotonic_ms.saturating_sub(since), false));
                 if let (Some((session, number)), Reply::Failed(failure)) = (forwarding.first_try, &forwarded.reply)
                     && failure.kind != FailureKind::Unknown
                 {
@@ -314,7 +314,7 @@ impl Peer {
     }
 
     /// Handles a target becoming unreachable. A read moves to another owner; a write ends with an unknown outcome.
-    pub(super) fn forward_without(&mut self, id: OperationId, member: MemberId, outbox: &mut Vec<Output>) {
+    pub(super) fn fail_over_forward(&mut self, id: OperationId, member: MemberId, outbox: &mut Vec<Output>) {
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
@@ -327,8 +327,8 @@ impl Peer {
         if is_broken(Rule::ForwardTwice) {
             may_repeat = true;
         }
-        if !(may_repeat && self.forward_on(self.now, id, outbox)) {
-            self.end_late(id, outbox);
+        if !(may_repeat && self.forward_to_next(self.now, id, outbox)) {
+            self.end_without_quorum(id, outbox);
         }
     }
 }

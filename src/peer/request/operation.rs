@@ -41,11 +41,11 @@ pub(in crate::peer) struct Operation {
 #[derive(Debug)]
 pub(in crate::peer) enum Machine {
     /// A write that waits for this peer's own view of the key.
-    Drafting(Box<Drafting>),
+    PendingWrite(Box<PendingWrite>),
     /// A write being replicated. `removal` is the session and sequence number of a delete whose result is kept for retries.
     Write { write: Write, removal: Option<(u64, u64)> },
     /// A read and its response options.
-    Read { read: Read, answer: AnswerAs },
+    Read { read: Read, answer: ReplyOptions },
     /// A scan.
     Scan(Box<Scan>),
     /// A `why` request. `path` is in the client's syntax.
@@ -56,7 +56,7 @@ pub(in crate::peer) enum Machine {
 
 /// A write that has not been prepared yet. It is moved several times, so rarely used fields are boxed.
 #[derive(Debug)]
-pub(in crate::peer) struct Drafting {
+pub(in crate::peer) struct PendingWrite {
     /// The key's partition.
     pub partition: PartitionId,
     pub key: Bytes,
@@ -69,29 +69,29 @@ pub(in crate::peer) struct Drafting {
     pub retry: Option<Box<RetryNote>>,
     /// True once the key has been read from other owners to bring the local replica up to date.
     pub has_caught_up: bool,
-    /// For a retry, the dedup entry of the first attempt. The key's current state is replicated again, unless `waits_for_first_try`
-    /// or `is_done_anew` applies.
+    /// For a retry, the dedup entry of the first attempt. The key's current state is replicated again, unless
+    /// `waits_for_first_attempt` or `repeated_delete` applies.
     pub again: Option<Box<Remembered>>,
 }
 
-impl Drafting {
+impl PendingWrite {
     /// True for a retried delete that has no context and created no dot. It replicates nothing and reports the first attempt's
     /// result.
-    pub fn waits_for_first_try(&self) -> bool {
+    pub fn waits_for_first_attempt(&self) -> bool {
         self.sealed.is_none() && self.again.as_ref().is_some_and(|first| first.count == 0)
     }
 
     /// For a retried delete that has a context and created no dot, the dots that the first attempt superseded. Such a delete is
     /// prepared again: it is idempotent, as it removes only versions in its context, and local state does not show whether the
     /// first attempt was applied.
-    pub fn is_done_anew(&self) -> Option<&Seen> {
+    pub fn repeated_delete(&self) -> Option<&Seen> {
         self.again.as_ref().filter(|first| self.sealed.is_some() && first.count == 0).map(|first| &first.covered)
     }
 }
 
 /// The parameters of a read.
 #[derive(Debug)]
-pub(in crate::peer) struct Wanted {
+pub(in crate::peer) struct ReadParams {
     pub id: OperationId,
     pub to: ReplyTo,
     pub deadline_ms: u64,
@@ -108,7 +108,7 @@ pub(in crate::peer) struct Wanted {
 
 /// The response options of a read.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::peer) struct AnswerAs {
+pub(in crate::peer) struct ReplyOptions {
     pub path: Path,
     pub last_writer_wins: bool,
 }
@@ -116,7 +116,7 @@ pub(in crate::peer) struct AnswerAs {
 impl Peer {
     /// Registers an operation and schedules its periodic check.
     pub(in crate::peer) fn begin(&mut self, now: Now, id: OperationId, operation: Operation) {
-        self.asking_again.earn();
+        self.resend_budget.earn();
         self.checks.push_back((now.monotonic_ms + CHECK_MS, id));
         self.operations.insert(id, operation);
     }
@@ -126,13 +126,13 @@ impl Peer {
         let Some(operation) = self.operations.get(&id) else { return };
         let is_hopeless = matches!(&operation.machine, Machine::Write { write, .. } if write.is_hopeless());
         if now.monotonic_ms >= operation.deadline_ms || is_hopeless {
-            return self.end_late(id, outbox);
+            return self.end_without_quorum(id, outbox);
         }
         match &operation.machine {
-            Machine::Drafting(drafting) if drafting.waits_for_first_try() => self.answer_removal_again(now, id, outbox),
+            Machine::PendingWrite(pending) if pending.waits_for_first_attempt() => self.reply_to_retried_delete(now, id, outbox),
             // These have no replica requests to resend.
-            Machine::Drafting(_) | Machine::Forward(_) => {}
-            _ if self.asking_again.take() => self.ask_again(now, id),
+            Machine::PendingWrite(_) | Machine::Forward(_) => {}
+            _ if self.resend_budget.take() => self.resend(now, id),
             _ => {}
         }
         let Some(operation) = self.operations.get(&id) else { return };
@@ -141,13 +141,13 @@ impl Peer {
         self.checks.insert(at, (next, id));
         self.flush_effects(outbox);
         // Reachability may have changed without any response arriving: a link came up, or a member was marked dead.
-        self.look_around(now, id, outbox);
+        self.refresh_read_targets(now, id, outbox);
     }
 
     /// Resends an operation's unanswered requests.
-    fn ask_again(&mut self, now: Now, id: OperationId) {
+    fn resend(&mut self, now: Now, id: OperationId) {
         let walk = match self.operations.get(&id).map(|operation| &operation.machine) {
-            Some(Machine::Write { write, .. }) => self.walk_of(self.partition_of(write.key())),
+            Some(Machine::Write { write, .. }) => self.preference_list(self.partition_of(write.key())),
             _ => Walk::default(),
         };
         match self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
@@ -155,7 +155,7 @@ impl Peer {
             Some(Machine::Read { read, .. }) => read.again(id, now.monotonic_ms, &mut self.effects),
             Some(Machine::Scan(scan)) => scan.send(id, &mut self.effects),
             Some(Machine::Why { inquiry, .. }) => inquiry.send(id, &mut self.effects),
-            Some(Machine::Drafting(_) | Machine::Forward(_)) | None => {}
+            Some(Machine::PendingWrite(_) | Machine::Forward(_)) | None => {}
         }
     }
 
@@ -163,29 +163,29 @@ impl Peer {
     /// none.
     pub(in crate::peer) fn on_new_link(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
-        ids.into_iter().for_each(|id| self.ask_again(now, id));
+        ids.into_iter().for_each(|id| self.resend(now, id));
         self.flush_effects(outbox);
     }
 
     /// Updates all operations after a member has become unreachable.
     pub(in crate::peer) fn on_link_lost(&mut self, member: MemberId, outbox: &mut Vec<Output>) {
-        self.confirm_without(self.now, member, outbox);
+        self.fail_over_digest_reads(self.now, member, outbox);
         let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
         for id in ids {
             let Some(operation) = self.operations.get(&id) else { continue };
             match &operation.machine {
-                Machine::Read { .. } => self.look_around(self.now, id, outbox),
+                Machine::Read { .. } => self.refresh_read_targets(self.now, id, outbox),
                 Machine::Scan(scan) if scan.waits_for(member) => self.fail_over_scan(id, outbox),
-                Machine::Why { .. } => self.explain_without(id, member, outbox),
-                Machine::Forward(_) => self.forward_without(id, member, outbox),
-                Machine::Write { .. } => self.spread_on(id, outbox),
+                Machine::Why { .. } => self.fail_over_why(id, member, outbox),
+                Machine::Forward(_) => self.fail_over_forward(id, member, outbox),
+                Machine::Write { .. } => self.replicate_to_fallbacks(id, outbox),
                 _ => {}
             }
         }
     }
 
     /// Ends an operation that has not reached its quorum, with the best available result or an error.
-    pub(in crate::peer) fn end_late(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
+    pub(in crate::peer) fn end_without_quorum(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         if let Machine::Read { read, .. } = &mut operation.machine {
             read.judge_at(self.now.wall_ms);
@@ -199,11 +199,11 @@ impl Peer {
         }
         let (kind, message) = match &operation.machine {
             Machine::Why { .. } => unreachable!("the operation was already answered with a partial result"),
-            Machine::Drafting(drafting) if drafting.again.is_some() => (
+            Machine::PendingWrite(pending) if pending.again.is_some() => (
                 FailureKind::Unknown,
                 "the first attempt timed out. It may or may not take effect: read the key to check".to_string(),
             ),
-            Machine::Drafting(_) => {
+            Machine::PendingWrite(_) => {
                 (FailureKind::Unavailable, "timed out reading the key; nothing was written, try again".to_string())
             }
             Machine::Write { write, .. } => {
@@ -245,7 +245,7 @@ impl Peer {
         let failure = Reply::Failed(Failure { kind, message, retry_after_ms });
         match operation.to {
             // A failed internal read also fails its parent scan or write.
-            ReplyTo::Scan(parent) => self.end_late(parent, outbox),
+            ReplyTo::Scan(parent) => self.end_without_quorum(parent, outbox),
             ReplyTo::Write(parent) => {
                 let message =
                     "too few owners of the key responded to the read that precedes this write: try again later".to_string();

@@ -1,6 +1,6 @@
 //! Coordination of quorum reads and scans.
 
-use super::operation::{AnswerAs, Machine, Operation, ReplyTo, Wanted};
+use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo};
 use crate::coordinator::{Merged, Outcome, Question, Read, ReadFailure, ScanStep, found_or_missing, repair};
 use crate::message::{Agreed, Apply, Fetched, Listed, Naming, OperationId, Position, Reply, ScanPage};
 use crate::peer::{Now, Output, Peer};
@@ -10,16 +10,16 @@ use bytes::Bytes;
 
 impl Peer {
     /// Starts a read.
-    pub(super) fn begin_read(&mut self, now: Now, wanted: Wanted, outbox: &mut Vec<Output>) {
-        let Wanted { id, to, deadline_ms, partition, key, r, must_see, path, last_writer_wins, wants_context } = wanted;
+    pub(super) fn begin_read(&mut self, now: Now, params: ReadParams, outbox: &mut Vec<Output>) {
+        let ReadParams { id, to, deadline_ms, partition, key, r, must_see, path, last_writer_wins, wants_context } = params;
         let mut reach = self.reach(partition, must_see.is_some());
-        self.try_the_slow(now, &key, &reach.owners);
+        self.probe_slow_owners(now, &key, &reach.owners);
         self.shuffle(&mut reach.owners);
-        let own = self.at_hand(partition, &key);
+        let own = self.read_local(partition, &key);
         let question = Question { path: path.clone(), wall_ms: now.wall_ms };
         let mut read = Read::new((key, question), reach, (r, must_see.map(|seen| *seen).unwrap_or_default()), self.me);
         let outcome = read.begin(id, now.monotonic_ms, own, &mut self.effects);
-        let answer = AnswerAs { path, last_writer_wins };
+        let answer = ReplyOptions { path, last_writer_wins };
         let machine = Machine::Read { read, answer };
         self.begin(now, id, Operation { to, deadline_ms, machine, retry: None, wants_context });
         if let Outcome::Done(merged) = outcome {
@@ -32,14 +32,14 @@ impl Peer {
     /// Handles a replica's read response.
     pub(in crate::peer) fn on_fetched(&mut self, now: Now, from: MemberId, fetched: &Fetched, outbox: &mut Vec<Output>) {
         let id = fetched.operation;
-        if self.on_fetched_for_healing(now, from, fetched, outbox) {
+        if self.on_repair_response(now, from, fetched, outbox) {
             return;
         }
-        self.note_answer(now, from, id);
+        self.record_latency(now, from, id);
         let Some(operation) = self.operations.get_mut(&id) else { return };
         if let Machine::Why { inquiry, .. } = &mut operation.machine {
             if inquiry.on_fetched(from, fetched) == Outcome::Done(()) {
-                self.end_late(id, outbox);
+                self.end_without_quorum(id, outbox);
             }
             return;
         }
@@ -52,7 +52,7 @@ impl Peer {
     /// Handles a digest match: the replica holds the same state as this one.
     pub(in crate::peer) fn on_agreed(&mut self, now: Now, from: MemberId, agreed: Agreed, outbox: &mut Vec<Output>) {
         let id = agreed.operation;
-        self.note_answer(now, from, id);
+        self.record_latency(now, from, id);
         let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else { return };
         read.judge_at(now.wall_ms);
         let outcome = read.on_agreed(now.monotonic_ms, (from, agreed), &mut self.effects);
@@ -60,7 +60,7 @@ impl Peer {
     }
 
     /// Records the latency of a replica's response.
-    fn note_answer(&mut self, now: Now, from: MemberId, id: OperationId) {
+    fn record_latency(&mut self, now: Now, from: MemberId, id: OperationId) {
         if from == self.me {
             return;
         }
@@ -68,7 +68,7 @@ impl Peer {
             Some(Machine::Read { read, .. }) => read.took_ms(from, now.monotonic_ms),
             _ => None,
         };
-        self.paces.on_answered(from, id, took_ms, now.monotonic_ms);
+        self.latency.on_read_response(from, id, took_ms, now.monotonic_ms);
     }
 
     fn advance_read(&mut self, now: Now, id: OperationId, outcome: Outcome<Merged>, outbox: &mut Vec<Output>) {
@@ -131,7 +131,7 @@ impl Peer {
         let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else { return };
         match scan.fail_over(|owner| owner == self.me || self.gossip.is_reachable(owner)) {
             true => self.advance_scan(self.now, id, Outcome::Again, outbox),
-            false => self.end_late(id, outbox),
+            false => self.end_without_quorum(id, outbox),
         }
     }
 
@@ -163,7 +163,7 @@ impl Peer {
                 for key in keys {
                     let partition = self.partition_of(&key);
                     let r = self.owners_of(partition).len() / 2 + 1;
-                    let wanted = Wanted {
+                    let params = ReadParams {
                         id: self.next_operation_id(),
                         to: ReplyTo::Scan(id),
                         deadline_ms,
@@ -175,7 +175,7 @@ impl Peer {
                         last_writer_wins: false,
                         wants_context: false,
                     };
-                    self.begin_read(now, wanted, outbox);
+                    self.begin_read(now, params, outbox);
                 }
             }
         }
@@ -188,7 +188,7 @@ impl Peer {
     }
 
     /// Updates a read with the currently reachable replicas.
-    pub(super) fn look_around(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
+    pub(super) fn refresh_read_targets(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(Machine::Read { read, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
         let reach = self.reach(self.partition_of(read.key()), read.has_session());
         let Some(operation) = self.operations.get_mut(&id) else { return };
@@ -201,7 +201,7 @@ impl Peer {
     fn end_if_exhausted(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get(&id) else { return };
         if matches!(&operation.machine, Machine::Read { read, .. } if read.is_exhausted()) {
-            self.end_late(id, outbox);
+            self.end_without_quorum(id, outbox);
         }
     }
 }

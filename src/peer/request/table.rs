@@ -5,13 +5,13 @@ use crate::message::OperationId;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Ids are sequential, and most operations finish quickly and roughly in order. Each is looked up about a dozen times, so recent
-/// ones are indexed directly by id in a sliding window (`row`). Long-running ones move to a map (`lasting`).
+/// ones are indexed directly by id in a sliding window (`window`). Long-running ones move to a map (`overflow`).
 #[derive(Debug)]
-pub(in crate::peer) struct Operations<T = Operation> {
+pub(in crate::peer) struct OperationTable<T = Operation> {
     /// The id at the front of the window. It never decreases; lower ids are looked up in the map.
     first: u64,
-    row: VecDeque<Option<Slot>>,
-    lasting: BTreeMap<OperationId, Slot>,
+    window: VecDeque<Option<Slot>>,
+    overflow: BTreeMap<OperationId, Slot>,
     /// The operations themselves.
     slots: Vec<Option<T>>,
     /// Free slots, reused in LIFO order because the most recently freed one is still in the CPU cache.
@@ -22,26 +22,26 @@ pub(in crate::peer) struct Operations<T = Operation> {
 type Slot = u32;
 
 /// Maximum window length. A few thousand operations can start during a typical one.
-const ROW_MAX: usize = 4_096;
+const WINDOW_MAX: usize = 4_096;
 /// Maximum number of slots retained when no operation is in flight.
 const SLOTS_KEPT_MAX: usize = 1_024;
 
-impl<T> Operations<T> {
-    pub fn new() -> Operations<T> {
-        Operations { first: 0, row: VecDeque::new(), lasting: BTreeMap::new(), slots: Vec::new(), free: Vec::new() }
+impl<T> OperationTable<T> {
+    pub fn new() -> OperationTable<T> {
+        OperationTable { first: 0, window: VecDeque::new(), overflow: BTreeMap::new(), slots: Vec::new(), free: Vec::new() }
     }
 
     /// The offset of an id in the window, or `None` if it precedes the window.
     #[inline]
-    fn place(&self, id: OperationId) -> Option<usize> {
-        id.0.checked_sub(self.first).and_then(|place| usize::try_from(place).ok())
+    fn offset(&self, id: OperationId) -> Option<usize> {
+        id.0.checked_sub(self.first).and_then(|offset| usize::try_from(offset).ok())
     }
 
     #[inline]
     fn slot(&self, id: &OperationId) -> Option<Slot> {
-        match self.place(*id) {
-            Some(place) => *self.row.get(place)?,
-            None => self.lasting.get(id).copied(),
+        match self.offset(*id) {
+            Some(offset) => *self.window.get(offset)?,
+            None => self.overflow.get(id).copied(),
         }
     }
 
@@ -58,7 +58,7 @@ impl<T> Operations<T> {
 
     /// Requires: `id` is not in the table.
     pub fn insert(&mut self, id: OperationId, operation: T) {
-        if self.row.is_empty() {
+        if self.window.is_empty() {
             // Ids can arrive out of order: a read is inserted late if it first waited for a partition digest.
             self.first = self.first.max(id.0);
         }
@@ -72,24 +72,24 @@ impl<T> Operations<T> {
                 self.slots.len() as Slot - 1
             }
         };
-        let Some(place) = self.place(id) else {
-            self.lasting.insert(id, slot);
+        let Some(offset) = self.offset(id) else {
+            self.overflow.insert(id, slot);
             return;
         };
-        if place >= self.row.len() + ROW_MAX {
+        if offset >= self.window.len() + WINDOW_MAX {
             // More than a window of ids was skipped, so restart the window at this one.
-            let row = (self.first..).zip(self.row.drain(..));
-            self.lasting.extend(row.filter_map(|(id, slot)| Some((OperationId(id), slot?))));
+            let window = (self.first..).zip(self.window.drain(..));
+            self.overflow.extend(window.filter_map(|(id, slot)| Some((OperationId(id), slot?))));
             self.first = id.0;
         }
-        let place = (id.0 - self.first) as usize;
-        while self.row.len() <= place {
-            self.row.push_back(None);
+        let offset = (id.0 - self.first) as usize;
+        while self.window.len() <= offset {
+            self.window.push_back(None);
         }
-        self.row[place] = Some(slot);
-        while self.row.len() > ROW_MAX {
-            if let Some(lasting) = self.row.pop_front().flatten() {
-                self.lasting.insert(OperationId(self.first), lasting);
+        self.window[offset] = Some(slot);
+        while self.window.len() > WINDOW_MAX {
+            if let Some(overflow) = self.window.pop_front().flatten() {
+                self.overflow.insert(OperationId(self.first), overflow);
             }
             self.first += 1;
         }
@@ -97,34 +97,34 @@ impl<T> Operations<T> {
 
     /// Removes an operation and returns it.
     pub fn remove(&mut self, id: &OperationId) -> Option<T> {
-        let slot = self.leave(id)?;
+        let slot = self.unmap(id)?;
         let operation = self.slots[slot as usize].take();
-        self.give(slot);
+        self.free_slot(slot);
         operation
     }
 
     /// Drops an operation in place, which avoids the move in `remove`.
     pub fn end(&mut self, id: &OperationId) {
-        if let Some(slot) = self.leave(id) {
+        if let Some(slot) = self.unmap(id) {
             self.slots[slot as usize] = None;
-            self.give(slot);
+            self.free_slot(slot);
         }
     }
 
     /// Unmaps an id and returns its slot.
-    fn leave(&mut self, id: &OperationId) -> Option<Slot> {
-        let slot = match self.place(*id) {
-            Some(place) => self.row.get_mut(place)?.take(),
-            None => self.lasting.remove(id),
+    fn unmap(&mut self, id: &OperationId) -> Option<Slot> {
+        let slot = match self.offset(*id) {
+            Some(offset) => self.window.get_mut(offset)?.take(),
+            None => self.overflow.remove(id),
         };
-        while let Some(None) = self.row.front() {
-            self.row.pop_front();
+        while let Some(None) = self.window.front() {
+            self.window.pop_front();
             self.first += 1;
         }
         slot
     }
 
-    fn give(&mut self, slot: Slot) {
+    fn free_slot(&mut self, slot: Slot) {
         self.free.push(slot);
         if self.free.len() == self.slots.len() && self.slots.len() > SLOTS_KEPT_MAX {
             (self.slots, self.free) = (Vec::new(), Vec::new());
@@ -141,8 +141,8 @@ impl<T> Operations<T> {
 
     /// Iterates in id order.
     pub fn iter(&self) -> impl Iterator<Item = (OperationId, &T)> {
-        let row = (self.first..).zip(&self.row).filter_map(|(id, slot)| Some((OperationId(id), (*slot)?)));
-        let all = self.lasting.iter().map(|(id, slot)| (*id, *slot)).chain(row);
+        let window = (self.first..).zip(&self.window).filter_map(|(id, slot)| Some((OperationId(id), (*slot)?)));
+        let all = self.overflow.iter().map(|(id, slot)| (*id, *slot)).chain(window);
         all.filter_map(|(id, slot)| Some((id, self.slots[slot as usize].as_ref()?)))
     }
 }
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn behaves_like_a_map() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let (mut operations, mut map) = (Operations::new(), BTreeMap::new());
+        let (mut operations, mut map) = (OperationTable::new(), BTreeMap::new());
         let mut next = 5 << 32;
         for _ in 0..60_000 {
             // Occasionally skip some ids.
@@ -181,13 +181,13 @@ mod tests {
             assert_eq!(operations.get_mut(&asked).copied(), map.get(&asked).copied());
             assert_eq!((operations.len(), operations.contains_key(&OperationId(0))), (map.len(), false));
         }
-        assert!(!operations.lasting.is_empty() && operations.row.len() <= ROW_MAX);
+        assert!(!operations.overflow.is_empty() && operations.window.len() <= WINDOW_MAX);
         assert!(operations.iter().map(|(id, operation)| (id, *operation)).eq(map));
     }
 
     #[test]
     fn out_of_order_ids_are_found_after_the_window_empties() {
-        let mut operations = Operations::new();
+        let mut operations = OperationTable::new();
         operations.insert(OperationId(7), 7);
         operations.insert(OperationId(5), 5);
         operations.remove(&OperationId(7));

@@ -1,6 +1,6 @@
 //! The `why` request: collects a key's state from every reachable member.
 
-use super::admit::{Refusal, deadline};
+use super::admit::{Rejection, deadline};
 use super::operation::{Machine, Operation, ReplyTo};
 use crate::coordinator::{Inquiry, Outcome, Question};
 use crate::limits::KEY_BYTES_MAX;
@@ -11,9 +11,9 @@ use crate::vclock::{Actor, Path};
 use bytes::Bytes;
 
 impl Peer {
-    pub(super) fn start_why(&mut self, now: Now, to: ReplyTo, why: &Why, outbox: &mut Vec<Output>) -> Result<(), Refusal> {
+    pub(super) fn start_why(&mut self, now: Now, to: ReplyTo, why: &Why, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
         let Some(placement) = &self.placement else { return Err(self.not_formed()) };
-        let bad = |message: String| Refusal(FailureKind::BadRequest, message, 0);
+        let bad = |message: String| Rejection(FailureKind::BadRequest, message, 0);
         if why.key.is_empty() || why.key.len() > KEY_BYTES_MAX {
             return Err(bad(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", why.key.len())));
         }
@@ -43,7 +43,7 @@ impl Peer {
     }
 
     /// Stops waiting for a member that has become unreachable.
-    pub(super) fn explain_without(&mut self, id: OperationId, member: MemberId, outbox: &mut Vec<Output>) {
+    pub(super) fn fail_over_why(&mut self, id: OperationId, member: MemberId, outbox: &mut Vec<Output>) {
         let Some(Machine::Why { inquiry, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
@@ -56,7 +56,7 @@ impl Peer {
     pub(super) fn finish_why(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.remove(&id) else { return };
         let Machine::Why { inquiry, path } = operation.machine else { return };
-        let finding = inquiry.finding(|actor| self.member_behind(actor));
+        let finding = inquiry.finding(|actor| self.member_of_actor(actor));
         let (owners, others) = inquiry.members();
         let members = owners.iter().map(|owner| (owner, true)).chain(others.iter().map(|other| (other, false)));
         let replica = |((member, is_owner), held): ((&MemberId, bool), _)| {
@@ -89,7 +89,7 @@ impl Peer {
     }
 
     /// The member whose store writes under an actor, if it is known.
-    fn member_behind(&self, actor: Actor) -> Option<MemberId> {
+    fn member_of_actor(&self, actor: Actor) -> Option<MemberId> {
         if actor == self.replica.store().actor() {
             return Some(self.me);
         }

@@ -1,6 +1,6 @@
 //! Write coordination: read the local state, prepare the write, assign dots, replicate and count acks.
 
-use super::operation::{Machine, ReplyTo, Wanted};
+use super::operation::{Machine, ReadParams, ReplyTo};
 use crate::broken::{Rule, is_broken};
 use crate::coordinator::{
     Acknowledged, Draft, DraftError, FirstTry, Intent, Outcome, Plan, PrepareError, Question, Remembered, Shown, View, Write,
@@ -19,59 +19,59 @@ impl Peer {
     /// Continues a write once the local state of its key has been read.
     pub(in crate::peer) fn on_view(&mut self, now: Now, id: OperationId, view: Result<Entry, String>, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get(&id) else { return };
-        let Machine::Drafting(drafting) = &operation.machine else { return };
+        let Machine::PendingWrite(pending) = &operation.machine else { return };
         let mut entry = match view {
             Ok(entry) => entry,
             Err(reason) => return self.fail(id, FailureKind::Storage, reason, 0, outbox),
         };
-        let partition = drafting.partition;
+        let partition = pending.partition;
         let is_owner = self.is_owner(partition);
         // Another attempt of this write may have been prepared while this one waited for the disk or for other owners.
-        let meanwhile = drafting
+        let meanwhile = pending
             .retry
             .as_ref()
             .and_then(|retry| self.retries.get(retry.session, retry.number).filter(|first| first.digest == retry.digest));
-        if drafting.waits_for_first_try() {
-            return self.answer_removal_again(now, id, outbox);
+        if pending.waits_for_first_attempt() {
+            return self.reply_to_retried_delete(now, id, outbox);
         }
-        let is_increment = matches!(drafting.intent, Intent::Increment { .. });
-        let is_drawn_up = drafting.is_done_anew().is_some() || (is_increment && is_broken(Rule::IncrementAgain));
-        if let Some(again) = drafting.again.clone().filter(|_| !is_drawn_up) {
-            return self.spread_again(id, &entry, &again, outbox);
+        let is_increment = matches!(pending.intent, Intent::Increment { .. });
+        let is_repeated = pending.repeated_delete().is_some() || (is_increment && is_broken(Rule::IncrementAgain));
+        if let Some(again) = pending.again.clone().filter(|_| !is_repeated) {
+            return self.replicate_retry(id, &entry, &again, outbox);
         }
-        if let Some(meanwhile) = meanwhile.cloned().filter(|_| !is_drawn_up) {
+        if let Some(meanwhile) = meanwhile.cloned().filter(|_| !is_repeated) {
             // This view may hold only dots, but replicating the state again needs the values.
             self.remember(id, meanwhile);
             return self.view_for(now, id, outbox);
         }
-        let may_read = is_owner && !drafting.has_caught_up;
-        if drafting.intent.may_index() && !is_drawn_up {
+        let may_read = is_owner && !pending.has_caught_up;
+        if pending.intent.may_index() && !is_repeated {
             if may_read && !is_broken(Rule::StaleArrayEdit) {
                 return self.read_first(now, id, self.live_majority(partition), outbox);
             }
-            self.add_pending_writes(partition, &drafting.key, &mut entry);
+            self.add_pending_writes(partition, &pending.key, &mut entry);
         }
-        let is_expiry = matches!(drafting.intent, Intent::Expire { .. });
+        let is_expiry = matches!(pending.intent, Intent::Expire { .. });
         let everything = Question { path: Path::ROOT, wall_ms: now.wall_ms };
-        let folds = if is_increment { self.folds(&drafting.key.clone(), &entry) } else { None };
-        let Some(Machine::Drafting(drafting)) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
+        let folds = if is_increment { self.compaction_bound(&pending.key.clone(), &entry) } else { None };
+        let Some(Machine::PendingWrite(pending)) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
         let view = View { folds, ..self.as_view(now, &entry, partition) };
-        let sealed = drafting.sealed.as_deref();
-        let prepared = match is_drawn_up {
+        let sealed = pending.sealed.as_deref();
+        let prepared = match is_repeated {
             // The first attempt has taken effect, so its retry must not be rejected or turn into an array edit.
-            true => drafting.intent.draw_up(view, sealed).map_err(PrepareError::from),
-            false => drafting.intent.prepare(view, sealed, drafting.expiry_ms != 0),
+            true => pending.intent.draw_up(view, sealed).map_err(PrepareError::from),
+            false => pending.intent.prepare(view, sealed, pending.expiry_ms != 0),
         };
         match prepared {
-            Ok(_) if is_expiry && !everything.shows_any(&entry) => self.answer_missing(id, &entry, outbox),
+            Ok(_) if is_expiry && !everything.shows_any(&entry) => self.reply_missing(id, &entry, outbox),
             Ok(mut draft) => {
-                drafting.is_done_anew().into_iter().for_each(|covered| draft.cover_again(covered));
-                if is_expiry && (1..=now.wall_ms).contains(&drafting.expiry_ms) {
+                pending.repeated_delete().into_iter().for_each(|covered| draft.cover_again(covered));
+                if is_expiry && (1..=now.wall_ms).contains(&pending.expiry_ms) {
                     // A counter's TTL hides only amounts written before it ends, so a time in the past must remove them.
                     let amounts = entry.versions().iter().filter(|version| version.kind == Kind::Amount);
                     draft.cover_again(&amounts.map(|version| version.dot).collect());
                 }
-                self.spread(now, id, draft, outbox);
+                self.replicate(now, id, draft, outbox);
             }
             Err(PrepareError::Draft(DraftError::Behind)) if may_read => self.catch_up(now, id, outbox),
             Err(PrepareError::Draft(DraftError::Behind)) => {
@@ -110,36 +110,35 @@ impl Peer {
     /// Merges this coordinator's writes that its replica has yet to apply, so that array edits of one batch build on each other.
     fn add_pending_writes(&self, partition: PartitionId, key: &Bytes, entry: &mut Entry) {
         entry.fill(self.clock_for(partition));
-        self.words.writes_of(key).filter_map(|packed| unpack(packed).ok()).for_each(|pending| entry.merge(pending));
+        self.loopback.writes_of(key).filter_map(|packed| unpack(packed).ok()).for_each(|pending| entry.merge(pending));
     }
 
     fn remember(&mut self, id: OperationId, first: Remembered) {
         if let Some(operation) = self.operations.get_mut(&id)
-            && let Machine::Drafting(drafting) = &mut operation.machine
+            && let Machine::PendingWrite(pending) = &mut operation.machine
         {
-            drafting.again = Some(Box::new(first));
+            pending.again = Some(Box::new(first));
         }
     }
 
     /// Assigns dots to a prepared write and replicates it.
-    fn spread(&mut self, now: Now, id: OperationId, mut draft: Draft, outbox: &mut Vec<Output>) {
+    fn replicate(&mut self, now: Now, id: OperationId, mut draft: Draft, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let until_ms = operation.deadline_ms;
-        let Machine::Drafting(drafting) = &mut operation.machine else { return };
-        if !self.replica.store().can_mint(drafting.partition, draft.dots()) {
+        let Machine::PendingWrite(pending) = &mut operation.machine else { return };
+        if !self.replica.store().can_mint(pending.partition, draft.dots()) {
             let message = format!("{} is out of version ids and is restarting; nothing was written, try again", self.config.name);
             return self.fail(id, FailureKind::Unavailable, message, RETRY_HINT_MS, outbox);
         }
-        let is_blind_removal = drafting.sealed.is_none() && draft.dots() == 0;
-        let is_fold = matches!(drafting.intent, Intent::Increment { .. }) && !draft.covered().is_empty();
-        let (key, demand, expiry_ms, mut retry) =
-            (drafting.key.clone(), drafting.demand, drafting.expiry_ms, drafting.retry.take());
-        let partition = drafting.partition;
+        let is_blind_removal = pending.sealed.is_none() && draft.dots() == 0;
+        let is_fold = matches!(pending.intent, Intent::Increment { .. }) && !draft.covered().is_empty();
+        let (key, demand, expiry_ms, mut retry) = (pending.key.clone(), pending.demand, pending.expiry_ms, pending.retry.take());
+        let partition = pending.partition;
         let first = self.replica.store_mut().mint(partition, draft.dots());
         let time = self.clock.issue(now.wall_ms);
         if is_fold {
-            draft.cover_too(&self.folding.below(&key, draft.covered()));
-            self.folding.begin(&key, first, draft.covers().clone());
+            draft.cover_too(&self.counter_compaction.below(&key, draft.covered()));
+            self.counter_compaction.begin(&key, first, draft.covers().clone());
         }
         if let Some(retry) = &mut retry {
             (retry.first, retry.count, retry.wall_ms) = (first, draft.dots(), now.wall_ms);
@@ -165,30 +164,30 @@ impl Peer {
 
     /// The dot after which an increment may compact this actor's amounts, or `None` if it may compact none. A fallback node never
     /// compacts: it keeps no trace of delivered hints, so it could accept an already compacted amount again.
-    fn folds(&mut self, key: &Bytes, entry: &Entry) -> Option<Dot> {
+    fn compaction_bound(&mut self, key: &Bytes, entry: &Entry) -> Option<Dot> {
         let partition = self.partition_of(key);
         if !self.is_owner(partition) {
             return None;
         }
         let store = self.replica.store();
         if let Some(placement) = &self.placement {
-            self.folding.sweep(|key, dot| store.clock(placement.partition(key)).contains(dot));
+            self.counter_compaction.sweep(|key, dot| store.clock(placement.partition(key)).contains(dot));
         }
         let clock = store.clock(partition);
-        let may_fold = self.folding.may_fold(key, |dot| clock.contains(dot) || entry.has_seen(dot));
+        let may_fold = self.counter_compaction.may_fold(key, |dot| clock.contains(dot) || entry.has_seen(dot));
         may_fold.then(|| store.began_behind(partition))
     }
 
     /// Responds with `Missing` to an expiry request whose majority read found no value.
-    fn answer_missing(&mut self, id: OperationId, entry: &Entry, outbox: &mut Vec<Output>) {
+    fn reply_missing(&mut self, id: OperationId, entry: &Entry, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.remove(&id) else { return };
-        let Machine::Drafting(drafting) = operation.machine else { return };
-        let partition = drafting.partition;
+        let Machine::PendingWrite(pending) = operation.machine else { return };
+        let partition = pending.partition;
         let mut entry = entry.clone();
         entry.fill(self.clock_for(partition));
         let answered = (self.owners_of(partition).len() / 2 + 1) as u8;
         let sealed = Sealed { live: Seen::new(), context: entry.context().clone() };
-        let context = sealed.seal(&self.seal_keys(), &drafting.key);
+        let context = sealed.seal(&self.seal_keys(), &pending.key);
         self.reply(operation.to, Reply::Missing(Missing { context, answered }), Position(0), outbox);
     }
 
@@ -200,9 +199,9 @@ impl Peer {
         (retry, removal): (Option<Box<RetryNote>>, Option<(u64, u64)>),
         outbox: &mut Vec<Output>,
     ) {
-        let walk = self.walk_of(partition);
+        let walk = self.preference_list(partition);
         write.send(id, &walk, &mut self.effects);
-        self.words.note_write(partition);
+        self.loopback.note_write(partition);
         if let Some(operation) = self.operations.get_mut(&id) {
             operation.machine = Machine::Write { write, removal };
             operation.retry = retry;
@@ -212,10 +211,10 @@ impl Peer {
 
     /// Gives a retried delete without a context the result of its first attempt, once that has ended. `FirstTry` explains why
     /// nothing is replicated.
-    pub(super) fn answer_removal_again(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(Machine::Drafting(drafting)) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
-        let remembered = drafting.retry.as_ref().and_then(|retry| self.retries.get(retry.session, retry.number));
-        match remembered.map_or(FirstTry::Unknown, |first| first.first_try(now.monotonic_ms, drafting.demand)) {
+    pub(super) fn reply_to_retried_delete(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
+        let Some(Machine::PendingWrite(pending)) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
+        let remembered = pending.retry.as_ref().and_then(|retry| self.retries.get(retry.session, retry.number));
+        match remembered.map_or(FirstTry::Unknown, |first| first.first_try(now.monotonic_ms, pending.demand)) {
             // `check` polls again.
             FirstTry::UnderWay => {}
             FirstTry::Acknowledged(acknowledged) => {
@@ -234,11 +233,11 @@ impl Peer {
     }
 
     /// Handles a retry by replicating the key's current state, which holds the first attempt's versions or their successors.
-    fn spread_again(&mut self, id: OperationId, entry: &Entry, again: &Remembered, outbox: &mut Vec<Output>) {
+    fn replicate_retry(&mut self, id: OperationId, entry: &Entry, again: &Remembered, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get(&id) else { return };
-        let Machine::Drafting(drafting) = &operation.machine else { return };
-        let (partition, key, demand) = (drafting.partition, drafting.key.clone(), drafting.demand);
-        if !self.is_owner(partition) && !still_holds(entry, again, drafting.sealed.as_deref()) {
+        let Machine::PendingWrite(pending) = &operation.machine else { return };
+        let (partition, key, demand) = (pending.partition, pending.key.clone(), pending.demand);
+        if !self.is_owner(partition) && !still_holds(entry, again, pending.sealed.as_deref()) {
             let message =
                 "this peer accepted the write as a fallback node and has since delivered it to the owners: read the key to check"
                     .to_string();
@@ -270,9 +269,9 @@ impl Peer {
         // Replicas must not report versions newer than the first attempt for superseding: they may have been acknowledged since.
         let written = entry.versions().iter().find(|version| version.dot == again.first);
         let before = written.map(|version| version.time);
-        let is_array_edit = written.zip(drafting.intent.target()).is_some_and(|(version, path)| version.is_array_above(path));
-        let scope = match drafting.sealed.is_none() && !is_array_edit {
-            true => drafting.intent.draw_up(self.as_view(self.now, entry, partition), None).ok().and_then(Draft::scope),
+        let is_array_edit = written.zip(pending.intent.target()).is_some_and(|(version, path)| version.is_array_above(path));
+        let scope = match pending.sealed.is_none() && !is_array_edit {
+            true => pending.intent.draw_up(self.as_view(self.now, entry, partition), None).ok().and_then(Draft::scope),
             false => None,
         };
         let naming = scope
@@ -284,7 +283,7 @@ impl Peer {
         // increment does not require this replica to have the versions the client has seen, so the session must keep requiring
         // them.
         let (mut context, mut left) = (again.covered.clone(), Seen::new());
-        if let Some(sealed) = &drafting.sealed {
+        if let Some(sealed) = &pending.sealed {
             context.union_with(&sealed.context);
             context.union_with(&sealed.live);
             left = sealed.live.clone();
@@ -304,21 +303,21 @@ impl Peer {
 
     /// Reads the key from other owners before an expiry change, or a patch whose context is ahead of this replica.
     pub(super) fn catch_up(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(drafting) = self.drafting(id) else { return };
-        let is_expiry = matches!(drafting.intent, Intent::Expire { .. });
+        let Some(pending) = self.pending(id) else { return };
+        let is_expiry = matches!(pending.intent, Intent::Expire { .. });
         // A patch needs only the versions its client saw. An expiry needs every acknowledged write, and so a majority.
-        let r = if is_expiry { self.owners_of(drafting.partition).len() / 2 + 1 } else { 1 };
+        let r = if is_expiry { self.owners_of(pending.partition).len() / 2 + 1 } else { 1 };
         self.read_first(now, id, r, outbox);
     }
 
     /// Updates the local replica from `r` owners, then prepares the write again.
     fn read_first(&mut self, now: Now, id: OperationId, r: usize, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
-        let Machine::Drafting(drafting) = &mut operation.machine else { return };
-        drafting.has_caught_up = true;
-        let (partition, key, deadline_ms) = (drafting.partition, drafting.key.clone(), operation.deadline_ms);
-        let must_see = drafting.sealed.as_ref().map(|sealed| sealed.live.clone()).filter(|live| !live.is_empty());
-        let wanted = Wanted {
+        let Machine::PendingWrite(pending) = &mut operation.machine else { return };
+        pending.has_caught_up = true;
+        let (partition, key, deadline_ms) = (pending.partition, pending.key.clone(), operation.deadline_ms);
+        let must_see = pending.sealed.as_ref().map(|sealed| sealed.live.clone()).filter(|live| !live.is_empty());
+        let params = ReadParams {
             id: self.next_operation_id(),
             to: ReplyTo::Write(id),
             deadline_ms,
@@ -330,7 +329,7 @@ impl Peer {
             last_writer_wins: false,
             wants_context: false,
         };
-        self.begin_read(now, wanted, outbox);
+        self.begin_read(now, params, outbox);
     }
 
     /// Handles a replica's response to one or more writes or hint deliveries.
@@ -347,13 +346,13 @@ impl Peer {
         let Machine::Write { write, .. } = &mut operation.machine else { return };
         match write.on_applied(from, applied) {
             // Another fallback node may accept it.
-            Outcome::Pending if applied.refused.is_some() => self.spread_on(id, outbox),
+            Outcome::Pending if applied.refused.is_some() => self.replicate_to_fallbacks(id, outbox),
             Outcome::Pending => {}
             Outcome::Again => {
                 let Some(mut operation) = self.operations.remove(&id) else { return };
                 let new_id = self.next_operation_id();
                 if let Machine::Write { write, .. } = &mut operation.machine {
-                    let walk = self.walk_of(self.partition_of(write.key()));
+                    let walk = self.preference_list(self.partition_of(write.key()));
                     write.send(new_id, &walk, &mut self.effects);
                 }
                 operation.retry = None;
@@ -365,9 +364,9 @@ impl Peer {
     }
 
     /// Sends a write to newly selected fallback nodes.
-    pub(super) fn spread_on(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
+    pub(super) fn replicate_to_fallbacks(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(Machine::Write { write, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
-        let walk = self.walk_of(self.partition_of(write.key()));
+        let walk = self.preference_list(self.partition_of(write.key()));
         if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
             write.send_to_new(id, &walk, &mut self.effects);
             self.flush_effects(outbox);
@@ -377,7 +376,7 @@ impl Peer {
     fn finish_write(&mut self, id: OperationId, written: Written, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.get(&id) else { return };
         let Machine::Write { write, removal } = &operation.machine else { return };
-        self.folding.acknowledge(write.key(), &written.dots);
+        self.counter_compaction.acknowledge(write.key(), &written.dots);
         let coordinator = Attempt { member: self.me, start: self.replica.store().start() };
         let seal = operation.wants_context.then(|| self.seal_keys());
         let receipt = receipt(written, coordinator, write.key(), seal);

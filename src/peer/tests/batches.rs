@@ -7,10 +7,11 @@ use crate::peer::Introduction;
 
 #[test]
 fn write_sees_earlier_writes_of_the_same_batch() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owner = cluster.owners("k")[0];
     cluster.offered = Some(Vec::new());
-    let ids = turn(&mut cluster, owner, [put("k", "1", &NONE), put("other", "0", &NONE), put("k", "2", &NONE), get("k", "")]);
+    let ids =
+        submit_batch(&mut cluster, owner, [put("k", "1", &NONE), put("other", "0", &NONE), put("k", "2", &NONE), get("k", "")]);
     let [first, _, second, found] = ids.map(|id| cluster.replies.remove(&id).expect("it is answered at once"));
     assert_eq!(written(second).covered, written(first).dots);
     assert!(matches!(found, Reply::Found(Found { value, conflicts, .. }) if value == json("2") && conflicts.is_empty()));
@@ -21,7 +22,7 @@ fn write_sees_earlier_writes_of_the_same_batch() {
 
 #[test]
 fn whole_batch_is_dropped_after_a_very_long_pause() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owner = cluster.owners("k")[0];
     // Start an operation whose timer will be long overdue.
     cluster.filter = Box::new(|_, _| false);
@@ -31,21 +32,21 @@ fn whole_batch_is_dropped_after_a_very_long_pause() {
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + ms, wall_ms: cluster.now.wall_ms + ms };
     // The other peers were paused too. Let them detect it first.
     (0..3).filter(|at| *at != owner).for_each(|at| cluster.step(at, Input::Wake));
-    let unread = turn(&mut cluster, owner, [put("k", "1", &NONE), put("k", "2", &NONE)]);
-    let read = turn(&mut cluster, owner, [put("k", "3", &NONE)]);
+    let unread = submit_batch(&mut cluster, owner, [put("k", "1", &NONE), put("k", "2", &NONE)]);
+    let read = submit_batch(&mut cluster, owner, [put("k", "3", &NONE)]);
     assert!(unread.iter().all(|id| !cluster.replies.contains_key(id)));
     assert!(matches!(cluster.replies.get(&read[0]), Some(Reply::Written(_))));
 }
 
 #[test]
 fn replica_choice_is_shared_within_a_batch_and_varies_between_batches() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
     keys.iter().for_each(|key| drop(cluster.put(0, key, "1", &NONE)));
     let mut asked = [0; 3];
     for _ in 0..32 {
         cluster.offered = Some(Vec::new());
-        let ids = turn(&mut cluster, 0, keys.map(|key| get(key, "")));
+        let ids = submit_batch(&mut cluster, 0, keys.map(|key| get(key, "")));
         assert!(ids.iter().all(|id| matches!(cluster.replies.get(id), Some(Reply::Found(_)))));
         let offered = cluster.take_offered();
         let fetches = offered.iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
@@ -64,10 +65,10 @@ fn put_bytes(key: &str, value: &str) -> Request {
 
 #[test]
 fn writes_of_a_batch_share_one_message_and_one_ack() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.offered = Some(Vec::new());
     cluster.filter = Box::new(|_, message| !matches!(message, Message::ApplyAll(_)));
-    turn(&mut cluster, 0, ["a", "b", "c"].map(|key| put_bytes(key, "1")));
+    submit_batch(&mut cluster, 0, ["a", "b", "c"].map(|key| put_bytes(key, "1")));
     let coordinator = cluster.peer(0).introduction();
     let (from, start) = (coordinator.member, coordinator.start);
     let mut offered = cluster.take_offered();
@@ -88,7 +89,7 @@ fn writes_of_a_batch_share_one_message_and_one_ack() {
 
 #[test]
 fn batched_writes_give_the_same_result_as_sequential_writes() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "held", "0", &NONE);
     // Siblings that the coordinator has not seen force the replicas off the fast path.
     let Reply::Missing(missing) = cluster.get(1, "siblings") else { panic!("nothing is there") };
@@ -98,12 +99,12 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
     cluster.filter = Box::new(|to, message| !(to == 1 && matches!(message, Message::ApplyAll(_))));
     cluster.offered = Some(Vec::new());
     let writes = [("held", "3"), ("siblings", "4"), ("new", "5"), ("held", "6"), ("other", "7")];
-    let ids = turn(&mut cluster, 0, writes.map(|(key, value)| put_bytes(key, value)));
+    let ids = submit_batch(&mut cluster, 0, writes.map(|(key, value)| put_bytes(key, value)));
     let offered = cluster.take_offered().into_iter().find(|(to, message)| *to == 1 && matches!(message, Message::ApplyAll(_)));
     let (_, message) = offered.expect("they left together");
     let Introduction { member: from, start, .. } = cluster.peer(0).introduction();
     let request = |number, key| Input::Request { from: Origin { client: 2, request: number }, request: put_bytes(key, "8") };
-    take_together(&mut cluster, 1, vec![request(901, "x"), Input::Message { from, start, message }, request(902, "y")]);
+    submit_inputs(&mut cluster, 1, vec![request(901, "x"), Input::Message { from, start, message }, request(902, "y")]);
     for id in ids.into_iter().chain([901, 902]) {
         assert!(matches!(cluster.replies.get(&id), Some(Reply::Written(_))), "{id}");
     }
@@ -119,10 +120,10 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
 
 #[test]
 fn read_finds_its_key_after_inserts_invalidate_the_prefetched_lookup() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let key = |number: usize| format!("{{one partition}} {}", number * 7 % 40);
     (0..10).for_each(|number| drop(cluster.put(0, &key(number), "0", &NONE)));
-    let ids = turn(
+    let ids = submit_batch(
         &mut cluster,
         0,
         std::array::from_fn::<_, 80, _>(|number| match get(&key(number / 2), "") {

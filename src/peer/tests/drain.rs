@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_draining_owner_finishes_forwarded_writes_and_gets_no_new_ones() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let [owner, _, _, outsider, _] = cluster.owners("k")[..] else { unreachable!() };
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Applied(_)));
     let in_flight = cluster.begin(outsider, put("k", "1", &NONE));
@@ -26,7 +26,7 @@ fn a_draining_owner_finishes_forwarded_writes_and_gets_no_new_ones() {
 
 #[test]
 fn peers_that_drain_together_all_finish() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     (0..3).for_each(|at| cluster.peer_mut(at).begin_drain());
     assert!(!cluster.peer(0).is_ready_to_stop());
     cluster.wait(50);
@@ -35,7 +35,7 @@ fn peers_that_drain_together_all_finish() {
 
 #[test]
 fn a_request_moves_on_from_an_owner_that_has_no_quorum_yet() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let [owner, second, third, outsider, _] = cluster.owners("k")[..] else { unreachable!() };
     cluster.put(outsider, "k", "1", &NONE);
     for other in [second, third] {

@@ -5,10 +5,10 @@ use crate::storage::StoreBounds;
 
 const KEYS: usize = 40;
 
-impl Cluster {
+impl TestCluster {
     /// A cluster that unloads partitions after one idle second, with `KEYS` keys written and every partition unloaded.
-    fn unloaded() -> Cluster {
-        let mut cluster = Cluster::new(3);
+    fn unloaded() -> TestCluster {
+        let mut cluster = TestCluster::new(3);
         let bounds = StoreBounds { unload_after_ms: 1_000, unload_bytes_min: 1, checkpoint_bytes_min: 1, ..StoreBounds::default() };
         for machine in &mut cluster.machines {
             machine.peer.as_mut().expect("it is up").replica.store_mut().set_bounds(bounds);
@@ -30,11 +30,11 @@ impl Cluster {
 
 #[test]
 fn unloaded_keys_can_be_read_written_deleted_and_listed() {
-    let mut cluster = Cluster::unloaded();
+    let mut cluster = TestCluster::unloaded();
     for number in 0..KEYS {
         assert_eq!(cluster.found(number % 3, &format!("k{number}")).value, json(&number.to_string()));
     }
-    let mut cluster = Cluster::unloaded();
+    let mut cluster = TestCluster::unloaded();
     cluster.put(1, "k7", "\"new\"", &NONE);
     written(cluster.ask(2, remove("k8", "", &NONE)));
     cluster.put(0, "one more", "1", &NONE);
@@ -47,7 +47,7 @@ fn unloaded_keys_can_be_read_written_deleted_and_listed() {
 
 #[test]
 fn digest_reads_and_matching_merkle_hashes_do_not_load_a_partition() {
-    let mut cluster = Cluster::unloaded();
+    let mut cluster = TestCluster::unloaded();
     let owner = cluster.owners("k3")[0];
     // Only the first read fetches the key from other replicas.
     for _ in 0..100 {
@@ -62,7 +62,7 @@ fn digest_reads_and_matching_merkle_hashes_do_not_load_a_partition() {
 
 #[test]
 fn anti_entropy_repairs_an_unloaded_partition() {
-    let mut cluster = Cluster::unloaded();
+    let mut cluster = TestCluster::unloaded();
     cluster.filter = Box::new(|to, message| !(to == 2 && matches!(message, Message::Apply(_))));
     cluster.put(0, "k5", "\"new\"", &NONE);
     cluster.wait(10_000);

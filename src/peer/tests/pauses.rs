@@ -3,16 +3,16 @@
 use super::*;
 use crate::limits::STALE_MS;
 use crate::message::{FailureKind, Forward, OperationId};
-use crate::peer::cluster::latency::Paces;
+use crate::peer::cluster::latency::LatencyTracker;
 
 /// Drops all messages to a member.
-fn hold_back(cluster: &mut Cluster, held: usize) {
+fn hold_back(cluster: &mut TestCluster, held: usize) {
     cluster.filter = Box::new(move |to, _| to != held);
 }
 
 #[test]
 fn read_is_hedged_when_an_owner_is_unresponsive() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "1", &NONE);
     for silent in [owners[1], owners[2]] {
@@ -30,9 +30,9 @@ fn read_is_hedged_when_an_owner_is_unresponsive() {
 
 #[test]
 fn without_hedging_a_read_waits_for_retransmission() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    cluster.machines[owners[0]].peer.as_mut().expect("it is up").paces = Paces::new(false);
+    cluster.machines[owners[0]].peer.as_mut().expect("it is up").latency = LatencyTracker::new(false);
     hold_back(&mut cluster, owners[1]);
     let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).collect();
     pass(&mut cluster, 60, &[]);
@@ -44,12 +44,12 @@ fn without_hedging_a_read_waits_for_retransmission() {
 
 #[test]
 fn unresponsive_owner_is_avoided_until_it_recovers() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     hold_back(&mut cluster, owners[1]);
-    let read = |cluster: &mut Cluster| (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).count();
+    let read = |cluster: &mut TestCluster| (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).count();
     let asked =
-        |cluster: &mut Cluster| cluster.take_offered().iter().filter(|(to, message)| is_fetch(owners[1], *to, message)).count();
+        |cluster: &mut TestCluster| cluster.take_offered().iter().filter(|(to, message)| is_fetch(owners[1], *to, message)).count();
     read(&mut cluster);
     pass(&mut cluster, 300, &[]);
     asked(&mut cluster);
@@ -73,7 +73,7 @@ fn is_fetch(of: usize, to: usize, message: &Message) -> bool {
 
 #[test]
 fn hedges_stay_within_budget_when_an_owner_is_always_late() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     // The owner responds to each request after 20 ms, so it never counts as unresponsive.
     let mut late = VecDeque::new();
@@ -104,19 +104,19 @@ fn hedges_stay_within_budget_when_an_owner_is_always_late() {
 
 #[test]
 fn finished_read_leaves_no_hedge_timer() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     pass(&mut cluster, 1_000, &[]);
     for at in 0..3 {
         cluster.found(at, "k");
     }
     for at in 0..3 {
-        assert_eq!(cluster.peer(at).paces.next_wake(), None);
+        assert_eq!(cluster.peer(at).latency.next_wake(), None);
     }
 }
 
 /// The targets of the requests forwarded since the last call.
-fn handed_to(cluster: &mut Cluster) -> Vec<usize> {
+fn handed_to(cluster: &mut TestCluster) -> Vec<usize> {
     let offered = cluster.take_offered().into_iter();
     offered.filter(|(_, message)| matches!(message, Message::Forward(_))).map(|(to, _)| to).collect()
 }
@@ -124,10 +124,10 @@ fn handed_to(cluster: &mut Cluster) -> Vec<usize> {
 #[test]
 fn forwarded_read_is_hedged_unless_hedging_is_off() {
     for hedges in [true, false] {
-        let mut cluster = Cluster::new(5);
+        let mut cluster = TestCluster::new(5);
         let owners = cluster.owners("k");
         cluster.put(owners[0], "k", "1", &NONE);
-        cluster.machines[owners[3]].peer.as_mut().expect("it is up").paces = Paces::new(hedges);
+        cluster.machines[owners[3]].peer.as_mut().expect("it is up").latency = LatencyTracker::new(hedges);
         hold_back(&mut cluster, owners[0]);
         let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[3], get("k", ""))).collect();
         pass(&mut cluster, 60, &[]);
@@ -138,7 +138,7 @@ fn forwarded_read_is_hedged_unless_hedging_is_off() {
 
 #[test]
 fn forwarding_avoids_a_slow_owner_until_it_recovers() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     hold_back(&mut cluster, owners[0]);
     cluster.begin(owners[3], get("k", ""));
@@ -160,7 +160,7 @@ fn forwarding_avoids_a_slow_owner_until_it_recovers() {
 
 #[test]
 fn forwarded_read_fails_over_but_a_forwarded_write_does_not() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "1", &NONE);
     hold_back(&mut cluster, owners[0]);
@@ -168,7 +168,7 @@ fn forwarded_read_fails_over_but_a_forwarded_write_does_not() {
     let written = cluster.begin(owners[3], put("k", "2", &NONE));
     pass(&mut cluster, 1_000, &[]);
     assert_eq!(handed_to(&mut cluster), [owners[0]], "a second coordinator would make a second write of it");
-    cluster.machines[owners[3]].peer.as_mut().expect("it is up").paces = Paces::new(false);
+    cluster.machines[owners[3]].peer.as_mut().expect("it is up").latency = LatencyTracker::new(false);
     let read = cluster.begin(owners[3], get("k", ""));
     cluster.kill(owners[0]);
     assert_eq!(failed(cluster.replies.remove(&written).expect("it ends")).kind, FailureKind::Unknown);
@@ -178,12 +178,12 @@ fn forwarded_read_fails_over_but_a_forwarded_write_does_not() {
 
 #[test]
 fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let (first, second) = (owners[0], owners[1]);
-    let slow = |cluster: &Cluster| {
+    let slow = |cluster: &TestCluster| {
         let peer = cluster.peer(first);
-        let paces = peer.owner_paces(peer.partition_of(b"k"));
+        let paces = peer.classify_owners(peer.partition_of(b"k"));
         paces.into_iter().filter(|(_, pace)| *pace == crate::coordinator::Pace::Slow).map(|(owner, _)| owner).collect::<Vec<_>>()
     };
     cluster.filter = Box::new(move |to, message| to != second || !matches!(message, Message::Apply(_)));
@@ -203,7 +203,7 @@ fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
 
 #[test]
 fn operation_that_expires_during_a_pause_times_out_despite_queued_acks() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let first = owners[0];
     cluster.filter = Box::new(move |to, message| to != first || !matches!(message, Message::Applied(_)));
@@ -225,7 +225,7 @@ fn operation_that_expires_during_a_pause_times_out_despite_queued_acks() {
 
 #[test]
 fn short_pause_fails_no_operation() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Applied(_)));
     let id = cluster.begin(owners[0], put("k", "1", &NONE));
@@ -236,8 +236,8 @@ fn short_pause_fails_no_operation() {
 }
 
 /// Delivers a forwarded put to a peer after a pause of `still_ms`, and returns the cluster and the peer's outputs.
-fn handed_on_to_one_who_stood_still(still_ms: u64) -> (Cluster, Vec<Output>) {
-    let mut cluster = Cluster::new(3);
+fn handed_on_to_one_who_stood_still(still_ms: u64) -> (TestCluster, Vec<Output>) {
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let (from, to) = (cluster.peer(owners[1]).introduction(), owners[0]);
     let forward = Forward { operation: OperationId(5), request: put("k", "1", &NONE) };

@@ -4,8 +4,8 @@ use super::*;
 use crate::limits::{DOTS_LEFT_FORCED_RESTART, DOTS_LEFT_RESTART};
 use crate::message::FailureKind;
 
-fn cluster_that_may_restart() -> Cluster {
-    Cluster { restarts: Some(Vec::new()), ..Cluster::new(3) }
+fn cluster_that_may_restart() -> TestCluster {
+    TestCluster { restarts: Some(Vec::new()), ..TestCluster::new(3) }
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn a_peer_out_of_dots_refuses_writes_until_it_has_restarted() {
 
 #[test]
 fn a_retry_that_was_evicted_under_load_is_not_applied_twice() {
-    let mut cluster = Cluster::new(1);
+    let mut cluster = TestCluster::new(1);
     let increment = |key, number, first| {
         Request::Update(Update { retry: Some(Retry { session: 7, number, first }), ..Update::increment(bytes(key), "", 1) })
     };
@@ -83,7 +83,7 @@ fn a_retry_that_was_evicted_under_load_is_not_applied_twice() {
 
 #[test]
 fn old_alarms_do_not_hide_new_ones() {
-    let mut cluster = Cluster::new(1);
+    let mut cluster = TestCluster::new(1);
     (0..100).for_each(|n| cluster.peer_mut(0).alarm(format!("alarm {n}")));
     let alarms = cluster.peer(0).status(cluster.now).member.alarms;
     assert_eq!((alarms.len(), alarms.last().unwrap().as_str()), (32, "alarm 99"));

@@ -6,7 +6,7 @@ use crate::peer::{Introduction, Verdict};
 use crate::vclock::{Actor, Start};
 
 /// Brings the link of two peers up, and no other.
-fn link(cluster: &mut Cluster, a: usize, b: usize) {
+fn link(cluster: &mut TestCluster, a: usize, b: usize) {
     for (at, other) in [(a, b), (b, a)] {
         let Introduction { member, actor, start, .. } = cluster.peer(other).introduction();
         cluster.step(at, Input::LinkUp { member, actor, start });
@@ -14,7 +14,7 @@ fn link(cluster: &mut Cluster, a: usize, b: usize) {
     cluster.run();
 }
 
-fn tell(cluster: &mut Cluster, at: usize, from: usize, record: MemberRecord) {
+fn tell(cluster: &mut TestCluster, at: usize, from: usize, record: MemberRecord) {
     let Introduction { member, start, .. } = cluster.peer(from).introduction();
     let message = Message::Gossip(Box::new(Gossip::Tell { news: vec![News::Record(Box::new(record))] }));
     cluster.step(at, Input::Message { from: member, start, message });
@@ -41,7 +41,7 @@ fn is_copy(verdict: &Verdict, words: &[&str]) -> bool {
 
 #[test]
 fn peer_that_receives_nothing_is_down_despite_its_link_until_traffic_resumes() {
-    let mut cluster = Cluster::new(4);
+    let mut cluster = TestCluster::new(4);
     let deaf = cluster.id(3);
     cluster.wait(3_000);
     assert!((0..3).all(|at| cluster.peer(at).is_live(deaf)));
@@ -56,7 +56,7 @@ fn peer_that_receives_nothing_is_down_despite_its_link_until_traffic_resumes() {
 
 #[test]
 fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_actors() {
-    let cluster = Cluster::new(3);
+    let cluster = TestCluster::new(3);
     let met = cluster.peer(1).introduction();
     let judge = |other: Introduction| cluster.peer(0).judge(&other);
     let Start(start) = met.start;
@@ -85,7 +85,7 @@ fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_
 
 #[test]
 fn handshake_uses_generations_and_ended_actors_learned_from_gossip() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.wait(3_000);
     let other = cluster.peer(1).introduction();
     cluster.kill(0);
@@ -109,7 +109,7 @@ fn handshake_uses_generations_and_ended_actors_learned_from_gossip() {
 
 #[test]
 fn newest_gossiped_address_wins() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let other = cluster.peer(1).introduction();
     assert_eq!(cluster.peer(0).address_of(other.member), Some("127.0.0.1:7402"));
     let moved = |by, address: &str| MemberRecord { address: address.into(), ..later_record(&other, by) };
@@ -122,11 +122,11 @@ fn newest_gossiped_address_wins() {
 
 #[test]
 fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.wait(3_000);
     let other = cluster.peer(1).introduction();
     let moved = |by| MemberRecord { address: "10.0.0.9:1".into(), ..later_record(&other, by) };
-    let places = |cluster: &Cluster| cluster.peer(0).places_of(other.member).join(" ");
+    let places = |cluster: &TestCluster| cluster.peer(0).places_of(other.member).join(" ");
     assert_eq!(places(&cluster), "127.0.0.1:7402");
     // Drop all messages, or the member would refute the false address.
     cluster.filter = Box::new(|_, _| false);
@@ -149,7 +149,7 @@ fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
 
 #[test]
 fn former_actors_survive_a_restart() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.wait(3_000);
     let me = cluster.peer(0).introduction();
     tell(&mut cluster, 0, 2, MemberRecord { actor: Actor(99), start: Start(7), ..later_record(&me, 0) });
@@ -164,7 +164,7 @@ fn former_actors_survive_a_restart() {
 
 #[test]
 fn self_connection_is_not_mistaken_for_a_copy() {
-    let cluster = Cluster::new(3);
+    let cluster = TestCluster::new(3);
     let me = cluster.peer(0).introduction();
     assert!(matches!(cluster.peer(0).judge(&me), Verdict::Myself(_)));
     let twin = Introduction { nonce: !me.nonce, ..me };
@@ -173,7 +173,7 @@ fn self_connection_is_not_mistaken_for_a_copy() {
 
 #[test]
 fn clock_skew_is_reported() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.wait(5_000);
     assert_eq!(cluster.peer(0).clock_trouble(), None);
     let right = cluster.now;
@@ -195,7 +195,7 @@ fn clock_skew_is_reported() {
 
 #[test]
 fn idle_peer_wakes_only_a_few_times_per_second() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.wait(10_000);
     let mut wakes = 0;
     for _ in 0..200 {

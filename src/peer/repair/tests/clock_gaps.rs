@@ -4,13 +4,13 @@ use super::*;
 use crate::storage::{OpenOptions, StoreOptions, replace};
 use crate::vclock::{Actor, Dot, Seen};
 
-fn intervals(cluster: &Cluster, at: usize) -> Vec<usize> {
+fn intervals(cluster: &TestCluster, at: usize) -> Vec<usize> {
     let clock = |partition| cluster.peer(at).store().clock(PartitionId(partition));
     (0..8).flat_map(|partition| clock(partition).runs().map(|(_, intervals)| intervals.len()).collect::<Vec<_>>()).collect()
 }
 
 /// Kills and restarts each peer in turn, with writes and deletes in between.
-fn kills(cluster: &mut Cluster, rounds: usize) {
+fn kills(cluster: &mut TestCluster, rounds: usize) {
     for round in 0..rounds {
         let at = round % 3;
         for number in 0..12 {
@@ -26,7 +26,7 @@ fn kills(cluster: &mut Cluster, rounds: usize) {
 
 #[test]
 fn sealing_after_crashes_leaves_one_interval_per_actor_and_no_contexts() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     kills(&mut cluster, 9);
     assert!((0..3).any(|at| intervals(&cluster, at).iter().any(|count| *count > 1)), "there is nothing to close");
     cluster.wait(60_000);
@@ -43,7 +43,7 @@ fn sealing_after_crashes_leaves_one_interval_per_actor_and_no_contexts() {
 
 #[test]
 fn no_gap_is_sealed_while_a_member_is_down() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     kills(&mut cluster, 3);
     cluster.kill(2);
     let before = (intervals(&cluster, 0), intervals(&cluster, 1));
@@ -57,21 +57,21 @@ fn no_gap_is_sealed_while_a_member_is_down() {
 const STRANGER: Actor = Actor(77);
 
 /// Three peers, the first of which has seen a dot of the orphaned actor.
-fn with_a_stranger() -> Cluster {
-    let mut cluster = Cluster::new(3);
+fn with_a_stranger() -> TestCluster {
+    let mut cluster = TestCluster::new(3);
     let gap: Seen = [Dot { actor: STRANGER, counter: Start(9).base() | 3 }].into_iter().collect();
     cluster.machines[0].peer.as_mut().expect("it is up").replica.store_mut().take_clock(PartitionId(0), &gap);
     cluster
 }
 
-fn is_closed(cluster: &Cluster, at: usize) -> bool {
+fn is_closed(cluster: &TestCluster, at: usize) -> bool {
     let clock = cluster.peer(at).store().clock(PartitionId(0));
     let end = Start(u32::MAX).base();
     clock.intervals(STRANGER).first().is_some_and(|first| (first.first, first.last) == (1, end))
 }
 
 /// Queries a peer about the orphaned actor and returns its immediate denial, if any.
-fn answer(cluster: &mut Cluster, at: usize) -> Option<Message> {
+fn answer(cluster: &mut TestCluster, at: usize) -> Option<Message> {
     let (from, start) = (cluster.id(1), cluster.peer(1).introduction().start);
     let ask = Message::ActorAsk(crate::message::ActorAsk { actor: STRANGER });
     let (mut outbox, now) = (Vec::new(), cluster.now);
@@ -126,12 +126,12 @@ fn orphaned_actor_is_not_fenced_until_every_member_denies_it() {
 
 #[test]
 fn raising_a_fence_for_an_orphaned_actor_keeps_its_known_member() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let member = cluster.id(2);
     let store = cluster.machines[0].peer.as_mut().expect("it is up").replica.store_mut();
     store.raise_fence(STRANGER, member, Start(5));
     store.raise_fence(STRANGER, MemberId(0), Start(u32::MAX));
-    let named = |cluster: &Cluster| {
+    let named = |cluster: &TestCluster| {
         let fences = cluster.peer(0).store().fences().map(|(actor, fence)| (actor, fence.member, fence.below));
         fences.collect::<Vec<_>>()
     };
@@ -144,7 +144,7 @@ fn raising_a_fence_for_an_orphaned_actor_keeps_its_known_member() {
 
 #[test]
 fn actor_known_to_be_in_use_is_never_denied() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     assert!(answer(&mut cluster, 0).is_some(), "nobody has heard of it");
     // Peer 2 restarts as this actor and links to peer 0.
     let (third, start) = (cluster.id(2), cluster.peer(2).introduction().start);
@@ -172,7 +172,7 @@ fn actor_known_to_be_in_use_is_never_denied() {
 
 #[test]
 fn replaced_member_recovers_its_data_and_its_old_gaps_are_sealed() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     kills(&mut cluster, 3);
     for number in 0..40 {
         cluster.put(0, &format!("more-{number}"), "1", &NONE);

@@ -6,8 +6,8 @@ use crate::storage::memory_disk::MemoryDisk;
 
 /// Five peers with the last owner of "key" down. Returns the cluster, the peers with owners first, and the fallback node holding
 /// the hint.
-fn with_a_stand_in(value: &str) -> (Cluster, Vec<usize>, usize) {
-    let mut cluster = Cluster::new(5);
+fn with_a_stand_in(value: &str) -> (TestCluster, Vec<usize>, usize) {
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("key");
     cluster.kill(owners[2]);
     cluster.put(owners[0], "key", value, &NONE);
@@ -16,11 +16,11 @@ fn with_a_stand_in(value: &str) -> (Cluster, Vec<usize>, usize) {
 }
 
 /// Blocks anti-entropy, which would mask the effect of hint delivery.
-fn stop_comparing(cluster: &mut Cluster) {
+fn stop_comparing(cluster: &mut TestCluster) {
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
 }
 
-fn start_later(cluster: &mut Cluster, at: usize) {
+fn start_later(cluster: &mut TestCluster, at: usize) {
     cluster.now.wall_ms += 2_000;
     cluster.start(at);
     cluster.connect(at);
@@ -68,7 +68,7 @@ fn superseded_corrupt_hint_is_delivered_as_a_context_only() {
     let old = Box::new(move |to, message: &Message| to != stand_in || !matches!(message, Message::Apply(_)));
     cluster.filter = old;
     cluster.put(owners[0], "key", "\"new\"", &NONE);
-    let dots = |cluster: &mut Cluster, at: usize| {
+    let dots = |cluster: &mut TestCluster, at: usize| {
         let partition = cluster.peer(at).partition_of(b"key");
         let store = cluster.machines[at].peer.as_mut().expect("the peer is up").replica.store_mut();
         store.clock(partition).dots().collect::<Vec<_>>()
@@ -88,7 +88,7 @@ fn superseded_corrupt_hint_is_delivered_as_a_context_only() {
 
 #[test]
 fn unreplicated_corrupt_hint_raises_an_alarm_only_after_all_owners_respond() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("key");
     let stand_in = owners[3];
     owners[..3].iter().for_each(|owner| cluster.kill(*owner));
@@ -97,7 +97,7 @@ fn unreplicated_corrupt_hint_raises_an_alarm_only_after_all_owners_respond() {
     written(cluster.ask(stand_in, Request::Put(Put { w: Quorum::Exactly(1), ..one })));
     stop_comparing(&mut cluster);
     damage_value(&mut cluster, stand_in, "needle");
-    let keeps = |cluster: &Cluster| {
+    let keeps = |cluster: &TestCluster| {
         let peer = cluster.peer(stand_in);
         peer.store().hint_owed(peer.partition_of(b"key"), b"key").len()
     };

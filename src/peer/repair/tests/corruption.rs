@@ -4,8 +4,8 @@ use super::*;
 use crate::storage::{OpenOptions, Standing, StoreOptions, replace, store_refusal};
 
 /// Three peers that each own all partitions, with some keys; the first of them is down.
-fn with_one_down() -> (Cluster, Vec<String>) {
-    let mut cluster = Cluster::new(3);
+fn with_one_down() -> (TestCluster, Vec<String>) {
+    let mut cluster = TestCluster::new(3);
     let keys: Vec<String> = (0..40).map(|number| format!("key-{number}")).collect();
     keys.iter().for_each(|key| drop(cluster.put(0, key, "1", &NONE)));
     cluster.put(0, "gone", "1", &NONE);
@@ -16,26 +16,26 @@ fn with_one_down() -> (Cluster, Vec<String>) {
     (cluster, keys)
 }
 
-pub(super) fn options(cluster: &Cluster, quarantine: bool) -> StoreOptions {
+pub(super) fn options(cluster: &TestCluster, quarantine: bool) -> StoreOptions {
     let log = OpenOptions { wall_ms: cluster.now.wall_ms, seed: 77, quarantine, ..cluster.options.log };
     StoreOptions { log, ..cluster.options }
 }
 
 /// The path of a peer's first WAL segment, and an offset inside a key's record about halfway through.
-fn middle(cluster: &Cluster, at: usize) -> (String, usize) {
+fn middle(cluster: &TestCluster, at: usize) -> (String, usize) {
     let (path, bytes) = cluster.machines[at].disk.files("log/").swap_remove(0);
     let place = bytes.windows(6).position(|some| some == b"key-20").expect("it has been written to");
     (path, place)
 }
 
 /// Starts a peer as `serve --quarantine` does.
-fn start_with_quarantine(cluster: &mut Cluster, at: usize) {
+fn start_with_quarantine(cluster: &mut TestCluster, at: usize) {
     cluster.options.log.quarantine = true;
     cluster.start(at);
     cluster.options.log.quarantine = false;
 }
 
-pub(super) fn held(cluster: &mut Cluster, at: usize, key: &str) -> usize {
+pub(super) fn held(cluster: &mut TestCluster, at: usize, key: &str) -> usize {
     let partition = cluster.peer(at).partition_of(key.as_bytes());
     let store = cluster.machines[at].peer.as_mut().expect("the peer is up").replica.store_mut();
     store.read(partition, key.as_bytes()).map_or(0, |(entry, _)| entry.versions().len())
@@ -211,7 +211,8 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
     {
         partners.into_iter().for_each(|(partner, complete)| peer.on_pull_finished(now, PartitionId(partition), partner, complete));
     }
-    let complete = |cluster: &Cluster| (0..3).map(|of| cluster.peer(0).store().is_complete(PartitionId(of))).collect::<Vec<_>>();
+    let complete =
+        |cluster: &TestCluster| (0..3).map(|of| cluster.peer(0).store().is_complete(PartitionId(of))).collect::<Vec<_>>();
     assert_eq!(complete(&cluster), [false, true, true]);
     let Reply::Status(status) = cluster.ask(0, Request::Status) else { panic!("a status") };
     assert_eq!(status.member.alarms.len(), 1, "one of two partners had lost something itself");
@@ -225,7 +226,7 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
 
 #[test]
 fn fence_survives_a_restart_and_rejects_older_generations() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let (actor, start, member) = {
         let told = cluster.peer(0).introduction();
         (told.actor, told.start, told.member)
@@ -246,7 +247,7 @@ fn fence_survives_a_restart_and_rejects_older_generations() {
 }
 
 /// Restarts a peer to empty its caches, and flips a bit of a value in its WAL.
-pub(super) fn damage_value(cluster: &mut Cluster, at: usize, value: &str) {
+pub(super) fn damage_value(cluster: &mut TestCluster, at: usize, value: &str) {
     cluster.wait(300);
     cluster.kill(at);
     cluster.start(at);
@@ -259,12 +260,12 @@ pub(super) fn damage_value(cluster: &mut Cluster, at: usize, value: &str) {
     cluster.machines[at].disk.flip(&path, place + 2);
 }
 
-pub(super) fn read_at_one(cluster: &mut Cluster, at: usize, key: &str) -> Reply {
+pub(super) fn read_at_one(cluster: &mut TestCluster, at: usize, key: &str) -> Reply {
     let Request::Get(one) = get(key, "") else { panic!("a get") };
     cluster.ask(at, Request::Get(crate::message::Get { r: Quorum::Exactly(1), ..one }))
 }
 
-pub(super) fn alarms(cluster: &mut Cluster, at: usize) -> Vec<String> {
+pub(super) fn alarms(cluster: &mut TestCluster, at: usize) -> Vec<String> {
     let Reply::Status(status) = cluster.ask(at, Request::Status) else { panic!("a status") };
     status.member.alarms.clone()
 }
@@ -272,7 +273,7 @@ pub(super) fn alarms(cluster: &mut Cluster, at: usize) -> Vec<String> {
 #[test]
 fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
     for (key, value) in [("plain", "\"needle\""), ("document", "{\"a\":\"needle\",\"b\":1}")] {
-        let mut cluster = Cluster::new(3);
+        let mut cluster = TestCluster::new(3);
         cluster.put(0, key, value, &NONE);
         damage_value(&mut cluster, 0, "needle");
         let before = cluster.peer(0).store().summary(cluster.peer(0).partition_of(key.as_bytes()));
@@ -305,8 +306,8 @@ fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
 }
 
 /// A cluster whose first peer has repaired the record of "key", which lies between those of "before" and "behind".
-fn healed() -> Cluster {
-    let mut cluster = Cluster::new(3);
+fn healed() -> TestCluster {
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "before", "\"needle-before\"", &NONE);
     cluster.put(0, "key", "\"needle-key\"", &NONE);
     cluster.put(0, "behind", "\"needle-behind\"", &NONE);
@@ -317,26 +318,26 @@ fn healed() -> Cluster {
 }
 
 /// Opens a store on a copy of the first peer's disk.
-fn reopened(cluster: &Cluster) -> Result<Store, String> {
+fn reopened(cluster: &TestCluster) -> Result<Store, String> {
     let disk = crate::storage::memory_disk::MemoryDisk::default();
     disk.restore(&cluster.machines[0].disk.clone_files());
     Store::open(&disk, &options(cluster, false)).map(|(store, _)| store).map_err(|error| error.to_string())
 }
 
 /// Deletes the checkpoint files to force a full WAL replay, and returns the startup error, if any.
-fn refused(cluster: &Cluster) -> Option<String> {
+fn refused(cluster: &TestCluster) -> Option<String> {
     assert!(!cluster.machines[0].disk.files("checkpoint/").is_empty(), "images are made as soon as a place has been healed");
     cluster.machines[0].disk.forget("checkpoint/");
     reopened(cluster).err()
 }
 
 /// True if startup from checkpoints reproduces the running store, despite corruption in the part of the WAL that it skips.
-fn images_suffice(cluster: &Cluster) -> bool {
+fn images_suffice(cluster: &TestCluster) -> bool {
     reopened(cluster).is_ok_and(|store| store.digest() == cluster.peer(0).store().digest())
 }
 
 /// Flips a bit in the last occurrence of `bytes` in the WAL.
-fn flip_last(cluster: &Cluster, bytes: &[u8]) {
+fn flip_last(cluster: &TestCluster, bytes: &[u8]) {
     let files = cluster.machines[0].disk.files("log/");
     let mut places =
         files.iter().rev().filter_map(|(path, file)| Some((path, file.windows(bytes.len()).rposition(|window| window == bytes)?)));
@@ -372,7 +373,7 @@ fn startup_skips_only_repaired_ranges_with_an_intact_marker() {
 }
 
 /// The file and offset of the repair marker.
-fn note_of(cluster: &Cluster) -> (String, usize) {
+fn note_of(cluster: &TestCluster) -> (String, usize) {
     let files = cluster.machines[0].disk.files("log/");
     let is_note = |record: &[u8]| record[4..8] == 77u32.to_le_bytes() && record[16] == 14;
     let found = files.iter().find_map(|(path, bytes)| {
@@ -385,7 +386,7 @@ fn note_of(cluster: &Cluster) -> (String, usize) {
 #[test]
 fn repair_includes_neighbouring_keys_but_replay_cannot_skip_a_corrupt_delete() {
     for is_removed in [false, true] {
-        let mut cluster = Cluster::new(3);
+        let mut cluster = TestCluster::new(3);
         cluster.put(0, "one", "\"needle-one\"", &NONE);
         if is_removed {
             cluster.put(0, "gone", "\"needle-gone\"", &NONE);
@@ -418,7 +419,7 @@ fn repair_includes_neighbouring_keys_but_replay_cannot_skip_a_corrupt_delete() {
 
 #[test]
 fn corrupt_record_superseded_elsewhere_raises_no_alarm() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(1, "key", "\"needle-old\"", &NONE);
     cluster.filter = Box::new(|to, _| to != 0);
     cluster.put(1, "key", "\"new\"", &NONE);
@@ -431,7 +432,7 @@ fn corrupt_record_superseded_elsewhere_raises_no_alarm() {
 
 #[test]
 fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.filter = Box::new(|to, _| to == 0);
     let Request::Put(one) = put("key", "\"needle-alone\"", &NONE) else { panic!("a put") };
     cluster.ask(0, Request::Put(Put { w: Quorum::Exactly(1), ..one }));
@@ -455,8 +456,8 @@ fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
 /// Sets up three owners of the document "key". While the first is down, the document is deleted, expires or gains a leaf, depending
 /// on `what`. The first then returns with a corrupt record while the third is down. With `alone`, the first also has an
 /// unreplicated leaf.
-fn with_a_damaged_document(what: &str, alone: bool) -> Cluster {
-    let mut cluster = Cluster::new(3);
+fn with_a_damaged_document(what: &str, alone: bool) -> TestCluster {
+    let mut cluster = TestCluster::new(3);
     let Request::Put(one) = put("key", "{\"a\":\"needle\",\"b\":1}", &NONE) else { panic!("a put") };
     let ttl_ms = if what == "expire" { 2_000 } else { 0 };
     let receipt = written(cluster.ask(1, Request::Put(Put { ttl_ms, w: Quorum::All, ..one })));

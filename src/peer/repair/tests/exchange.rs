@@ -24,7 +24,7 @@ fn partitions() -> impl Iterator<Item = PartitionId> {
     (0..8).map(PartitionId)
 }
 
-impl Cluster {
+impl TestCluster {
     /// Lists the partitions whose owners differ in data or clock, and the peers that still have explicit contexts.
     fn differences(&self) -> Vec<String> {
         let up: Vec<usize> = (0..self.machines.len()).filter(|at| self.machines[*at].peer.is_some()).collect();
@@ -60,7 +60,7 @@ impl Cluster {
 
 #[test]
 fn responses_that_depend_on_a_pulled_clock_wait_until_it_is_durable() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let key = bytes("held");
     cluster.put(0, "held", "1", &NONE);
     cluster.wait(1_000);
@@ -81,7 +81,7 @@ fn responses_that_depend_on_a_pulled_clock_wait_until_it_is_durable() {
 
 #[test]
 fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     for n in 0..60 {
         cluster.put(n % 3, &format!("user:{n}"), &n.to_string(), &NONE);
     }
@@ -109,7 +109,7 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
 
 #[test]
 fn periodic_round_repairs_dropped_writes() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let behind = cluster.owners("k")[2];
     cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
     let owner = cluster.owners("k")[0];
@@ -125,7 +125,7 @@ fn periodic_round_repairs_dropped_writes() {
 
 #[test]
 fn pull_request_is_satisfied_only_by_a_pull_that_starts_later() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.wait(1_000);
     let (partition, partner) = (PartitionId(3), cluster.id(1));
     let peer = cluster.machines[0].peer.as_mut().expect("it is up");
@@ -149,7 +149,7 @@ fn pull_request_is_satisfied_only_by_a_pull_that_starts_later() {
 /// A key is written and deleted at `b` without reaching `a`. A delayed copy of the write arrives at `a` while it pulls from `b`.
 #[test]
 fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let (a, b) = (0, 1);
     let tapped = Tapped::default();
     let tap = tapped.clone();
@@ -184,7 +184,7 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
 /// Dropping a partition loses the keys that a running pull has already matched, so that pull must not mark it complete.
 #[test]
 fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let (a, b) = (0, 1);
     for n in 0..20 {
         cluster.put(b, &format!("{{g}}{n}"), "1", &NONE);
@@ -216,7 +216,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
 
 #[test]
 fn contexts_that_exceed_one_response_are_paged() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let (a, b) = (0, 1);
     let partition = cluster.peer(b).partition_of(b"{g}");
     let (from, start) = (cluster.id(2), cluster.peer(2).introduction().start);
@@ -263,7 +263,7 @@ fn owners_converge_on_the_merge_of_all_writes_after_random_faults() {
 
 fn storm(seed: u64) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let tapped = Tapped::default();
     let tap = tapped.clone();
     cluster.filter = Box::new(move |to, message| {

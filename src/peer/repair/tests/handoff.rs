@@ -3,7 +3,7 @@ use crate::message::FailureKind;
 use crate::message::{Apply, DebtStatus, Naming, OperationId};
 use crate::storage::StoreBounds;
 
-impl Cluster {
+impl TestCluster {
     /// A peer's pending hints, as (target, count) pairs.
     fn owes(&mut self, at: usize) -> Vec<(usize, u64)> {
         let debts: Vec<DebtStatus> = self.status(at).member.debts;
@@ -53,7 +53,7 @@ fn strict(request: Request) -> Request {
 
 #[test]
 fn writes_succeed_with_two_owners_down_and_hints_reach_them_later() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
     cluster.kill(owners[2]);
@@ -83,7 +83,7 @@ fn writes_succeed_with_two_owners_down_and_hints_reach_them_later() {
 
 #[test]
 fn slow_owner_gets_no_fallback() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     let slow = owners[2];
     cluster.filter = Box::new(move |to, message| !(to == slow && matches!(message, Message::Apply(_))));
@@ -94,7 +94,7 @@ fn slow_owner_gets_no_fallback() {
 
 #[test]
 fn owner_that_fails_during_a_write_gets_a_fallback_immediately() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     let first = owners[0];
     cluster.filter = Box::new(move |to, message| to == first || !matches!(message, Message::Apply(apply) if apply.owed.is_empty()));
@@ -107,7 +107,7 @@ fn owner_that_fails_during_a_write_gets_a_fallback_immediately() {
 
 #[test]
 fn fallback_for_two_owners_counts_once() {
-    let mut cluster = Cluster::new(4);
+    let mut cluster = TestCluster::new(4);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
     cluster.kill(owners[2]);
@@ -124,7 +124,7 @@ fn fallback_for_two_owners_counts_once() {
 
 #[test]
 fn fallback_and_its_hint_target_count_once() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     let (first, silent, away) = (owners[0], owners[1], owners[2]);
     cluster.kill(away);
@@ -144,7 +144,7 @@ fn fallback_and_its_hint_target_count_once() {
 
 #[test]
 fn strict_write_uses_no_fallbacks() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
     let receipt = written(cluster.ask(owners[0], strict(put("k", "1", &NONE))));
@@ -158,7 +158,7 @@ fn strict_write_uses_no_fallbacks() {
 
 #[test]
 fn delete_needs_w_owners_unless_it_has_a_context() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", r#"{"a":1,"b":2}"#, &NONE);
     let context = cluster.found(owners[0], "k").context;
@@ -187,7 +187,7 @@ fn delete_needs_w_owners_unless_it_has_a_context() {
 
 #[test]
 fn hint_updated_during_delivery_is_not_lost() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     let away = owners[1];
     cluster.kill(away);
@@ -217,15 +217,15 @@ fn hint_updated_during_delivery_is_not_lost() {
 
 #[test]
 fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
-    let bound = |cluster: &mut Cluster, at: usize, count| {
+    let bound = |cluster: &mut TestCluster, at: usize, count| {
         let peer = cluster.machines[at].peer.as_mut().expect("it is up");
         let bounds = StoreBounds { hint_bytes_max: 1 << 20, hints_max: count, ..StoreBounds::default() };
         peer.replica.store_mut().set_bounds(bounds);
     };
     cluster.kill(owners[1]);
-    let walk = cluster.peer(owners[0]).live_stand_ins(cluster.peer(owners[0]).partition_of(b"k")).collect::<Vec<_>>();
+    let walk = cluster.peer(owners[0]).live_fallbacks(cluster.peer(owners[0]).partition_of(b"k")).collect::<Vec<_>>();
     let first = if cluster.id(owners[3]) == walk[0] { owners[3] } else { owners[4] };
     let second = owners[3] + owners[4] - first;
     bound(&mut cluster, first, 0);
@@ -250,7 +250,7 @@ fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
 
 #[test]
 fn with_all_owners_down_a_fallback_coordinates_writes_that_need_no_read() {
-    let mut cluster = Cluster::new(6);
+    let mut cluster = TestCluster::new(6);
     let owners = cluster.owners("k");
     let old = cluster.put(owners[0], "k", r#"{"a":1}"#, &NONE).context;
     (0..3).for_each(|at| cluster.kill(owners[at]));
@@ -272,7 +272,7 @@ fn with_all_owners_down_a_fallback_coordinates_writes_that_need_no_read() {
 
 #[test]
 fn retry_at_a_fallback_after_hint_delivery_has_an_unknown_outcome() {
-    let mut cluster = Cluster::new(6);
+    let mut cluster = TestCluster::new(6);
     let owners = cluster.owners("k");
     (0..3).for_each(|at| cluster.kill(owners[at]));
     let Request::Put(one) = put("k", "1", &NONE) else { unreachable!() };
@@ -289,7 +289,7 @@ fn retry_at_a_fallback_after_hint_delivery_has_an_unknown_outcome() {
 
 #[test]
 fn hints_are_delivered_despite_message_loss_and_a_target_restart() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let away = 2;
     cluster.kill(away);
     let keys: Vec<String> = (0..300).map(|n| format!("key{n}")).collect();
@@ -317,7 +317,7 @@ fn hints_are_delivered_despite_message_loss_and_a_target_restart() {
 
 #[test]
 fn delivered_hint_is_synced_before_its_ack_even_in_sync_mode_never() {
-    let mut cluster = Cluster::with_sync(5, SyncMode::Never);
+    let mut cluster = TestCluster::with_sync(5, SyncMode::Never);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
     cluster.put(owners[0], "k", "1", &NONE);

@@ -5,7 +5,7 @@ use super::*;
 use crate::message::{Attempt, FailureKind};
 
 /// Runs a put that reaches only the first peer and ends with an unknown outcome. Returns its retry.
-fn first_try_alone(cluster: &mut Cluster, key: &str, json: &str, number: u64) -> Request {
+fn first_try_alone(cluster: &mut TestCluster, key: &str, json: &str, number: u64) -> Request {
     let Request::Put(one) = put(key, json, &NONE) else { panic!("a put") };
     let retry = Retry { session: 5, number, first: None };
     let introduced = cluster.peer(0).introduction();
@@ -19,7 +19,7 @@ fn first_try_alone(cluster: &mut Cluster, key: &str, json: &str, number: u64) ->
 
 #[test]
 fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let lost = first_try_alone(&mut cluster, "key", "\"needle-alone\"", 1);
     let kept = first_try_alone(&mut cluster, "other", "\"sound\"", 2);
     cluster.filter = Box::new(|to, message| to == 0 && !matches!(message, Message::Comparing(_)));
@@ -37,7 +37,7 @@ fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
 
 #[test]
 fn retry_applies_a_delete_that_the_local_replica_rejected() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "key", "\"needle\"", &NONE);
     let Request::Remove(removal) = remove("key", "", &cluster.found(0, "key").context) else { panic!("a removal") };
     let with = |first| Request::Remove(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..removal.clone() });
@@ -57,7 +57,7 @@ fn retry_applies_a_delete_that_the_local_replica_rejected() {
 #[test]
 fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
     for (is_restarted, is_alone) in [(false, true), (true, true), (false, false)] {
-        let mut cluster = Cluster::new(3);
+        let mut cluster = TestCluster::new(3);
         let again = first_try_alone(&mut cluster, "key", "1", 1);
         // End the generation so that its gaps can be sealed.
         cluster.kill(0);

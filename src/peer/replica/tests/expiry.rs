@@ -13,7 +13,7 @@ fn set_for(key: &str, path: &str, json: &str, ttl_ms: u64) -> Request {
     }
 }
 
-fn listed(cluster: &mut Cluster) -> Vec<Bytes> {
+fn listed(cluster: &mut TestCluster) -> Vec<Bytes> {
     let list = List { prefix: NONE, after: NONE, limit: 100, r: Quorum::Default, deadline_ms: 0 };
     match cluster.ask(0, Request::List(list)) {
         Reply::Listed(listed) => listed.keys,
@@ -21,14 +21,14 @@ fn listed(cluster: &mut Cluster) -> Vec<Bytes> {
     }
 }
 
-fn keys(cluster: &Cluster) -> Vec<u64> {
+fn keys(cluster: &TestCluster) -> Vec<u64> {
     (0..cluster.machines.len()).map(|at| cluster.peer(at).store().keys()).collect()
 }
 
 #[test]
 fn an_absolute_expiry_is_exact_and_bounded() {
     use crate::message::TTL_ABSOLUTE;
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let time = cluster.now.wall_ms + 5_000;
     for at in 0..5 {
         written(cluster.ask(at, put_for("k", "1", TTL_ABSOLUTE | time)));
@@ -43,7 +43,7 @@ fn an_absolute_expiry_is_exact_and_bounded() {
 
 #[test]
 fn an_expiry_in_the_past_ends_a_counter() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     for at in 0..3 {
         written(cluster.ask(at, Request::Update(Update::increment(bytes("n"), "", 1))));
     }
@@ -53,7 +53,7 @@ fn an_expiry_in_the_past_ends_a_counter() {
 
 #[test]
 fn expired_value_is_hidden_immediately_and_dropped_a_minute_later() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(cluster.ask(0, put_for("short", "1", 5_000)));
     written(cluster.ask(0, put("long", "2", &NONE)));
     assert_eq!(listed(&mut cluster), [bytes("long"), bytes("short")]);
@@ -74,7 +74,7 @@ fn expired_value_is_hidden_immediately_and_dropped_a_minute_later() {
 
 #[test]
 fn expiry_survives_a_restart() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(cluster.ask(0, put_for("plain", "1", 5_000)));
     written(cluster.ask(0, put("doc", r#"{"a":1}"#, &NONE)));
     written(cluster.ask(0, set_for("doc", "b", "2", 5_000)));
@@ -90,7 +90,7 @@ fn expiry_survives_a_restart() {
 
 #[test]
 fn write_without_a_ttl_clears_the_old_ttl() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(cluster.ask(0, put_for("key", "1", 5_000)));
     written(cluster.ask(0, put("key", "2", &NONE)));
     cluster.wait(EXPIRED_KEPT_MS + 7_000);
@@ -99,7 +99,7 @@ fn write_without_a_ttl_clears_the_old_ttl() {
 
 #[test]
 fn returning_replica_does_not_resurrect_an_expired_value() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(cluster.ask(0, put_for("key", "1", 5_000)));
     let owner = cluster.owners("key")[0];
     cluster.machines[owner].peer = None;
@@ -116,7 +116,7 @@ fn returning_replica_does_not_resurrect_an_expired_value() {
 #[test]
 fn peer_with_a_jumped_or_unverified_clock_reclaims_nothing_early() {
     const YEARS_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.wait(5_000);
     written(cluster.ask(0, put_for("key", "1", 600_000)));
     let owner = cluster.owners("key")[0];
@@ -140,7 +140,7 @@ fn peer_with_a_jumped_or_unverified_clock_reclaims_nothing_early() {
 
 #[test]
 fn reclaiming_resumes_within_a_minute_of_a_clock_correction() {
-    let mut cluster = Cluster::new(1);
+    let mut cluster = TestCluster::new(1);
     cluster.now.wall_ms -= 1_000_000_000;
     cluster.wait(2_000);
     cluster.now.wall_ms += 1_000_000_000;
@@ -152,12 +152,12 @@ fn reclaiming_resumes_within_a_minute_of_a_clock_correction() {
 
 #[test]
 fn excessive_ttl_is_rejected() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     assert_eq!(failed(cluster.ask(0, put_for("key", "1", u64::MAX))).kind, FailureKind::BadRequest);
 }
 
 /// Wakes each peer exactly when it asks, as the server does.
-fn run_timers(cluster: &mut Cluster, ms: u64) {
+fn run_timers(cluster: &mut TestCluster, ms: u64) {
     let end_ms = cluster.now.monotonic_ms + ms;
     while let Some((due_ms, at)) = (0..cluster.machines.len()).filter_map(|at| Some((cluster.peer(at).next_wake()?, at))).min()
         && due_ms <= end_ms
@@ -172,7 +172,7 @@ fn run_timers(cluster: &mut Cluster, ms: u64) {
 #[test]
 fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
     for (sync, value) in [(SyncMode::Never, "1"), (SyncMode::Always, r#"{"a":1,"b":2}"#)] {
-        let mut cluster = Cluster::with_sync(1, sync);
+        let mut cluster = TestCluster::with_sync(1, sync);
         for n in 0..10_000 {
             written(cluster.ask(0, put_for(&format!("k{n}"), value, 1_000)));
         }
@@ -187,7 +187,7 @@ fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
 
 #[test]
 fn reclaiming_advances_with_requests_when_no_timer_fires() {
-    let mut cluster = Cluster::with_sync(1, SyncMode::Never);
+    let mut cluster = TestCluster::with_sync(1, SyncMode::Never);
     for n in 0..5_000 {
         written(cluster.ask(0, put_for(&format!("k{n}"), "1", 1_000)));
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Writes other keys at a peer until its disk is full.
-fn fill(cluster: &mut Cluster, at: usize) {
+fn fill(cluster: &mut TestCluster, at: usize) {
     cluster.machines[at].disk.set_full(true);
     let large = format!("\"{}\"", "x".repeat(20_000));
     for n in 0..100 {
@@ -16,13 +16,13 @@ fn fill(cluster: &mut Cluster, at: usize) {
     panic!("the disk does not get full");
 }
 
-fn has_room_again(cluster: &mut Cluster, at: usize) {
+fn has_room_again(cluster: &mut TestCluster, at: usize) {
     cluster.machines[at].disk.set_full(false);
     cluster.wait(2_000);
     assert!(!cluster.peer(at).store().is_full());
 }
 
-fn attempt(cluster: &Cluster, at: usize) -> Attempt {
+fn attempt(cluster: &TestCluster, at: usize) -> Attempt {
     Attempt { member: cluster.id(at), start: cluster.peer(at).introduction().start }
 }
 
@@ -34,7 +34,7 @@ fn write_one(first: Option<Attempt>) -> Request {
 
 #[test]
 fn write_forwarded_by_a_full_owner_is_deduplicated_through_any_peer() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let (full, other) = (owners[0], owners[1]);
     fill(&mut cluster, full);
@@ -54,7 +54,7 @@ fn write_forwarded_by_a_full_owner_is_deduplicated_through_any_peer() {
 
 #[test]
 fn retry_stays_with_its_coordinator_after_the_disk_fills() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let full = cluster.owners("k")[0];
     let dots = written(cluster.ask(full, write_one(None))).dots;
     fill(&mut cluster, full);
@@ -69,7 +69,7 @@ fn retry_stays_with_its_coordinator_after_the_disk_fills() {
 /// Each owner forwards to the other, which rejects the write. The forwarding record is then dropped, so retries cannot loop.
 #[test]
 fn two_full_owners_reject_a_write_without_looping_and_later_apply_it_once() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     for at in [0, 1] {
         fill(&mut cluster, at);
     }
@@ -97,7 +97,7 @@ fn two_full_owners_reject_a_write_without_looping_and_later_apply_it_once() {
 
 #[test]
 fn full_disks_accept_only_deletes() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(cluster.ask(0, put("k", "1", &NONE)));
     cluster.machines.iter().for_each(|machine| machine.disk.set_full(true));
     fill(&mut cluster, 0);
@@ -110,7 +110,7 @@ fn full_disks_accept_only_deletes() {
 
 #[test]
 fn write_fails_fast_when_most_owners_are_full() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     [0, 1].iter().for_each(|at| fill(&mut cluster, *at));
     let begun = cluster.now.monotonic_ms;
     let failure = failed(cluster.ask(2, put("k", "1", &NONE)));
@@ -120,7 +120,7 @@ fn write_fails_fast_when_most_owners_are_full() {
     written(cluster.ask(2, put("k", "1", &NONE)));
 }
 
-fn holds(cluster: &mut Cluster, at: usize, key: &str) -> bool {
+fn holds(cluster: &mut TestCluster, at: usize, key: &str) -> bool {
     let partition = cluster.peer(at).partition_of(key.as_bytes());
     let peer = cluster.machines[at].peer.as_mut().expect("the peer is up");
     peer.replica.store_mut().read_dots(partition, key.as_bytes()).is_ok_and(|held| !held.0.versions().is_empty())
@@ -128,7 +128,7 @@ fn holds(cluster: &mut Cluster, at: usize, key: &str) -> bool {
 
 #[test]
 fn retry_fails_while_the_forwarding_target_is_unreachable() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let full = owners[0];
     fill(&mut cluster, full);
@@ -145,7 +145,7 @@ fn retry_fails_while_the_forwarding_target_is_unreachable() {
 
 #[test]
 fn wal_waiting_for_disk_space_does_not_busy_loop() {
-    let mut cluster = Cluster::with_sync(3, SyncMode::Interval(50));
+    let mut cluster = TestCluster::with_sync(3, SyncMode::Interval(50));
     let full = cluster.owners("k")[0];
     fill(&mut cluster, full);
     // Write more than the remaining segments can hold.
@@ -161,7 +161,7 @@ fn wal_waiting_for_disk_space_does_not_busy_loop() {
 
 #[test]
 fn fallback_node_with_a_full_disk_still_delivers_hints() {
-    let mut cluster = Cluster::new(4);
+    let mut cluster = TestCluster::new(4);
     let owners = cluster.owners("k");
     let (away, stand_in) = (owners[2], owners[3]);
     cluster.kill(away);
@@ -178,7 +178,7 @@ fn fallback_node_with_a_full_disk_still_delivers_hints() {
 
 #[test]
 fn shutdown_on_a_full_disk_finishes_once_space_returns_despite_a_frozen_wall_clock() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let full = cluster.owners("k")[0];
     fill(&mut cluster, full);
     let peer = cluster.machines[full].peer.as_mut().expect("it is up");

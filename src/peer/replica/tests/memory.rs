@@ -8,7 +8,7 @@ const SHORT: usize = MEMORY_BYTES / 32 * 27;
 /// Driver overhead that leaves no memory for new keys.
 const USED_UP: usize = MEMORY_BYTES / 32 * 30;
 
-impl Cluster {
+impl TestCluster {
     /// Sets a peer's memory limit and reports `beside` bytes of driver overhead.
     fn take_memory(&mut self, at: usize, beside: usize) {
         let peer = self.machines[at].peer.as_mut().expect("the peer is up");
@@ -25,7 +25,7 @@ fn put_with_ttl(key: &str) -> Request {
 
 #[test]
 fn low_memory_rejects_only_new_keys_and_expiries() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "old", "1", &NONE);
     cluster.put(0, "gone", "1", &NONE);
     (0..3).for_each(|at| cluster.take_memory(at, SHORT));
@@ -45,7 +45,7 @@ fn low_memory_rejects_only_new_keys_and_expiries() {
 
 #[test]
 fn replica_out_of_memory_rejects_new_keys_until_memory_is_freed() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "old", "1", &NONE);
     cluster.take_memory(2, USED_UP);
     cluster.put(0, "old", "2", &NONE);
@@ -59,7 +59,7 @@ fn replica_out_of_memory_rejects_new_keys_until_memory_is_freed() {
 
 #[test]
 fn cache_shrinks_under_memory_pressure() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     (0..50).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));
     cluster.take_memory(0, 0);
     assert!(cluster.peer(0).store().memory().cached > 50_000);

@@ -9,13 +9,13 @@ use serde_json::Value as Json;
 
 const TAGS: &str = r#"{"tags":["a","b","c"]}"#;
 
-fn with_tags() -> Cluster {
-    let mut cluster = Cluster::new(3);
+fn with_tags() -> TestCluster {
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", TAGS, &NONE);
     cluster
 }
 
-fn read(cluster: &mut Cluster, path: &str) -> Option<Found> {
+fn read(cluster: &mut TestCluster, path: &str) -> Option<Found> {
     match cluster.ask(0, get("k", path)) {
         Reply::Found(found) => Some(found),
         Reply::Missing(_) => None,
@@ -23,18 +23,18 @@ fn read(cluster: &mut Cluster, path: &str) -> Option<Found> {
     }
 }
 
-fn value(cluster: &mut Cluster, path: &str) -> Option<Value> {
+fn value(cluster: &mut TestCluster, path: &str) -> Option<Value> {
     read(cluster, path).map(|found| found.value.expect("no conflict"))
 }
 
 #[track_caller]
-fn assert_siblings(cluster: &mut Cluster, path: &str, expected: [&str; 2]) {
+fn assert_siblings(cluster: &mut TestCluster, path: &str, expected: [&str; 2]) {
     let values = read(cluster, path).unwrap().conflicts.remove(0).values;
     assert!(values.len() == 2 && expected.iter().all(|text| values.contains(&Value::Json(bytes(text)))), "{values:?}");
 }
 
 /// Runs a request whose write does not reach one replica.
-fn ask_without(cluster: &mut Cluster, stale: usize, at: usize, request: Request) -> Reply {
+fn ask_without(cluster: &mut TestCluster, stale: usize, at: usize, request: Request) -> Reply {
     cluster.filter = Box::new(move |to, message| to != stale || message.applies().is_empty());
     let reply = cluster.ask(at, request);
     cluster.filter = Box::new(|_, _| true);
@@ -42,7 +42,7 @@ fn ask_without(cluster: &mut Cluster, stale: usize, at: usize, request: Request)
 }
 
 /// Starts all requests before any message is delivered, and delivers each round of messages as one batch.
-fn write_concurrently<const N: usize>(cluster: &mut Cluster, requests: [(usize, Request); N]) {
+fn write_concurrently<const N: usize>(cluster: &mut TestCluster, requests: [(usize, Request); N]) {
     let ids = requests.map(|(at, request)| {
         cluster.requests += 1;
         cluster.step(at, Input::Request { from: Origin { client: 1, request: cluster.requests }, request });
@@ -88,7 +88,7 @@ fn a_refused_write_leaves_the_array_unchanged() {
 
 #[test]
 fn a_set_has_no_positions() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(cluster.ask(0, Request::Update(Update::elements(bytes("k"), "s", vec![bytes("x")], Vec::new()))));
     assert_eq!(failed(cluster.ask(0, set("k", "s.0", "1", &NONE))).kind, FailureKind::BadRequest);
     assert_eq!(value(&mut cluster, ""), json(r#"{"s":["x"]}"#));
@@ -96,7 +96,7 @@ fn a_set_has_no_positions() {
 
 #[test]
 fn a_coordinator_that_lacks_the_array_or_is_stale_edits_the_current_one() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(ask_without(&mut cluster, 2, 0, put("k", TAGS, &NONE)));
     written(ask_without(&mut cluster, 1, 2, set("k", "tags.2", "1", &NONE)));
     written(cluster.ask(1, remove("k", "tags.0", &NONE)));
@@ -105,7 +105,7 @@ fn a_coordinator_that_lacks_the_array_or_is_stale_edits_the_current_one() {
 
 #[test]
 fn a_member_written_by_a_coordinator_that_lacks_the_array_does_not_destroy_it() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(ask_without(&mut cluster, 2, 0, put("k", TAGS, &NONE)));
     cluster.now.wall_ms += 10;
     written(cluster.ask(2, set("k", "tags.x", "1", &NONE)));
@@ -144,7 +144,7 @@ fn concurrent_edits_at_two_coordinators_are_siblings_until_the_array_is_written_
 
 #[test]
 fn a_context_selects_the_version_that_is_edited() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let unrelated = written(cluster.ask(0, set("k", "n", "0", &NONE))).context;
     written(cluster.ask(0, set("k", "tags", "[1,2,3]", &NONE)));
     let context = read(&mut cluster, "").unwrap().context;
@@ -189,7 +189,7 @@ fn a_retried_delete_removes_one_element() {
 
 #[test]
 fn edits_and_removals_keep_the_expiry() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let document = r#"{"early":{"x":1},"late":{"x":1},"tags":[1,2]}"#;
     written(cluster.ask(0, changed(set("k", "", document, &NONE), |update| update.ttl_ms = 500)));
     for request in [set("k", "tags.1", "3", &NONE), remove("k", "tags.0", &NONE), remove("k", "early.x", &NONE)] {
@@ -206,7 +206,7 @@ fn edits_and_removals_keep_the_expiry() {
 
 #[test]
 fn elements_are_read_and_written_with_one_owner_and_fallbacks() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let order = cluster.owners("k");
     cluster.put(order[0], "k", TAGS, &NONE);
     order[1..3].iter().for_each(|at| cluster.kill(*at));
@@ -249,7 +249,7 @@ fn paths_behave_as_in_a_plain_json_tree() {
     let config = Config { cases: 60, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let result = runner.run(&(tree(), prop::collection::vec(step, 25)), |(mut model, steps)| {
-        let mut cluster = Cluster::new(3);
+        let mut cluster = TestCluster::new(3);
         cluster.put(0, "k", &model.to_string(), &NONE);
         for (at, names, new) in steps {
             let path = names.join(".");

@@ -29,9 +29,9 @@ fn counter(text: &str) -> Option<Value> {
 }
 
 /// The counter's value at each owner, read with R = 1.
-fn shown_by_each(cluster: &mut Cluster, key: &str) -> Vec<Option<Value>> {
+fn shown_by_each(cluster: &mut TestCluster, key: &str) -> Vec<Option<Value>> {
     let owners = cluster.owners(key);
-    let get = |at: usize, cluster: &mut Cluster| {
+    let get = |at: usize, cluster: &mut TestCluster| {
         let Request::Get(mut get) = get(key, "") else { unreachable!() };
         get.r = Quorum::Exactly(1);
         match cluster.ask(at, Request::Get(get)) {
@@ -42,7 +42,7 @@ fn shown_by_each(cluster: &mut Cluster, key: &str) -> Vec<Option<Value>> {
     owners.into_iter().take(3).map(|at| get(at, cluster)).collect()
 }
 
-fn restart(cluster: &mut Cluster, at: usize) {
+fn restart(cluster: &mut TestCluster, at: usize) {
     cluster.kill(at);
     cluster.now.wall_ms += 2_000;
     cluster.start(at);
@@ -51,7 +51,7 @@ fn restart(cluster: &mut Cluster, at: usize) {
 
 #[test]
 fn counter_sums_increments_and_keeps_one_version_per_coordinator() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     for n in 1..=100 {
         let receipt = written(cluster.ask(0, increment("k", "", n)));
         assert_eq!((receipt.dots.len(), receipt.covered.len()), (1, usize::from(n > 1)));
@@ -66,7 +66,7 @@ fn counter_sums_increments_and_keeps_one_version_per_coordinator() {
 
 #[test]
 fn nested_counter_reads_as_a_number_and_survives_other_patches() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"name":"x"}"#, &NONE);
     for at in 0..3 {
         written(cluster.ask(at, increment("k", "views.today", 2)));
@@ -79,7 +79,7 @@ fn nested_counter_reads_as_a_number_and_survives_other_patches() {
 
 #[test]
 fn incrementing_a_non_counter_creates_a_sibling() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "\"text\"", &NONE);
     written(cluster.ask(1, increment("k", "", 1)));
     let found = cluster.found(2, "k");
@@ -92,7 +92,7 @@ fn incrementing_a_non_counter_creates_a_sibling() {
 
 #[test]
 fn retried_increment_counts_once() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let first = Some({
         let introduction = cluster.peer(owners[0]).introduction();
@@ -115,7 +115,7 @@ fn retried_increment_counts_once() {
 
 #[test]
 fn session_reads_its_increments_after_compaction() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let lagging = owners[2];
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
@@ -131,7 +131,7 @@ fn session_reads_its_increments_after_compaction() {
 
 #[test]
 fn retry_at_a_stale_owner_preserves_the_session_guarantee() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let lagging = owners[2];
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
@@ -151,7 +151,7 @@ fn retry_at_a_stale_owner_preserves_the_session_guarantee() {
 
 #[test]
 fn increments_of_an_earlier_generation_are_neither_compacted_nor_lost() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let at = owners[0];
     written(cluster.ask(at, increment("k", "", 1)));
@@ -174,7 +174,7 @@ fn increments_of_an_earlier_generation_are_neither_compacted_nor_lost() {
 
 #[test]
 fn counter_accepts_increments_after_more_restarts_than_the_sibling_limit() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let at = cluster.owners("k")[0];
     for n in 0..SIBLINGS_MAX + 6 {
         written(cluster.ask(at, increment("k", "", 1)));
@@ -190,7 +190,7 @@ fn counter_accepts_increments_after_more_restarts_than_the_sibling_limit() {
 
 #[test]
 fn compacting_an_unreplicated_compaction_does_not_double_count() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     for n in 0..2 {
         written(cluster.ask(owners[0], with_w(increment("k", "", 1), Quorum::All)));
@@ -219,7 +219,7 @@ fn compacting_an_unreplicated_compaction_does_not_double_count() {
 
 #[test]
 fn an_increment_past_the_i64_range_is_refused() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     for (key, limit, step) in [("high", i64::MAX, 1), ("low", i64::MIN, -1)] {
         let first = written(cluster.ask(0, tried(increment(key, "", limit), limit as u64, None))).coordinator;
         for at in 0..3 {
@@ -233,7 +233,7 @@ fn an_increment_past_the_i64_range_is_refused() {
 
 #[test]
 fn a_counter_out_of_range_stays_readable_and_can_be_brought_back() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.filter = Box::new(|to, message| to == 2 || !matches!(message, Message::Apply(_)));
     for at in 0..2 {
         written(cluster.ask(at, increment("k", "", i64::MAX)));
@@ -249,7 +249,7 @@ fn a_counter_out_of_range_stays_readable_and_can_be_brought_back() {
 
 #[test]
 fn stale_or_expired_amounts_cause_no_overflow_error() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(cluster.ask(0, increment("k", "", i64::MAX)));
     cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, Message::Apply(_)));
     written(cluster.ask(0, increment("k", "", -5)));
@@ -262,16 +262,16 @@ fn stale_or_expired_amounts_cause_no_overflow_error() {
 
 #[test]
 fn idle_counters_are_not_tracked_forever() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     for n in 0..1_000 {
         written(cluster.ask(0, increment(&format!("k{}", n / 2), "", 1)));
     }
-    assert!(cluster.peer(0).folding.tracked_keys() < 200);
+    assert!(cluster.peer(0).counter_compaction.tracked_keys() < 200);
 }
 
 #[test]
 fn delete_resets_a_counter_but_a_concurrent_compaction_survives() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     written(cluster.ask(owners[0], increment("k", "", 5)));
     let seen = cluster.found(owners[0], "k").context;
@@ -288,7 +288,7 @@ fn delete_resets_a_counter_but_a_concurrent_compaction_survives() {
 
 #[test]
 fn fallback_nodes_accept_increments_without_compacting() {
-    let mut cluster = Cluster::new(6);
+    let mut cluster = TestCluster::new(6);
     let order = cluster.owners("k");
     written(cluster.ask(order[0], increment("k", "", 1)));
     order[..3].iter().for_each(|at| cluster.kill(*at));
@@ -309,7 +309,7 @@ fn fallback_nodes_accept_increments_without_compacting() {
 
 #[test]
 fn counter_expires_as_a_whole_and_restarts_from_zero() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     for at in owners.iter().take(3) {
         written(cluster.ask(*at, increment("k", "", 1)));
@@ -336,7 +336,7 @@ fn counter_expires_as_a_whole_and_restarts_from_zero() {
 
 #[test]
 fn increment_with_a_ttl_sets_the_counter_ttl() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let at = cluster.owners("k")[0];
     written(cluster.ask(at, increment("k", "n", 1)));
     for _ in 0..3 {

@@ -5,12 +5,12 @@ use crate::limits::REST_MS;
 use crate::message::{Confirm, Confirmed, OperationId};
 
 /// Makes the key's partition eligible for batched digest reads at a peer.
-fn come_to_rest(cluster: &mut Cluster, at: usize, key: &str) {
+fn come_to_rest(cluster: &mut TestCluster, at: usize, key: &str) {
     cluster.found(at, key);
     cluster.now.monotonic_ms += REST_MS;
 }
 
-fn confirms(cluster: &mut Cluster) -> Vec<(usize, usize)> {
+fn confirms(cluster: &mut TestCluster) -> Vec<(usize, usize)> {
     let offered = cluster.take_offered();
     assert!(!offered.iter().any(|(_, message)| matches!(message, Message::Fetch(_))), "no key is asked for");
     let sums = |(to, message): &(usize, Message)| match message {
@@ -22,12 +22,12 @@ fn confirms(cluster: &mut Cluster) -> Vec<(usize, usize)> {
 
 #[test]
 fn reads_of_a_batch_share_one_digest_request() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let keys = ["a", "b", "c", "d"];
     keys.iter().for_each(|key| drop(cluster.put(0, key, &format!("\"{key}\""), &NONE)));
     keys.iter().for_each(|key| come_to_rest(&mut cluster, 0, key));
     cluster.offered = Some(Vec::new());
-    let ids = turn(&mut cluster, 0, ["a", "b", "c", "d", "a"].map(|key| get(key, "")));
+    let ids = submit_batch(&mut cluster, 0, ["a", "b", "c", "d", "a"].map(|key| get(key, "")));
     for (id, key) in ids.iter().zip(["a", "b", "c", "d", "a"]) {
         let Some(Reply::Found(found)) = cluster.replies.remove(id) else { panic!("{key} is there") };
         assert_eq!((found.value, found.answered, found.agreed), (json(&format!("\"{key}\"")), 2, 2));
@@ -46,7 +46,7 @@ fn reads_of_a_batch_share_one_digest_request() {
 
 #[test]
 fn digest_mismatch_reveals_a_missed_write() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     come_to_rest(&mut cluster, 0, "k");
     cluster.filter = Box::new(|to, message| !(to == 0 && matches!(message, Message::Apply(_))));
@@ -64,7 +64,7 @@ fn digest_mismatch_reveals_a_missed_write() {
 
 #[test]
 fn timeout_or_lost_link_falls_back_to_a_quorum_read() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     come_to_rest(&mut cluster, 0, "k");
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Confirm(_)));
@@ -89,7 +89,7 @@ fn timeout_or_lost_link_falls_back_to_a_quorum_read() {
 
 #[test]
 fn hedging_absorbs_a_steady_loss_of_one_digest_request_in_25() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     come_to_rest(&mut cluster, 0, "k");
     for lost in 0..150 {
@@ -105,7 +105,7 @@ fn hedging_absorbs_a_steady_loss_of_one_digest_request_in_25() {
 
 #[test]
 fn wrong_hashes_and_unknown_partitions_are_not_confirmed() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let (from, start) = (cluster.id(0), cluster.peer(0).introduction().start);
     let partition = cluster.peer(1).partition_of(b"k");

@@ -3,8 +3,8 @@ use crate::message::{FailureKind, Fetched};
 use crate::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Timestamp, Version, pack};
 
 /// A five-peer cluster, and its peers in order: the three owners of "k", then the two fallback nodes.
-fn five() -> (Cluster, Vec<usize>) {
-    let cluster = Cluster::new(5);
+fn five() -> (TestCluster, Vec<usize>) {
+    let cluster = TestCluster::new(5);
     let order = cluster.owners("k");
     (cluster, order)
 }
@@ -17,7 +17,7 @@ fn hint() -> Entry {
 }
 
 /// Runs a request, faking a response with `hint` from each remote fallback node that is queried.
-fn ask_with_hints(cluster: &mut Cluster, at: usize, request: Request, hint: &Entry) -> Reply {
+fn ask_with_hints(cluster: &mut TestCluster, at: usize, request: Request, hint: &Entry) -> Reply {
     let owners: Vec<usize> = cluster.owners("k")[..3].to_vec();
     cluster.filter = Box::new({
         let owners = owners.clone();

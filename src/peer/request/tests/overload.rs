@@ -6,13 +6,13 @@ use crate::limits::{ASKED_AGAIN_BURST, ASKED_AGAIN_PERCENT};
 const REQUESTS: usize = 3_000;
 
 /// The number of `Apply` messages sent since the last call.
-fn sent(cluster: &mut Cluster) -> usize {
+fn sent(cluster: &mut TestCluster) -> usize {
     cluster.take_offered().iter().filter(|(_, message)| matches!(message, Message::Apply(_))).count()
 }
 
 #[test]
 fn retransmissions_stay_within_budget_until_a_link_reconnects() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.offered = Some(Vec::new());
     // Simulates messages stuck in long queues.
     cluster.filter = Box::new(|to, message| to == 0 || !matches!(message, Message::Apply(_)));

@@ -3,7 +3,7 @@ use crate::message::FailureKind;
 
 #[test]
 fn read_repairs_stale_replicas() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let behind = owners[2];
     cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
@@ -19,7 +19,7 @@ fn read_repairs_stale_replicas() {
 
 #[test]
 fn a_value_that_only_the_other_replica_holds_is_fetched() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let behind = owners[0];
     cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
@@ -30,7 +30,7 @@ fn a_value_that_only_the_other_replica_holds_is_fetched() {
 
 #[test]
 fn omitting_the_context_leaves_the_rest_of_the_response_unchanged() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     // Through an owner, and through a peer that forwards.
     for at in [owners[0], owners[4]] {
@@ -51,7 +51,7 @@ fn omitting_the_context_leaves_the_rest_of_the_response_unchanged() {
 
 #[test]
 fn session_reads_its_own_writes() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let behind = owners[0];
     cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
@@ -73,7 +73,7 @@ fn session_reads_its_own_writes() {
 
 #[test]
 fn context_of_a_path_read_supersedes_only_that_path() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"a":{"x":1,"y":2},"b":3}"#, &NONE);
     let Reply::Found(found) = cluster.ask(1, get("k", "a")) else { panic!("it is there") };
     assert_eq!(found.value, json(r#"{"x":1,"y":2}"#));
@@ -84,7 +84,7 @@ fn context_of_a_path_read_supersedes_only_that_path() {
 
 #[test]
 fn a_scan_lists_live_keys_in_order_and_resumes() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     for n in 0..40 {
         cluster.put(n % 5, &format!("user:{n:03}"), "1", &NONE);
     }
@@ -108,7 +108,7 @@ fn a_scan_lists_live_keys_in_order_and_resumes() {
 
 #[test]
 fn scan_finds_keys_missing_from_one_replica() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let behind = owners[0];
     cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
@@ -121,7 +121,7 @@ fn scan_finds_keys_missing_from_one_replica() {
 
 #[test]
 fn last_writer_wins_affects_only_the_response() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let context = cluster.found(0, "k").context;
     cluster.put(0, "k", "2", &context);

@@ -7,7 +7,7 @@ fn list(after: Bytes, limit: u32) -> Request {
 }
 
 /// Scans to the end and returns the pages.
-fn pages(cluster: &mut Cluster, limit: u32) -> Vec<Vec<Bytes>> {
+fn pages(cluster: &mut TestCluster, limit: u32) -> Vec<Vec<Bytes>> {
     let (mut pages, mut after) = (Vec::new(), NONE);
     loop {
         let Reply::Listed(page) = cluster.ask(0, list(after, limit)) else { panic!("the scan failed") };
@@ -22,7 +22,7 @@ fn pages(cluster: &mut Cluster, limit: u32) -> Vec<Vec<Bytes>> {
 
 #[test]
 fn a_small_limit_takes_no_more_round_trips_over_expired_keys() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     for n in 0..2_500 {
         written(cluster.ask(0, put_for(&format!("k{n}"), "1", 1_000)));
     }
@@ -41,7 +41,7 @@ fn a_small_limit_takes_no_more_round_trips_over_expired_keys() {
 
 #[test]
 fn a_scan_fails_over_when_an_owner_goes_down() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     cluster.filter = Box::new(|_, message| !matches!(message, Message::ScanAsk(_)));
     cluster.take_offered();

@@ -23,13 +23,13 @@ fn members(found: &Found) -> Vec<Bytes> {
     }
 }
 
-fn expire(cluster: &mut Cluster, at: usize, key: &str, expiry_ms: u64) -> Reply {
+fn expire(cluster: &mut TestCluster, at: usize, key: &str, expiry_ms: u64) -> Reply {
     cluster.ask(at, Request::Expire(Expire::of(bytes(key), expiry_ms)))
 }
 
 #[test]
 fn members_are_arbitrary_bytes_added_and_removed_independently() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let odd = [&b"a"[..], b"a.b", b"", b"\xff\x00", "\u{10FFFF}".as_bytes(), "größe".as_bytes()];
     written(cluster.ask(0, elements("k", "", &odd, &[])));
     written(cluster.ask(1, elements("k", "", &[b"a", b"new"], &[b"\xff\x00", b"not there"])));
@@ -47,7 +47,7 @@ fn members_are_arbitrary_bytes_added_and_removed_independently() {
 
 #[test]
 fn empty_set_is_missing() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(cluster.ask(0, elements("k", "", &[b"a", b"b"], &[])));
     written(cluster.ask(1, elements("k", "", &[], &[b"a"])));
     written(cluster.ask(2, elements("k", "", &[], &[b"b"])));
@@ -59,7 +59,7 @@ fn empty_set_is_missing() {
 
 #[test]
 fn member_added_and_removed_in_one_request_is_added() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(cluster.ask(0, elements("k", "tags", &[b"a"], &[])));
     written(cluster.ask(1, elements("k", "tags", &[b"a"], &[b"a"])));
     assert_eq!(cluster.found(0, "k").value, json(r#"{"tags":["a"]}"#));
@@ -69,7 +69,7 @@ fn member_added_and_removed_in_one_request_is_added() {
 
 #[test]
 fn add_wins_over_a_concurrent_remove() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     written(cluster.ask(0, elements("k", "", &[b"a", b"b"], &[])));
     let seen = cluster.found(0, "k").context;
     written(cluster.ask(1, elements("k", "", &[b"a"], &[])));
@@ -81,7 +81,7 @@ fn add_wins_over_a_concurrent_remove() {
 
 #[test]
 fn set_and_plain_value_become_siblings() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "\"text\"", &NONE);
     written(cluster.ask(0, elements("k", "", &[b"a"], &[])));
     let found = cluster.found(1, "k");
@@ -90,7 +90,7 @@ fn set_and_plain_value_become_siblings() {
 
 #[test]
 fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"a":1,"b":{"c":[1]}}"#, &NONE);
     cluster.wait(1_000);
     let at = cluster.now.wall_ms + 10_000;
@@ -118,7 +118,7 @@ fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
 
 #[test]
 fn expire_reports_a_missing_key_and_a_past_time_hides_the_key() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let at = cluster.now.wall_ms + 10_000;
     assert!(matches!(expire(&mut cluster, 0, "k", at), Reply::Missing(_)));
     assert!(matches!(expire(&mut cluster, 0, "k", 0), Reply::Missing(_)));
@@ -134,7 +134,7 @@ fn expire_reports_a_missing_key_and_a_past_time_hides_the_key() {
 
 #[test]
 fn expire_at_a_stale_owner_sees_acknowledged_writes() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "1", &NONE);
     let lagging = owners[2];
@@ -149,7 +149,7 @@ fn expire_at_a_stale_owner_sees_acknowledged_writes() {
 
 #[test]
 fn retried_expire_is_applied_once() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let at = cluster.now.wall_ms + 10_000;
     let with =

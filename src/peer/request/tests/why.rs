@@ -14,7 +14,7 @@ fn explained(reply: Reply) -> Explained {
 
 #[test]
 fn any_peer_explains_a_key_with_its_owners_and_their_versions() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let order = cluster.owners("k");
     cluster.put(order[0], "k", "1", &NONE);
     for at in 0..5 {
@@ -32,7 +32,7 @@ fn any_peer_explains_a_key_with_its_owners_and_their_versions() {
 
 #[test]
 fn down_owner_is_reported_without_waiting() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let order = cluster.owners("k");
     cluster.put(order[0], "k", "1", &NONE);
     cluster.kill(order[1]);
@@ -46,7 +46,7 @@ fn down_owner_is_reported_without_waiting() {
 
 #[test]
 fn unresponsive_owner_is_reported_without_state_at_the_deadline() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let order = cluster.owners("k");
     let silent = order[2];
     cluster.filter = Box::new(move |to, message| to != silent || matches!(message, Message::Gossip(_)));
@@ -57,7 +57,7 @@ fn unresponsive_owner_is_reported_without_state_at_the_deadline() {
 
 #[test]
 fn invalid_key_or_path_is_rejected() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     assert_eq!(failed(cluster.ask(0, why("", ""))).kind, FailureKind::BadRequest);
     assert_eq!(failed(cluster.ask(0, why("k", "a..b"))).kind, FailureKind::BadRequest);
 }

@@ -3,7 +3,7 @@ use crate::message::{Attempt, FailureKind};
 
 #[test]
 fn document_is_readable_through_every_peer() {
-    let mut cluster = Cluster::new(5);
+    let mut cluster = TestCluster::new(5);
     let receipt = cluster.put(0, "k", r#"{"b":1,"a":{"x":"y"}}"#, &NONE);
     assert_eq!((receipt.dots.len(), receipt.covered.len(), receipt.acks.len()), (2, 0, 2));
     for at in 0..5 {
@@ -15,7 +15,7 @@ fn document_is_readable_through_every_peer() {
 
 #[test]
 fn write_without_context_replaces_and_a_stale_context_creates_a_sibling() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let old = cluster.found(0, "k").context;
     let receipt = cluster.put(1, "k", "2", &NONE);
@@ -31,7 +31,7 @@ fn write_without_context_replaces_and_a_stale_context_creates_a_sibling() {
 
 #[test]
 fn write_without_context_supersedes_versions_the_coordinator_missed() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     // A write that reaches only the second and third owner.
     cluster.filter = Box::new({
@@ -50,7 +50,7 @@ fn write_without_context_supersedes_versions_the_coordinator_missed() {
 
 #[test]
 fn concurrent_patches_conflict_only_at_the_same_path() {
-    let mut cluster = Cluster::new(4);
+    let mut cluster = TestCluster::new(4);
     cluster.put(0, "k", r#"{"a":1,"b":1,"c":{"d":1}}"#, &NONE);
     let context = cluster.found(0, "k").context;
     written(cluster.ask(1, set("k", "a", "2", &context)));
@@ -67,7 +67,7 @@ fn concurrent_patches_conflict_only_at_the_same_path() {
 
 #[test]
 fn a_removed_key_is_missing_and_leaves_nothing_behind() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let receipt = written(cluster.ask(1, remove("k", "", &NONE)));
     assert_eq!((receipt.dots.len(), receipt.covered.len()), (0, 1));
@@ -80,7 +80,7 @@ fn a_removed_key_is_missing_and_leaves_nothing_behind() {
 
 #[test]
 fn a_removed_path_leaves_the_rest() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"a":{"x":1},"b":2}"#, &NONE);
     written(cluster.ask(1, remove("k", "a.x", &NONE)));
     assert_eq!(cluster.found(2, "k").value, json(r#"{"a":{},"b":2}"#));
@@ -89,7 +89,7 @@ fn a_removed_path_leaves_the_rest() {
 
 #[test]
 fn acknowledged_writes_survive_a_crash_of_all_peers() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     for n in 0..50 {
         cluster.put(n % 3, &format!("k{n}"), &format!(r#"{{"n":{n},"s":"x"}}"#), &NONE);
     }
@@ -106,7 +106,7 @@ fn acknowledged_writes_survive_a_crash_of_all_peers() {
 
 #[test]
 fn requests_are_unavailable_with_too_few_owners() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
@@ -124,7 +124,7 @@ fn requests_are_unavailable_with_too_few_owners() {
 
 #[test]
 fn a_write_that_gets_too_few_acknowledgements_is_unknown() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let first = cluster.owners("k")[0];
     cluster.filter = Box::new(move |to, message| to == first || !matches!(message, Message::Apply(_)));
     let failure = failed(cluster.ask(first, put("k", "1", &NONE)));
@@ -133,7 +133,7 @@ fn a_write_that_gets_too_few_acknowledgements_is_unknown() {
 
 #[test]
 fn a_lost_message_is_sent_again() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let first = cluster.owners("k")[0];
     cluster.filter = Box::new(move |to, message| to == first || !matches!(message, Message::Apply(_)));
     let id = cluster.begin(first, put("k", "1", &NONE));
@@ -145,7 +145,7 @@ fn a_lost_message_is_sent_again() {
 
 #[test]
 fn a_retry_is_recognised_and_does_not_write_twice() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let first = cluster.owners("k")[0];
     let retry = Retry { session: 5, number: 1, first: None };
     let with = |retry| {
@@ -183,7 +183,7 @@ fn a_retry_is_recognised_and_does_not_write_twice() {
 
 #[test]
 fn receipt_of_a_retry_includes_the_client_context() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"a":1,"b":1}"#, &NONE);
     let seen = cluster.found(0, "k").context;
     let retry = Retry { session: 5, number: 1, first: None };
@@ -200,7 +200,7 @@ fn receipt_of_a_retry_includes_the_client_context() {
 
 #[test]
 fn retry_without_context_supersedes_the_versions_in_its_receipt() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let retry = Retry { session: 5, number: 1, first: None };
     let with = |retry| {
@@ -229,14 +229,14 @@ fn removal(number: u64, first: Option<Attempt>) -> Request {
 }
 
 /// The `first` field of a retry whose first attempt went to this peer.
-fn attempt(cluster: &Cluster, at: usize) -> Option<Attempt> {
+fn attempt(cluster: &TestCluster, at: usize) -> Option<Attempt> {
     let introduction = cluster.peer(at).introduction();
     Some(Attempt { member: introduction.member, start: introduction.start })
 }
 
 #[test]
 fn retried_delete_without_context_removes_earlier_writes_despite_clock_skew() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let coordinator = owners[0];
     // A write that the delete's coordinator misses, timestamped far ahead of that coordinator's clock.
@@ -261,7 +261,7 @@ fn retried_delete_without_context_removes_earlier_writes_despite_clock_skew() {
 
 #[test]
 fn retry_of_an_acknowledged_delete_keeps_later_writes_despite_clock_skew() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     cluster.put(owners[1], "k", "1", &NONE);
     let receipt = written(cluster.ask(owners[0], removal(1, None)));
@@ -290,7 +290,7 @@ fn retry_of_an_acknowledged_delete_keeps_later_writes_despite_clock_skew() {
 
 #[test]
 fn retry_of_a_delete_with_an_unknown_outcome_deletes_nothing() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let coordinator = owners[0];
     cluster.filter = Box::new(move |to, message| to == coordinator || !matches!(message, Message::Apply(_)));
@@ -307,7 +307,7 @@ fn retry_of_a_delete_with_an_unknown_outcome_deletes_nothing() {
 
 #[test]
 fn stale_coordinator_catches_up_with_the_context_before_patching() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let behind = owners[0];
     cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
@@ -323,7 +323,7 @@ fn stale_coordinator_catches_up_with_the_context_before_patching() {
 
 #[test]
 fn receipt_of_a_patch_keeps_the_client_context_for_other_paths() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let behind = owners[0];
     cluster.put(owners[1], "k", r#"{"a":1,"b":1}"#, &NONE);
@@ -339,9 +339,9 @@ fn receipt_of_a_patch_keeps_the_client_context_for_other_paths() {
 
 #[test]
 fn invalid_requests_fail_with_the_matching_error_kind() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let receipt = cluster.put(0, "k", "1", &NONE);
-    let kind = |cluster: &mut Cluster, request| failed(cluster.ask(0, request)).kind;
+    let kind = |cluster: &mut TestCluster, request| failed(cluster.ask(0, request)).kind;
     assert_eq!(kind(&mut cluster, put("", "1", &NONE)), FailureKind::BadRequest);
     assert_eq!(kind(&mut cluster, put(&"k".repeat(5_000), "1", &NONE)), FailureKind::TooLarge);
     assert_eq!(kind(&mut cluster, put("k", "{", &NONE)), FailureKind::BadRequest);
@@ -354,7 +354,7 @@ fn invalid_requests_fail_with_the_matching_error_kind() {
 
 #[test]
 fn chained_writes_through_different_coordinators_create_no_siblings() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let mut context = NONE;
     for n in 0..20 {
         context = cluster.put(n % 3, "k", &n.to_string(), &context).context;
@@ -364,14 +364,14 @@ fn chained_writes_through_different_coordinators_create_no_siblings() {
 
 #[test]
 fn retransmitted_write_is_logged_once() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let first = cluster.owners("k")[0];
     cluster.filter = Box::new(move |to, message| to == first || !matches!(message, Message::Apply(_)));
     let Request::Put(put) = put("k", "1", &NONE) else { unreachable!() };
     let retry = Some(Retry { session: 5, number: 1, first: None });
     cluster.begin(first, Request::Put(Put { retry, ..put }));
     cluster.wait(100);
-    let log = |cluster: &Cluster| cluster.peer(first).store().appended();
+    let log = |cluster: &TestCluster| cluster.peer(first).store().appended();
     let before = log(&cluster);
     cluster.wait(2_000);
     assert_eq!(log(&cluster), before);
@@ -379,7 +379,7 @@ fn retransmitted_write_is_logged_once() {
 
 #[test]
 fn concurrent_writes_without_context_do_not_both_get_superseded() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     // Each write reaches only its own coordinator at first, and the other replicas on retransmission.
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
@@ -396,7 +396,7 @@ fn concurrent_writes_without_context_do_not_both_get_superseded() {
 
 #[test]
 fn siblings_that_would_get_too_large_together_are_refused_and_the_key_still_works() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let context = cluster.found(0, "k").context;
     let large = format!("\"{}\"", "x".repeat(1_000_000));
@@ -417,7 +417,7 @@ fn fast_and_general_put_paths_give_the_same_result() {
     for sync in [SyncMode::Always, SyncMode::Interval(1_000)] {
         // Requesting a context forces the general path.
         let [at_once, in_steps] = [false, true].map(|wants_context| {
-            let mut cluster = Cluster::with_sync(3, sync);
+            let mut cluster = TestCluster::with_sync(3, sync);
             let receipts = ["1", "2", "3"].map(|value| written(cluster.ask(0, request(value, wants_context))));
             let told = receipts.map(|receipt| (receipt.dots, receipt.covered, receipt.acks.len(), receipt.context.is_empty()));
             let held: Vec<_> = (0..3).flat_map(|at| (0..8).map(move |n| (at, PartitionId(n)))).collect();
