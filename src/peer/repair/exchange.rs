@@ -176,7 +176,11 @@ impl Peer {
     fn on_exchange_response(&mut self, now: Now, from: MemberId, start: Start, answer: Comparing, outbox: &mut Vec<Output>) {
         let id = answer.pull();
         let Some(pull) = self.pulls.in_flight.get_mut(&id) else { return };
-        if pull.partner() != from || (pull.start() != start && !is_broken(Rule::StaleTakeover)) {
+        let mut is_stale = pull.start() != start;
+        if is_broken(Rule::StaleTakeover) {
+            is_stale = false;
+        }
+        if pull.partner() != from || is_stale {
             return;
         }
         let partition = pull.partition();

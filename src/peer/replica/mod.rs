@@ -122,7 +122,10 @@ impl Peer {
 
     /// The LSN that must be durable before a read of the record at `position` is answered.
     pub(super) fn read_barrier(&self, position: Position) -> Position {
-        if is_broken(Rule::ReadEarly) { Position(0) } else { self.replica.store.promise(position) }
+        if is_broken(Rule::ReadEarly) {
+            return Position(0);
+        }
+        self.replica.store.promise(position)
     }
 
     /// Resumes a key's tasks after a disk read.
@@ -197,7 +200,10 @@ impl Peer {
 
     /// Whether this peer's responses for a partition count as those of a complete replica, one that has lost no data.
     pub(super) fn counts_as_complete(&self, partition: PartitionId) -> bool {
-        self.replica.store.is_complete(partition) || is_broken(Rule::IncompleteCounts)
+        if is_broken(Rule::IncompleteCounts) {
+            return true;
+        }
+        self.replica.store.is_complete(partition)
     }
 
     /// The key's partition, or an error if the key is invalid or this peer does not own it.

@@ -53,8 +53,7 @@ impl WriteRequest<'_> {
                     // A counter's TTL hides only earlier amounts, so an increment would outlive a time in the past.
                     Request::Update(Update { patch: PatchBody::Increment { .. }, .. }) => None,
                     _ if ttl_ms <= TTL_ABSOLUTE => None,
-                    _ if is_broken(Rule::AbsoluteExpiryLate) => Some(ttl_ms - TTL_ABSOLUTE + 1),
-                    _ => Some(ttl_ms - TTL_ABSOLUTE),
+                    _ => Some(absolute_expiry(ttl_ms)),
                 };
                 let is_removal = matches!(request, Request::Remove(_));
                 let wants_context = if let Request::Put(put) = request { put.wants_context } else { true };
@@ -516,6 +515,14 @@ impl Peer {
     pub(in crate::peer) fn pending_needs_values(&self, id: OperationId) -> bool {
         self.pending(id).is_some_and(|pending| pending.again.is_some() || pending.intent.needs_values())
     }
+}
+
+/// The expiry time (Unix milliseconds) encoded in a TTL above `TTL_ABSOLUTE`.
+fn absolute_expiry(ttl_ms: u64) -> u64 {
+    if is_broken(Rule::AbsoluteExpiryLate) {
+        return ttl_ms - TTL_ABSOLUTE + 1;
+    }
+    ttl_ms - TTL_ABSOLUTE
 }
 
 fn ttl_too_long() -> Rejection {

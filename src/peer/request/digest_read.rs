@@ -208,7 +208,11 @@ impl Peer {
             return false;
         }
         let cached = self.cached_hash(partition);
-        (cached.hash == hash || is_broken(Rule::SumsUnread)) && self.read_barrier(cached.changed_at) <= self.released()
+        let mut is_equal = cached.hash == hash;
+        if is_broken(Rule::SumsUnread) {
+            is_equal = true;
+        }
+        is_equal && self.read_barrier(cached.changed_at) <= self.released()
     }
 
     /// Handles a digest response, which lists the mismatches.

@@ -78,10 +78,13 @@ impl Peer {
         let is_write = write.is_some();
         let owners = self.owners_of(partition);
         let was_forwarded = matches!(to, ReplyTo::Peer(..));
-        if let Some(first) = retry.and_then(|retry| self.first_coordinator(&retry))
+        let mut first = retry.and_then(|retry| self.first_coordinator(&retry));
+        if is_broken(Rule::RetryElsewhere) {
+            first = None;
+        }
+        if let Some(first) = first
             && first.member != self.me
             && (!was_forwarded || retry.and_then(|retry| retry.first) != Some(first))
-            && !is_broken(Rule::RetryElsewhere)
         {
             if matches!(to, ReplyTo::Peer(from, _) if from == first.member) {
                 // The original coordinator would not have forwarded the retry if it still had the dedup entry.

@@ -35,7 +35,10 @@ impl Peer {
             return self.reply_to_retried_delete(now, id, outbox);
         }
         let is_increment = matches!(pending.intent, Intent::Increment { .. });
-        let is_repeated = pending.repeated_delete().is_some() || (is_increment && is_broken(Rule::IncrementAgain));
+        let mut is_repeated = pending.repeated_delete().is_some();
+        if is_broken(Rule::IncrementAgain) {
+            is_repeated |= is_increment;
+        }
         if let Some(again) = pending.again.clone().filter(|_| !is_repeated) {
             return self.replicate_retry(id, &entry, &again, outbox);
         }
@@ -46,7 +49,11 @@ impl Peer {
         }
         let may_read = is_owner && !pending.has_caught_up;
         if pending.intent.may_index() && !is_repeated {
-            if may_read && !is_broken(Rule::StaleArrayEdit) {
+            let mut must_read = may_read;
+            if is_broken(Rule::StaleArrayEdit) {
+                must_read = false;
+            }
+            if must_read {
                 return self.read_first(now, id, self.live_majority(partition), outbox);
             }
             self.add_pending_writes(partition, &pending.key, &mut entry);
@@ -245,7 +252,11 @@ impl Peer {
         }
         let place = (partition, key);
         let is_lost = |dot: Dot| !entry.is_live(dot) && self.losses.may_hold(&place, dot);
-        if again.dots().into_iter().any(is_lost) && !is_broken(Rule::LossesForgotten) {
+        let mut has_lost_dot = again.dots().into_iter().any(is_lost);
+        if is_broken(Rule::LossesForgotten) {
+            has_lost_dot = false;
+        }
+        if has_lost_dot {
             // The version is missing without having been superseded.
             let message = format!(
                 "{} started this write earlier and has since lost its copy of the key. It may or may not have taken effect: read \
