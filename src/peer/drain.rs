@@ -63,7 +63,7 @@ impl Peer {
 
     fn is_finished(&self, round: &Round) -> bool {
         let has_acknowledged = |member| round.acknowledged.get(member) == Some(&true);
-        self.in_flight() == 0 && self.links.keys().filter(|member| self.is_live(**member)).all(has_acknowledged)
+        self.in_flight() == 0 && self.cluster.links().keys().filter(|member| self.cluster.is_live(**member)).all(has_acknowledged)
     }
 
     /// Sends the notices that are due.
@@ -74,8 +74,8 @@ impl Peer {
         }
         round.had_work |= self.in_flight() > 0;
         // A notice may have been lost with its link.
-        round.acknowledged.retain(|member, _| self.links.contains_key(member));
-        for member in self.links.keys() {
+        round.acknowledged.retain(|member, _| self.cluster.links().contains_key(member));
+        for member in self.cluster.links().keys() {
             round.acknowledged.entry(*member).or_insert_with(|| {
                 self.effects.send(*member, Message::Forward(Box::new(Forward { operation: DRAIN_NOTICE, request: Request::Ring })));
                 false
@@ -86,13 +86,16 @@ impl Peer {
     }
 
     pub(super) fn on_drain_notice(&mut self, from: MemberId) {
-        if let Some(link) = self.links.get(&from) {
+        if let Some(link) = self.cluster.links().get(&from) {
             self.drain.others.insert(from, link.start);
         }
     }
 
     /// True if another member has announced that it is stopping, and has not restarted since.
     pub(super) fn is_draining(&self, member: MemberId) -> bool {
-        self.drain.others.get(&member).is_some_and(|start| self.links.get(&member).is_some_and(|link| link.start == *start))
+        self.drain
+            .others
+            .get(&member)
+            .is_some_and(|start| self.cluster.links().get(&member).is_some_and(|link| link.start == *start))
     }
 }

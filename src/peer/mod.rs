@@ -13,6 +13,7 @@ mod cluster;
 mod drain;
 mod interface;
 mod loading;
+mod members;
 mod outgoing;
 mod pause;
 mod prefetch;
@@ -39,13 +40,11 @@ use crate::hedging::Budget;
 use crate::hinted_handoff::Handoff;
 use crate::limits::{ASKED_AGAIN_BURST, ASKED_AGAIN_PERCENT};
 use crate::message::{MemberRecord, Message, OperationId, Position, Request, RequestCounts, SyncMode};
-use crate::ring::{MemberId, PartitionId, Placement};
+use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store, Whereabouts};
-use crate::vclock::{Actor, HybridClock, Start};
-use cluster::handshake::KnownGeneration;
+use crate::vclock::{HybridClock, Start};
 use cluster::latency::LatencyTracker;
-use cluster::liveness::Liveness;
-use cluster::membership::Owners;
+use cluster::{Cluster, Link};
 use drain::Drain;
 use loading::DeferredMessages;
 use outgoing::acks::PendingAck;
@@ -62,7 +61,7 @@ use request::operation::ReplyTo;
 use request::table::OperationTable;
 use request::write::remembered;
 use sequence::Sequences;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 /// The configuration of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -79,27 +78,11 @@ pub struct PeerConfig {
     pub hedges: bool,
 }
 
-/// The actor and generation at the remote end of a link.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Link {
-    actor: Actor,
-    start: Start,
-}
-
 /// A peer: the protocol state machines composed over one store.
 #[derive(Debug)]
 pub struct Peer {
-    config: PeerConfig,
-    me: MemberId,
+    cluster: Cluster,
     replica: Replica,
-    placement: Option<Placement>,
-    /// The owners of each partition, in order of preference.
-    owners: Owners,
-    /// The links that are up.
-    links: BTreeMap<MemberId, Link>,
-    /// The newest generation of each member seen on a link.
-    generations: BTreeMap<MemberId, KnownGeneration>,
-    gossip: Liveness,
     clock: HybridClock,
     retries: RetryMemory,
     counter_compaction: Folding,
@@ -164,27 +147,15 @@ const OVERHEAD_SHARE: usize = 64;
 impl Peer {
     /// Creates a peer over an open store. All of its randomness derives from `seed`.
     pub fn new(mut store: Store, config: PeerConfig, seed: u64, now: Now) -> Peer {
-        let placement = match store.membership() {
-            [] => None,
-            changes => Some(Placement::from_changes(changes).expect("the membership was validated before it was stored")),
-        };
         let mut retries = RetryMemory::default();
         for note in store.take_retries() {
             retries.insert(now.monotonic_ms, note.session, note.number, remembered(&note, 0));
         }
-        let gossip = Liveness::new(&store, &config, seed);
-        let me = store.member();
         let mut peer = Peer {
             sequences: Sequences::new(store.start(), seed),
             latency: LatencyTracker::new(config.hedges),
-            config,
-            me,
+            cluster: Cluster::new(&store, config, seed),
             replica: Replica::new(store),
-            owners: placement.as_ref().map(|placement| Owners::new(placement, me)).unwrap_or_default(),
-            placement,
-            links: BTreeMap::new(),
-            generations: BTreeMap::new(),
-            gossip,
             clock: HybridClock::default(),
             retries,
             counter_compaction: Folding::default(),
@@ -221,7 +192,7 @@ impl Peer {
             batch_salt: 0,
         };
         peer.set_pairs(now.monotonic_ms);
-        peer.init_gossip(now);
+        peer.cluster.init_gossip(now, peer.replica.store());
         peer.resolve_unshared_partitions(now);
         peer
     }
@@ -330,9 +301,9 @@ impl Peer {
         let check = self.checks.front().map(|check| check.0);
         let hedge = self.latency.next_wake().into_iter().chain(self.digest_reads.next_wake()).min();
         let pulls = [self.rounds.next_wake(), self.pulls.next_wake()];
-        let gap_sealing = self.placement.is_some().then(|| self.gap_sealing.next_wake());
+        let gap_sealing = self.cluster.placement().is_some().then(|| self.gap_sealing.next_wake());
         let own = [check, hedge, store.next_wake(), store.next_unload(), self.next_reclaim(), self.next_hint_delivery()];
-        let rest = own.into_iter().chain([self.gossip.next_wake(), gap_sealing, self.next_record_repair()]);
+        let rest = own.into_iter().chain([self.cluster.gossip().next_wake(), gap_sealing, self.next_record_repair()]);
         rest.chain(pulls).flatten().min()
     }
 
@@ -380,12 +351,12 @@ impl Peer {
 
     /// This peer's gossip record, for the simulator's checkers.
     pub fn own_record(&self) -> &MemberRecord {
-        self.gossip.own_record()
+        self.cluster.gossip().own_record()
     }
 
     /// This peer's gossip view of the other members, for the simulator's checkers.
     pub fn view(&self) -> &View {
-        self.gossip.view()
+        self.cluster.gossip().view()
     }
 
     /// The underlying store, for the simulator's checkers.
@@ -468,16 +439,6 @@ impl Peer {
             Message::Comparing(_) => {}
             Message::Gossip(said) => self.on_gossip(now, from, *said, outbox),
         }
-    }
-
-    fn is_live(&self, member: MemberId) -> bool {
-        member == self.me || self.gossip.is_reachable(member)
-    }
-
-    /// True if all members are live, the common case, which needs no per-member lookup. A count suffices because only members have
-    /// links.
-    fn are_all_live(&self) -> bool {
-        self.gossip.reachable() + 1 == self.founders().len()
     }
 
     fn sync_mode(&self) -> SyncMode {

@@ -30,7 +30,7 @@ impl Found {
 impl Peer {
     /// Prefetches a batch's data into the CPU cache. Call this before [`Peer::take`] when there are several inputs.
     pub fn look_ahead<'a>(&'a self, inputs: impl Iterator<Item = &'a Input> + Clone) -> Found {
-        let Some(placement) = &self.placement else { return Found::default() };
+        let Some(placement) = self.cluster.placement() else { return Found::default() };
         let answered = inputs.clone().flat_map(|input| match input {
             Input::Message { message: Message::Applied(Applied { operations, .. }), .. } => operations.as_slice(),
             Input::Message {

@@ -40,7 +40,7 @@ impl Peer {
 
     /// Asks the driver for a restart when dots run low. While enough are left, it waits until no other member is down.
     pub(super) fn restart_if_low_on_dots(&mut self, outbox: &mut Vec<Output>) {
-        let threshold = if self.are_all_live() { self.sequences.restart_below } else { DOTS_LEFT_FORCED_RESTART };
+        let threshold = if self.cluster.are_all_live() { self.sequences.restart_below } else { DOTS_LEFT_FORCED_RESTART };
         if self.replica.store().dots_left() < threshold && !self.sequences.restart_requested {
             self.sequences.restart_requested = true;
             let reason = "a partition has used more than half of the 2^32 version ids of this generation".to_string();

@@ -43,13 +43,13 @@ impl Peer {
     pub fn status(&self, now: Now) -> Status {
         let store = self.replica.store();
         let (incomplete, memory, scrubbed) = (self.incomplete(), store.memory(), store.scrubbed());
-        let owned = self.owners.own.iter().filter(|is_own| **is_own).count();
+        let owned = self.cluster.owned_count();
         let (shared, in_step) = self.rounds.in_step();
         let member = MemberStatus {
-            member: self.me,
-            name: self.config.name.clone(),
-            address: self.config.address.clone(),
-            cluster: self.placement.as_ref().map(Placement::cluster),
+            member: self.cluster.me(),
+            name: self.cluster.config().name.clone(),
+            address: self.cluster.config().address.clone(),
+            cluster: self.cluster.placement().map(Placement::cluster),
             start: store.start(),
             version: env!("CARGO_PKG_VERSION").to_string(),
             sync: self.sync_mode(),
@@ -69,7 +69,7 @@ impl Peer {
             hints_full: store.hints_full(),
             shared,
             in_step,
-            hedges: self.latency.hedges,
+            hedges: self.latency.hedges(),
             stood_in: self.stood_in,
             incomplete_partitions: incomplete.partitions,
             comparisons_done: incomplete.compared,
@@ -80,14 +80,19 @@ impl Peer {
             scrubbed_bytes: scrubbed.bytes,
             scrub_damage: scrubbed.damaged,
         };
-        let others = self.founders().iter().filter(|founder| founder.member != self.me);
+        let others = self.cluster.founders().iter().filter(|founder| founder.member != self.cluster.me());
         let link = |founder: &Founder| LinkStatus {
             member: founder.member,
             name: founder.name.clone(),
-            address: self.address_of(founder.member).unwrap_or(&founder.address).to_string(),
-            up: self.links.contains_key(&founder.member),
+            address: self.cluster.address_of(founder.member).unwrap_or(&founder.address).to_string(),
+            up: self.cluster.links().contains_key(&founder.member),
         };
-        Status { member, links: others.map(link).collect(), comparisons: self.comparisons(now), gossip: self.gossip_status(now) }
+        Status {
+            member,
+            links: others.map(link).collect(),
+            comparisons: self.comparisons(now),
+            gossip: self.cluster.gossip_status(now),
+        }
     }
 
     /// Alarms for current disk and memory shortages.
@@ -114,25 +119,29 @@ impl Peer {
 
     pub(super) fn description(&self) -> Description {
         let founder = Founder {
-            member: self.me,
-            name: self.config.name.clone(),
-            address: self.config.address.clone(),
-            zone: self.config.zone.clone(),
-            weight: self.config.weight,
+            member: self.cluster.me(),
+            name: self.cluster.config().name.clone(),
+            address: self.cluster.config().address.clone(),
+            zone: self.cluster.config().zone.clone(),
+            weight: self.cluster.config().weight,
         };
-        let starts =
-            self.founders().iter().filter_map(|founder| Some((founder.member, self.newest_start(founder.member)?))).collect();
+        let starts = self
+            .cluster
+            .founders()
+            .iter()
+            .filter_map(|founder| Some((founder.member, self.cluster.newest_start(founder.member)?)))
+            .collect();
         Description { founder, changes: self.replica.store().membership().to_vec(), starts }
     }
 
     /// A member's bootstrap entry with its current address.
     fn present(&self, founder: &Founder) -> Founder {
-        let address = self.address_of(founder.member).unwrap_or(&founder.address).to_string();
+        let address = self.cluster.address_of(founder.member).unwrap_or(&founder.address).to_string();
         Founder { address, ..founder.clone() }
     }
 
     pub(super) fn ring_table(&self) -> Option<RingTable> {
-        let placement = self.placement.as_ref()?;
+        let placement = self.cluster.placement()?;
         let members = placement.members();
         let owners_of = |partition| placement.owners(partition).iter().map(|owner| owner.0).collect();
         Some(RingTable {

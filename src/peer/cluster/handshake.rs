@@ -1,9 +1,11 @@
 //! Handshake validation. The newest known generation of a member, from a link or from gossip, rules out older generations and a
 //! second process with the same generation.
 
+use super::Cluster;
 use super::membership::QUARANTINE;
-use crate::peer::{Introduction, Peer};
+use crate::peer::Introduction;
 use crate::ring::MemberId;
+use crate::storage::Store;
 use crate::vclock::{Actor, Start};
 
 /// The result of validating a peer's handshake.
@@ -62,15 +64,14 @@ impl KnownGeneration {
     }
 }
 
-impl Peer {
-    /// Validates a handshake against the member list, the generations seen on links, the gossip records and the locally stored
-    /// writes.
-    pub fn judge(&self, other: &Introduction) -> Verdict {
-        let me = self.introduction();
+impl Cluster {
+    /// See [`Peer::judge`](crate::peer::Peer::judge).
+    pub fn judge(&self, store: &Store, other: &Introduction) -> Verdict {
+        let me = self.introduction(store);
         if (other.member, other.actor, other.start, other.nonce) == (me.member, me.actor, me.start, me.nonce) {
             return Verdict::Myself(format!("{} at {} has dialled itself", me.name, me.address));
         }
-        if let Err(reason) = self.check_membership(other) {
+        if let Err(reason) = self.check_membership(store, other) {
             return Verdict::Refused(reason);
         }
         let record = self.gossip.record(other.member);
@@ -84,30 +85,22 @@ impl Peer {
             )
         });
         let copy_evidence = ended.or_else(|| known.filter_map(|known| known.copy_evidence(other)).next());
-        match copy_evidence.or_else(|| self.old_copy(other)) {
+        match copy_evidence.or_else(|| Cluster::old_copy(store, other)) {
             None => Verdict::Welcome,
             Some(reason) => {
-                let (them, me) = (format!("{} at {}", other.name, other.address), self.introduction());
+                let (them, me) = (format!("{} at {}", other.name, other.address), self.introduction(store));
                 Verdict::Copy(format!("{them} was rejected by {} at {}: {reason}", me.name, me.address))
             }
         }
     }
 
-    /// Like [`Peer::judge`], but returns any rejection as a human-readable error that names both sides.
-    pub fn check_introduction(&self, other: &Introduction) -> Result<(), String> {
-        match self.judge(other) {
-            Verdict::Welcome => Ok(()),
-            Verdict::Refused(reason) | Verdict::Myself(reason) | Verdict::Copy(reason) => Err(reason),
-        }
-    }
-
-    /// The newest known generation of a member.
+    /// See [`Peer::newest_start`](crate::peer::Peer::newest_start).
     pub fn newest_start(&self, member: MemberId) -> Option<Start> {
         let generations = self.generations.get(&member).map(|generations| generations.start);
         generations.max(self.gossip.record(member).map(|record| record.start))
     }
 
-    /// Records an accepted handshake. Call this just before the link comes up.
+    /// See [`Peer::welcome`](crate::peer::Peer::welcome).
     pub fn welcome(&mut self, other: &Introduction) {
         self.generations.insert(other.member, KnownGeneration { actor: other.actor, start: other.start, nonce: Some(other.nonce) });
     }

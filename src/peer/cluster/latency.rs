@@ -1,17 +1,12 @@
-//! Latency tracking, replica selection and hedged reads.
-//!
-//! A slow or paused peer is not down: its link is up and it may respond at any moment. Reads query it last while its responses are
-//! overdue. A read that has waited longer than the peer's usual latency also queries another owner, within a budget (`hedging`).
-//! Writes need no hedging, because they go to all owners at once and wait for W acks.
+//! Per-member latency tracking, with the budget and timers for hedged reads.
 
-use crate::coordinator::{OwnerPaces, Pace, Reach};
+use super::Cluster;
+use crate::coordinator::{OwnerPaces, Pace};
 use crate::hedging::{Budget, Latency};
-use crate::limits::{READ_STAND_INS_MAX, SLOW_MS_MAX, SLOW_MS_MIN, SLOW_TRY_MS};
-use crate::message::{Fetch, FetchMode, Message, OperationId};
-use crate::peer::request::operation::Machine;
-use crate::peer::{CHECK_MS, Now, Output, Peer};
+use crate::limits::{SLOW_MS_MAX, SLOW_MS_MIN, SLOW_TRY_MS};
+use crate::message::OperationId;
+use crate::peer::CHECK_MS;
 use crate::ring::{MemberId, PartitionId};
-use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -24,7 +19,7 @@ pub(in crate::peer) struct LatencyTracker {
     /// Hedge timers. Those of finished reads are removed lazily.
     due: BinaryHeap<Reverse<(u64, OperationId)>>,
     /// Number of hedges since startup.
-    pub hedges: u64,
+    hedges: u64,
 }
 
 #[derive(Default, Debug)]
@@ -39,9 +34,6 @@ struct Member {
     /// When it was last probed while slow.
     probed_ms: u64,
 }
-
-/// Delay before a read that was denied a hedge tries again.
-pub(in crate::peer) const HEDGE_RETRY_MS: u64 = 10;
 
 /// An owner is slow if its p95 latency exceeds the fastest owner's by this factor, even if it always responds.
 const SLOW_FACTOR: u64 = 4;
@@ -154,7 +146,7 @@ impl LatencyTracker {
     }
 
     /// Rate-limits probes of a slow member: true at most once per `SLOW_TRY_MS`.
-    fn take_probe(&mut self, member: MemberId, now_ms: u64) -> bool {
+    pub fn take_probe(&mut self, member: MemberId, now_ms: u64) -> bool {
         let Some(known) = self.members.get_mut(&member) else { return false };
         let is_due = now_ms >= known.probed_ms + SLOW_TRY_MS;
         if is_due {
@@ -162,39 +154,18 @@ impl LatencyTracker {
         }
         is_due
     }
-}
-
-impl Peer {
-    /// The replicas that a read can query, and their responsiveness. While all owners are live, fallback nodes are needed only for
-    /// versions that a session has seen.
-    pub(in crate::peer) fn reach(&self, partition: PartitionId, has_session: bool) -> Reach {
-        let owners = self.classify_owners(partition);
-        let is_owner_down = owners.iter().any(|(_, pace)| *pace == Pace::Down);
-        let stand_ins = match is_owner_down || has_session {
-            true => self.live_fallbacks(partition).take(READ_STAND_INS_MAX).collect(),
-            false => Vec::new(),
-        };
-        Reach { owners, stand_ins }
-    }
-
-    /// Orders owners for reads by rendezvous hashing (Thaler, Ravishankar 1998) with a per-batch salt. Load spreads across batches,
-    /// while the reads of one batch prefer the same peer, so they share a socket write and their responses arrive together.
-    pub(in crate::peer) fn shuffle(&self, owners: &mut OwnerPaces) {
-        const ODD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
-        owners.sort_unstable_by_key(|(owner, _)| (owner.0 ^ self.batch_salt).wrapping_mul(ODD));
-    }
 
     /// Classifies each owner as quick, slow or down, in preference order.
-    pub(in crate::peer) fn classify_owners(&self, partition: PartitionId) -> OwnerPaces {
-        let owners = self.owners_of(partition);
-        let known = |owner: &MemberId| if self.latency.is_on { self.latency.members.get(owner) } else { None };
+    pub fn classify_owners(&self, cluster: &Cluster, partition: PartitionId, now_ms: u64) -> OwnerPaces {
+        let owners = cluster.owners_of(partition);
+        let known = |owner: &MemberId| if self.is_on { self.members.get(owner) } else { None };
         let mut paces = OwnerPaces::with_capacity(owners.len());
         let (mut quickest, mut slowest) = (u64::MAX, 0);
         for owner in owners {
             let known = known(owner);
             let pace = match known {
-                _ if !self.is_live(*owner) => Pace::Down,
-                Some(known) if known.is_late(self.now.monotonic_ms) => Pace::Slow,
+                _ if !cluster.is_live(*owner) => Pace::Down,
+                Some(known) if known.is_late(now_ms) => Pace::Slow,
                 _ => Pace::Quick,
             };
             if let Some(ms) = known.and_then(|known| known.latency.p95_ms()) {
@@ -214,96 +185,47 @@ impl Peer {
         paces
     }
 
-    /// Occasionally probes slow owners with a request that no read waits for. Reads avoid them, so their recovery would otherwise
-    /// go unnoticed.
-    pub(in crate::peer) fn probe_slow_owners(&mut self, now: Now, key: &Bytes, owners: &[(MemberId, Pace)]) {
-        for (owner, _) in owners.iter().filter(|(_, pace)| *pace == Pace::Slow) {
-            if self.latency.take_probe(*owner, now.monotonic_ms) {
-                let fetch = Fetch { operation: OperationId(0), key: key.clone(), mode: FetchMode::Dots, hash: 0 };
-                self.effects.send(*owner, Message::Fetch(fetch));
-            }
-        }
+    /// The number of hedges since startup.
+    pub fn hedges(&self) -> u64 {
+        self.hedges
     }
 
-    /// Credits the hedging budget and sets the hedge timer of a new read.
-    pub(in crate::peer) fn plan_hedge(&mut self, now: Now, id: OperationId) {
-        if !self.latency.is_on {
-            return;
+    /// Credits the hedging budget for one read. Returns false if hedging is disabled.
+    pub fn credit_read(&mut self) -> bool {
+        if self.is_on {
+            self.budget.earn();
         }
-        self.latency.budget.earn();
-        self.plan_next_hedge(now, id);
+        self.is_on
     }
 
-    fn plan_next_hedge(&mut self, now: Now, id: OperationId) {
-        // A time in the past means that the hedge was denied for lack of budget. Try again shortly.
-        if let Some(due) = self.hedge_due(id) {
-            let due = if due > now.monotonic_ms { due } else { now.monotonic_ms + HEDGE_RETRY_MS };
-            self.latency.due.push(Reverse((due, id)));
-        }
+    /// Counts a hedge if it bypasses the budget or the budget allows it. Otherwise returns false.
+    pub fn take_hedge(&mut self, bypasses_budget: bool) -> bool {
+        let may = bypasses_budget || self.budget.take();
+        self.hedges += u64::from(may);
+        may
     }
 
-    /// The earliest hedge time among a read's outstanding requests, or `None` if there is no other owner to query.
-    fn hedge_due(&self, id: OperationId) -> Option<u64> {
-        let paces = &self.latency;
-        let known = |member| paces.members.get(&member);
-        match &self.operations.get(&id)?.machine {
-            Machine::Read { read, .. } if read.has_another() => {
-                let others = read.waits_for().filter(|(member, _)| *member != self.me);
-                others.map(|(member, since)| paces.hedge_at(since, known(member).map(|known| &known.latency))).min()
-            }
-            Machine::Forward(forwarding) if self.another_owner(forwarding).is_some() => {
-                let waits_for = forwarding.waits_for();
-                waits_for.map(|(member, since)| paces.hedge_at(since, known(member).map(|known| &known.forwards))).min()
-            }
-            _ => None,
-        }
+    /// When to hedge a replica read sent to `member` at `sent_ms` (monotonic milliseconds).
+    pub fn read_hedge_at(&self, member: MemberId, sent_ms: u64) -> u64 {
+        self.hedge_at(sent_ms, self.members.get(&member).map(|known| &known.latency))
     }
 
-    /// Hedges the reads whose timers have fired.
-    pub(in crate::peer) fn hedge(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        while let Some(Reverse((due, id))) = self.latency.due.peek().copied()
-            && due <= now.monotonic_ms
-        {
-            self.latency.due.pop();
-            if self.hedge_due(id).is_none() {
-                continue;
-            }
-            // An unresponsive member stalls more reads than the budget allows for, so those hedges bypass it.
-            if self.waits_for_overdue(now, id) || self.latency.budget.take() {
-                self.latency.hedges += 1;
-                if let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-                    read.ask_another(id, now.monotonic_ms, &mut self.effects);
-                    self.flush_effects(outbox);
-                } else {
-                    self.forward_to_next(now, id, outbox);
-                }
-            }
-            self.plan_next_hedge(now, id);
-        }
+    /// When to hedge a read forwarded to `member` at `sent_ms` (monotonic milliseconds).
+    pub fn forward_hedge_at(&self, member: MemberId, sent_ms: u64) -> u64 {
+        self.hedge_at(sent_ms, self.members.get(&member).map(|known| &known.forwards))
     }
 
-    fn waits_for_overdue(&self, now: Now, id: OperationId) -> bool {
-        let is_late = |(member, _)| member != self.me && self.latency.is_late(member, now.monotonic_ms);
-        match self.operations.get(&id).map(|operation| &operation.machine) {
-            Some(Machine::Read { read, .. }) => read.waits_for().any(is_late),
-            Some(Machine::Forward(forwarding)) => forwarding.waits_for().any(is_late),
-            _ => false,
-        }
+    pub fn set_timer(&mut self, due_ms: u64, id: OperationId) {
+        self.due.push(Reverse((due_ms, id)));
     }
 
-    /// Removes the timers of finished reads to avoid needless wake-ups.
-    pub(in crate::peer) fn drop_idle_hedges(&mut self) {
-        while let Some(Reverse((_, id))) = self.latency.due.peek()
-            && !self.operations.contains_key(id)
-        {
-            self.latency.due.pop();
+    /// Removes the earliest hedge timer and returns its read, if `condition` holds for its time and read.
+    pub fn pop_timer_if(&mut self, condition: impl FnOnce(u64, OperationId) -> bool) -> Option<OperationId> {
+        let Reverse((due_ms, id)) = *self.due.peek()?;
+        if !condition(due_ms, id) {
+            return None;
         }
-    }
-
-    /// Records latency lower bounds for the members that had not responded when a read ended.
-    pub(in crate::peer) fn note_unanswered(&mut self, now: Now, read: &crate::coordinator::Read) {
-        for (member, since) in read.waits_for().filter(|(member, _)| *member != self.me) {
-            self.latency.note_waited(member, now.monotonic_ms.saturating_sub(since));
-        }
+        self.due.pop();
+        Some(id)
     }
 }

@@ -1,9 +1,10 @@
 //! Runs SWIM gossip over the peer's links, and derives from both which members are reachable.
 
+use super::Cluster;
 use crate::gossip::{Event, MemberState, Moment, Outcome, Pace, Swim, View};
 use crate::limits::ENDED_ACTORS_MAX;
-use crate::message::{EndedActor, Gossip, GossipStatus, MemberRecord, MemberView, Message, Position, Rank, ViewState};
-use crate::peer::{Link, Now, Output, Peer, PeerConfig};
+use crate::message::{EndedActor, GossipStatus, MemberRecord, MemberView, Message, Position, Rank, ViewState};
+use crate::peer::{Now, Output, PeerConfig};
 use crate::ring::MemberId;
 use crate::storage::Store;
 use crate::vclock::Start;
@@ -67,7 +68,7 @@ impl Liveness {
     }
 
     /// How many members are reachable.
-    pub fn reachable(&self) -> usize {
+    pub(super) fn reachable(&self) -> usize {
         self.reachable.len()
     }
 
@@ -95,8 +96,8 @@ fn moment(now: Now) -> Moment {
     Moment { monotonic_ms: now.monotonic_ms, wall_ms: now.wall_ms }
 }
 
-impl Peer {
-    /// A member's gossiped address or, until that is known, its address at cluster bootstrap.
+impl Cluster {
+    /// See [`Peer::address_of`](crate::peer::Peer::address_of).
     pub fn address_of(&self, member: MemberId) -> Option<&str> {
         if member == self.me {
             return Some(&self.config.address);
@@ -105,15 +106,13 @@ impl Peer {
         record.or_else(|| self.founders().iter().find(|founder| founder.member == member).map(|founder| founder.address.as_str()))
     }
 
-    /// Addresses to dial for a member, likeliest first: its gossiped address, then its bootstrap address, to which it may have
-    /// moved back since.
+    /// See [`Peer::places_of`](crate::peer::Peer::places_of).
     pub fn places_of(&self, member: MemberId) -> Vec<&str> {
         let founding = self.founders().iter().find(|founder| founder.member == member).map(|founder| founder.address.as_str());
         self.distinct([self.address_of(member), founding].into_iter().flatten())
     }
 
-    /// All known current and former member addresses, including this peer's former one. Any member found at one of them can supply
-    /// the addresses of others.
+    /// See [`Peer::places`](crate::peer::Peer::places).
     pub fn places(&self) -> Vec<&str> {
         let known = self.founders().iter().flat_map(|founder| [self.address_of(founder.member), Some(founder.address.as_str())]);
         self.distinct([self.gossip.former.as_deref()].into_iter().chain(known).flatten())
@@ -125,93 +124,28 @@ impl Peer {
         places.filter(|place| !place.is_empty() && seen.insert(place)).collect()
     }
 
-    /// A human-readable warning if the wall clock is more than a minute off the median of the other peers' clocks.
-    pub fn clock_trouble(&self) -> Option<String> {
-        self.gossip.swim.clock_trouble(moment(self.now))
+    /// See [`Peer::clock_trouble`](crate::peer::Peer::clock_trouble).
+    pub fn clock_trouble(&self, now: Now) -> Option<String> {
+        self.gossip.swim.clock_trouble(moment(now))
     }
 
     /// True if the wall clock is safe for dropping expired data: it is close to the measured clocks of other members, or there are
     /// no others.
-    pub(in crate::peer) fn is_clock_trusted(&self) -> bool {
+    pub fn is_clock_trusted(&self, now: Now) -> bool {
         let is_alone = self.founders().len() <= 1;
-        self.clock_trouble().is_none() && (is_alone || self.gossip.swim.is_clock_right(moment(self.now)))
+        self.clock_trouble(now).is_none() && (is_alone || self.gossip.swim.is_clock_right(moment(now)))
     }
 
     /// Initializes gossip with the member list and the persisted member records.
-    pub(in crate::peer) fn init_gossip(&mut self, now: Now) {
+    pub fn init_gossip(&mut self, now: Now, store: &Store) {
         let members: Vec<MemberId> = self.founders().iter().map(|founder| founder.member).collect();
         self.gossip.swim.set_members(moment(now), members);
-        for record in self.replica.store().members().filter(|record| record.member != self.me) {
+        for record in store.members().filter(|record| record.member != self.me) {
             self.gossip.swim.remember(moment(now), record);
         }
     }
 
-    pub(in crate::peer) fn on_gossip(&mut self, now: Now, from: MemberId, message: Gossip, outbox: &mut Vec<Output>) {
-        self.with_gossip(now, outbox, |swim, now, out| swim.on_message(now, from, message, out));
-    }
-
-    pub(in crate::peer) fn wake_gossip(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        let incomplete = self.incomplete().partitions;
-        self.with_gossip(now, outbox, |swim, now, out| {
-            swim.set_incomplete(now, incomplete);
-            swim.on_wake(now, out);
-        });
-    }
-
-    pub(super) fn gossip_link_up(&mut self, now: Now, member: MemberId, linked: Link, outbox: &mut Vec<Output>) {
-        self.with_gossip(now, outbox, |swim, now, out| swim.on_link_up(now, member, linked.actor, linked.start, out));
-        self.refresh_reachability(now, member, outbox);
-    }
-
-    pub(super) fn gossip_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        self.with_gossip(now, outbox, |swim, now, out| swim.on_link_down(now, member, out));
-        self.refresh_reachability(now, member, outbox);
-    }
-
-    fn with_gossip(&mut self, now: Now, outbox: &mut Vec<Output>, tell: impl FnOnce(&mut Swim, Moment, &mut Outcome)) {
-        let mut out = Outcome::default();
-        tell(&mut self.gossip.swim, moment(now), &mut out);
-        for (to, said) in out.sends {
-            outbox.push(Output::Send { to: smallvec![to], message: Message::Gossip(Box::new(said)), after: Position(0) });
-        }
-        // This peer's own address is persisted along with the first record learned from others.
-        if !out.learnt.is_empty() {
-            self.replica.store_mut().remember_member(self.gossip.swim.own_record());
-        }
-        for member in out.learnt {
-            if let Some(record) = self.gossip.swim.view().record(member) {
-                self.replica.store_mut().remember_member(record);
-            }
-        }
-        for event in out.events {
-            match event {
-                Event::Died(member) => {
-                    tracing::warn!(%member, "member marked dead");
-                    self.refresh_reachability(now, member, outbox);
-                }
-                Event::Returned(member) => {
-                    tracing::info!(%member, "member previously marked dead is alive");
-                    self.refresh_reachability(now, member, outbox);
-                }
-                Event::Copy(reason) => outbox.push(Output::Refused { reason }),
-            }
-        }
-    }
-
-    /// Notifies the rest of the peer if a member's reachability has changed.
-    fn refresh_reachability(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        let is_reachable = self.links.contains_key(&member) && !self.gossip.swim.is_dead(member);
-        let was_reachable = self.gossip.reachable.contains(&member);
-        if is_reachable && !was_reachable {
-            self.gossip.reachable.insert(member);
-            self.on_member_up(now, member, outbox);
-        } else if was_reachable && !is_reachable {
-            self.gossip.reachable.remove(&member);
-            self.on_member_down(now, member, outbox);
-        }
-    }
-
-    pub(in crate::peer) fn gossip_status(&self, now: Now) -> GossipStatus {
+    pub fn gossip_status(&self, now: Now) -> GossipStatus {
         let (swim, now) = (&self.gossip.swim, moment(now));
         let view = |member: MemberId| {
             let (state, rank) = swim.view().state(member).unwrap_or((MemberState::Alive, Rank::default()));
@@ -235,5 +169,37 @@ impl Peer {
             clock_trouble: swim.clock_trouble(now),
             others: self.founders().iter().map(|founder| founder.member).filter(|member| *member != self.me).map(view).collect(),
         }
+    }
+
+    /// Passes one input to SWIM, sends its messages and persists new member records. Returns its events.
+    pub fn step_gossip(
+        &mut self,
+        now: Now,
+        store: &mut Store,
+        outbox: &mut Vec<Output>,
+        input: impl FnOnce(&mut Swim, Moment, &mut Outcome),
+    ) -> Vec<Event> {
+        let mut out = Outcome::default();
+        input(&mut self.gossip.swim, moment(now), &mut out);
+        for (to, said) in out.sends {
+            outbox.push(Output::Send { to: smallvec![to], message: Message::Gossip(Box::new(said)), after: Position(0) });
+        }
+        // This peer's own address is persisted along with the first record learned from others.
+        if !out.learnt.is_empty() {
+            store.remember_member(self.gossip.swim.own_record());
+        }
+        for member in out.learnt {
+            if let Some(record) = self.gossip.swim.view().record(member) {
+                store.remember_member(record);
+            }
+        }
+        out.events
+    }
+
+    /// Recomputes whether a member is reachable. Returns the new value if it has changed.
+    pub fn update_reachability(&mut self, member: MemberId) -> Option<bool> {
+        let is_reachable = self.links.contains_key(&member) && !self.gossip.swim.is_dead(member);
+        let has_changed = if is_reachable { self.gossip.reachable.insert(member) } else { self.gossip.reachable.remove(&member) };
+        has_changed.then_some(is_reachable)
     }
 }

@@ -1,10 +1,10 @@
 //! Cluster membership and link state.
 
 use super::handshake::KnownGeneration;
-use crate::message::Position;
-use crate::peer::{Link, Now, Output, Peer};
-use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId, Placement};
-use crate::vclock::{Actor, Start};
+use super::{Cluster, Link};
+use crate::ring::{ClusterId, Founder, MemberId, Placement};
+use crate::storage::Store;
+use crate::vclock::{Actor, SealKey, SealKeys, Start};
 
 /// Operator advice for when the newest data directory is lost.
 pub(super) const QUARANTINE: &str = "if that is lost, run `henge serve --quarantine` once with its usual flags";
@@ -42,14 +42,14 @@ impl Introduction {
     }
 }
 
-impl Peer {
-    /// This peer's handshake identity.
-    pub fn introduction(&self) -> Introduction {
-        let mut past = self.replica.store().past_starts();
+impl Cluster {
+    /// See [`Peer::introduction`](crate::peer::Peer::introduction).
+    pub fn introduction(&self, store: &Store) -> Introduction {
+        let mut past = store.past_starts();
         Introduction {
             member: self.me,
-            actor: self.replica.store().actor(),
-            start: self.replica.store().start(),
+            actor: store.actor(),
+            start: store.start(),
             previous: past.next().unwrap_or(Start(0)),
             earlier: past.collect(),
             nonce: self.gossip.nonce(),
@@ -60,8 +60,8 @@ impl Peer {
     }
 
     /// Checks that another peer is a member of the same cluster. The error is human-readable and names both sides.
-    pub(super) fn check_membership(&self, other: &Introduction) -> Result<(), String> {
-        let me = self.introduction();
+    pub(super) fn check_membership(&self, store: &Store, other: &Introduction) -> Result<(), String> {
+        let me = self.introduction(store);
         let who = |peer: &Introduction| format!("{} at {} (member {:?})", peer.name, peer.address, peer.member);
         match (me.cluster, other.cluster) {
             (Some(mine), Some(theirs)) if mine != theirs => {
@@ -92,12 +92,8 @@ impl Peer {
         Ok(())
     }
 
-    /// Returns a reason if local fences or writes prove that another peer runs from a stale copy of its data directory.
-    ///
-    /// The copy cannot detect this itself, and its new generation is higher than all earlier ones. But this store has seen the
-    /// member's writes from generations that the copy lacks, and continuing from the copy would roll back acknowledged writes.
-    pub fn old_copy(&self, other: &Introduction) -> Option<String> {
-        let store = self.replica.store();
+    /// See [`Peer::old_copy`](crate::peer::Peer::old_copy).
+    pub fn old_copy(store: &Store, other: &Introduction) -> Option<String> {
         // A fence's bound is either a real generation of the actor or the marker for an ended actor.
         let fenced = store.fence(other.actor).filter(|below| *below > other.start || other.lacks(*below));
         if let Some(below) = fenced {
@@ -119,12 +115,34 @@ impl Peer {
         })
     }
 
-    /// All members, including this one. Empty until the cluster is formed.
+    /// See [`Peer::founders`](crate::peer::Peer::founders).
     pub fn founders(&self) -> &[Founder] {
         self.placement.as_ref().map_or(&[], Placement::members)
     }
 
-    pub(in crate::peer) fn on_link_up(&mut self, now: Now, member: MemberId, linked: Link, outbox: &mut Vec<Output>) {
+    /// False if the member is linked with a newer generation.
+    pub fn is_current(&self, from: MemberId, start: Start) -> bool {
+        self.links.get(&from).is_none_or(|known| start >= known.start)
+    }
+
+    pub fn name_of(&self, member: MemberId) -> String {
+        let founder = self.founders().iter().find(|founder| founder.member == member);
+        let address = self.address_of(member).unwrap_or_default();
+        founder.map_or_else(|| format!("member {member:?}"), |founder| format!("{} at {address}", founder.name))
+    }
+
+    pub fn seal_keys(&self) -> SealKeys {
+        let secret = self.placement.as_ref().map(|placement| *placement.secret()).unwrap_or_default();
+        SealKeys { newest: SealKey { number: 0, secret }, previous: None }
+    }
+
+    /// True if a link or a gossip record shows that a member currently writes as this actor.
+    pub fn is_active_actor(&self, actor: Actor) -> bool {
+        let of_record = |member: MemberId| self.gossip.record(member).is_some_and(|record| record.actor == actor);
+        self.links.values().any(|linked| linked.actor == actor) || self.founders().iter().any(|founder| of_record(founder.member))
+    }
+
+    pub fn add_link(&mut self, member: MemberId, linked: Link) {
         let known = KnownGeneration { actor: linked.actor, start: linked.start, nonce: None };
         if self
             .generations
@@ -134,97 +152,10 @@ impl Peer {
             self.generations.insert(member, known);
         }
         self.links.insert(member, linked);
-        self.gossip_link_up(now, member, linked, outbox);
-        self.on_new_link(now, outbox);
     }
 
-    pub(in crate::peer) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        if self.links.remove(&member).is_some() {
-            self.latency.on_link_down(member);
-            self.gossip_link_down(now, member, outbox);
-        }
-    }
-
-    /// Called when a member becomes reachable.
-    pub(super) fn on_member_up(&mut self, now: Now, member: MemberId, _outbox: &mut Vec<Output>) {
-        self.start_exchanges_with(now, member);
-        self.gap_sealing.look_soon(now.monotonic_ms);
-    }
-
-    /// Called when a member becomes unreachable. Work that was waiting for it continues without it.
-    pub(super) fn on_member_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        self.stop_exchanges_with(now, member);
-        self.on_link_lost(member, outbox);
-        self.gap_sealing.on_member_down(now.monotonic_ms, member);
-    }
-
-    /// Whether messages from this generation of a member are accepted.
-    pub(in crate::peer) fn accepts_from(&self, from: MemberId, start: Start) -> bool {
-        self.is_current(from, start) && !self.is_fenced(from, start)
-    }
-
-    /// False if the member is linked with a newer generation.
-    fn is_current(&self, from: MemberId, start: Start) -> bool {
-        self.links.get(&from).is_none_or(|known| start >= known.start)
-    }
-
-    /// Applies the bootstrap membership change (change 0), idempotently. Returns the LSN that must be durable before it is
-    /// acknowledged, or a human-readable error.
-    pub(in crate::peer) fn form(&mut self, now: Now, change: Change, outbox: &mut Vec<Output>) -> Result<Position, String> {
-        let placement = Placement::from_changes(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
-        if let Some(mine) = &self.placement {
-            if self.replica.store().membership() == std::slice::from_ref(&change) {
-                return Ok(self.replica.store().appended());
-            }
-            return Err(format!(
-                "{} (member {:?}) belongs to cluster {:?} already and cannot be formed into cluster {:?}",
-                self.config.name,
-                self.me,
-                mine.cluster(),
-                placement.cluster()
-            ));
-        }
-        if !placement.members().iter().any(|founder| founder.member == self.me) {
-            return Err(format!(
-                "{} (member {:?}) is not a founding member of cluster {:?}",
-                self.config.name,
-                self.me,
-                placement.cluster()
-            ));
-        }
-        let position = self.replica.store_mut().append_membership(&change);
-        self.owners = Owners::new(&placement, self.me);
-        self.placement = Some(placement);
-        self.set_pairs(now.monotonic_ms);
-        self.init_gossip(now);
-        outbox.push(Output::Members);
-        Ok(position)
-    }
-
-    pub(in crate::peer) fn owners_of(&self, partition: PartitionId) -> &[MemberId] {
-        self.owners.all.get(usize::from(partition.0)).map_or(&[], Vec::as_slice)
-    }
-
-    pub(in crate::peer) fn name_of(&self, member: MemberId) -> String {
-        let founder = self.founders().iter().find(|founder| founder.member == member);
-        let address = self.address_of(member).unwrap_or_default();
-        founder.map_or_else(|| format!("member {member:?}"), |founder| format!("{} at {address}", founder.name))
-    }
-}
-
-/// Partition ownership, indexed by partition.
-#[derive(Default, Debug)]
-pub(in crate::peer) struct Owners {
-    /// The owners of each partition.
-    pub all: Vec<Vec<MemberId>>,
-    /// Whether this peer is an owner. Precomputed because every message needs it.
-    pub own: Vec<bool>,
-}
-
-impl Owners {
-    pub fn new(placement: &Placement, me: MemberId) -> Owners {
-        let ids = |partition| placement.owners(partition).iter().map(|owner| placement.member(*owner).member).collect();
-        let all: Vec<Vec<MemberId>> = placement.partition_ids().map(ids).collect();
-        Owners { own: all.iter().map(|owners| owners.contains(&me)).collect(), all }
+    /// Returns false if the member had no link.
+    pub fn remove_link(&mut self, member: MemberId) -> bool {
+        self.links.remove(&member).is_some()
     }
 }

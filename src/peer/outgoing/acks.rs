@@ -28,7 +28,7 @@ impl Peer {
     ) {
         let can_coalesce = uncovered.is_empty() && !relief;
         let applied = Applied { operations: smallvec![operation], sync: self.sync_mode(), uncovered, refused: None, complete };
-        if to == self.me {
+        if to == self.cluster.me() {
             return self.send_loopback(Message::Applied(applied), after);
         }
         // Coalesce only with the latest ack, so that two responses to one operation stay in order.
@@ -45,7 +45,7 @@ impl Peer {
     pub(in crate::peer) fn reject_write(&mut self, to: MemberId, operation: OperationId, reason: String) {
         let (operations, sync) = (smallvec![operation], self.sync_mode());
         let applied = Applied { operations, sync, uncovered: Dots::new(), refused: Some(reason), complete: false };
-        match to == self.me {
+        match to == self.cluster.me() {
             true => self.send_loopback(Message::Applied(applied), Position(0)),
             false => self.acks.push(PendingAck { to, applied, after: Position(0), can_coalesce: false }),
         }

@@ -78,7 +78,7 @@ impl Peer {
     pub(in crate::peer) fn drain_loopback(&mut self, now: Now, outbox: &mut Vec<Output>) {
         self.loopback.release(self.released());
         while let Some(message) = self.loopback.next() {
-            self.on_message(now, self.me, message, outbox);
+            self.on_message(now, self.cluster.me(), message, outbox);
         }
     }
 }

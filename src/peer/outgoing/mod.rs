@@ -16,8 +16,8 @@ impl Peer {
             return;
         }
         for (mut to, message) in self.effects.sends.drain(..) {
-            let includes_self = to.contains(&self.me);
-            to.retain(|member| *member != self.me && self.links.contains_key(member));
+            let includes_self = to.contains(&self.cluster.me());
+            to.retain(|member| *member != self.cluster.me() && self.cluster.links().contains_key(member));
             if to.is_empty() {
                 if includes_self {
                     self.loopback.push(message);
@@ -49,7 +49,7 @@ impl Peer {
 
     /// Responds to a coordinator, possibly this peer, once the WAL is durable up to `after`.
     pub(super) fn respond(&mut self, to: MemberId, message: Message, after: Position, outbox: &mut Vec<Output>) {
-        match to == self.me {
+        match to == self.cluster.me() {
             true => self.send_loopback(message, after),
             false => outbox.push(Output::Send { to: smallvec![to], message, after }),
         }

@@ -31,7 +31,7 @@ impl Peer {
             return false;
         }
         let store = self.replica.store();
-        match self.links.get(&from) {
+        match self.cluster.links().get(&from) {
             Some(linked) if linked.start == start => store.fence(linked.actor).is_some_and(|below| start < below),
             // The sender's actor is unknown, so apply every fence on that member or on an orphaned actor. A valid message will be
             // resent over a link.
@@ -51,8 +51,8 @@ impl Peer {
 
     /// Starts sealing the open gaps that this peer is responsible for. Nothing can be sealed while a member is down.
     fn look_for_gaps(&mut self, now: Now) {
-        let members: BTreeSet<MemberId> = self.founders().iter().map(|founder| founder.member).collect();
-        if members.is_empty() || !members.iter().all(|member| self.is_live(*member)) {
+        let members: BTreeSet<MemberId> = self.cluster.founders().iter().map(|founder| founder.member).collect();
+        if members.is_empty() || !members.iter().all(|member| self.cluster.is_live(*member)) {
             return;
         }
         let told = self.reported_ended_actors();
@@ -60,9 +60,13 @@ impl Peer {
         let mut strange = BTreeSet::new();
         let mut open: BTreeMap<Gap, BTreeSet<PartitionId>> = BTreeMap::new();
         let mut later = None;
-        for partition in self.partitions() {
-            let Some(rank) =
-                self.owners_of(partition).iter().filter(|owner| self.is_live(**owner)).position(|owner| *owner == self.me)
+        for partition in self.cluster.partitions() {
+            let Some(rank) = self
+                .cluster
+                .owners_of(partition)
+                .iter()
+                .filter(|owner| self.cluster.is_live(**owner))
+                .position(|owner| *owner == self.cluster.me())
             else {
                 continue;
             };
@@ -90,7 +94,7 @@ impl Peer {
             let operation = self.next_operation_id();
             self.gap_sealing.begin(now.monotonic_ms, operation, open, &members);
         }
-        let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != self.me).collect();
+        let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != self.cluster.me()).collect();
         for (to, actor) in self.orphans.look_into(&strange, &others) {
             self.effects.send(to, Message::ActorAsk(ActorAsk { actor }));
         }
@@ -98,16 +102,20 @@ impl Peer {
 
     /// All ended actors, including orphans that every member has denied, with their members.
     fn ended_actors(&self) -> BTreeMap<Actor, MemberId> {
-        let mut ended: BTreeMap<Actor, MemberId> =
-            self.orphans.denied_by_all().filter(|actor| !self.is_active_actor(*actor)).map(|actor| (actor, NO_MEMBER)).collect();
+        let mut ended: BTreeMap<Actor, MemberId> = self
+            .orphans
+            .denied_by_all()
+            .filter(|actor| !self.cluster.is_active_actor(*actor))
+            .map(|actor| (actor, NO_MEMBER))
+            .collect();
         ended.extend(self.reported_ended_actors());
         ended
     }
 
     /// The actors that have ended according to gossip records and fences, with their members.
     fn reported_ended_actors(&self) -> BTreeMap<Actor, MemberId> {
-        let records = self.founders().iter().filter_map(|founder| self.gossip.record(founder.member));
-        let told = records.chain([self.gossip.own_record()]).flat_map(|record| {
+        let records = self.cluster.founders().iter().filter_map(|founder| self.cluster.gossip().record(founder.member));
+        let told = records.chain([self.cluster.gossip().own_record()]).flat_map(|record| {
             let member = record.member;
             record.ended.iter().map(move |ended| (ended.actor, member))
         });
@@ -124,7 +132,7 @@ impl Peer {
     /// members are live.
     fn orphan_candidates(&self, partition: PartitionId, told: &BTreeMap<Actor, MemberId>) -> Vec<Actor> {
         let gap = |actor| {
-            let is_known = self.gap_of(actor, told).is_some() || self.is_active_actor(actor);
+            let is_known = self.gap_of(actor, told).is_some() || self.cluster.is_active_actor(actor);
             (!is_known).then_some(Gap { actor, member: NO_MEMBER, below: ENDED })
         };
         self.filter_open_gaps(partition, gap).into_iter().map(|gap| gap.actor).collect()
@@ -145,9 +153,9 @@ impl Peer {
     fn gap_of(&self, actor: Actor, ended: &BTreeMap<Actor, MemberId>) -> Option<Gap> {
         let store = self.replica.store();
         if actor == store.actor() {
-            return Some(Gap { actor, member: self.me, below: store.start() });
+            return Some(Gap { actor, member: self.cluster.me(), below: store.start() });
         }
-        match self.links.iter().find(|(_, linked)| linked.actor == actor) {
+        match self.cluster.links().iter().find(|(_, linked)| linked.actor == actor) {
             Some((member, linked)) => Some(Gap { actor, member: *member, below: linked.start }),
             None => ended.get(&actor).map(|member| Gap { actor, member: *member, below: ENDED }),
         }
@@ -159,12 +167,12 @@ impl Peer {
         let FenceAsk { operation, actor, member, below } = *ask;
         let store = self.replica.store();
         let is_mine = actor == store.actor() && below > store.start();
-        let is_active = below == ENDED && self.is_active_actor(actor);
+        let is_active = below == ENDED && self.cluster.is_active_actor(actor);
         // A write from that generation still queued on disk I/O would be applied after the fence. The requester will retry.
         let is_waiting = self.replica.has_queued_write_from(member);
         // A fence that cannot be written would hold up every scan behind it.
         let is_log_full = !store.takes_removals();
-        if self.placement.is_none() || is_mine || is_active || is_waiting || is_log_full {
+        if self.cluster.placement().is_none() || is_mine || is_active || is_waiting || is_log_full {
             return;
         }
         let position = self.replica.store_mut().raise_fence(actor, member, below);
@@ -177,7 +185,7 @@ impl Peer {
     /// sync.
     pub(in crate::peer) fn on_actor_ask(&mut self, from: MemberId, ask: ActorAsk, outbox: &mut Vec<Output>) {
         let ActorAsk { actor } = ask;
-        if self.placement.is_some() && actor != self.replica.store().actor() && !self.is_active_actor(actor) {
+        if self.cluster.placement().is_some() && actor != self.replica.store().actor() && !self.cluster.is_active_actor(actor) {
             outbox.push(Output::Send {
                 to: smallvec![from],
                 message: Message::ActorDenial(ActorDenial { actor }),
@@ -193,12 +201,6 @@ impl Peer {
         }
     }
 
-    /// True if a link or a gossip record shows that a member currently writes as this actor.
-    fn is_active_actor(&self, actor: Actor) -> bool {
-        let of_record = |member: MemberId| self.gossip.record(member).is_some_and(|record| record.actor == actor);
-        self.links.values().any(|linked| linked.actor == actor) || self.founders().iter().any(|founder| of_record(founder.member))
-    }
-
     /// The partitions in which a local hint holds a dot of `actor` from a generation before `below`.
     fn hinted(&self, actor: Actor, below: Start) -> Vec<u16> {
         self.replica.store().hints_hold(actor, below).into_iter().map(|partition| partition.0).collect()
@@ -208,7 +210,8 @@ impl Peer {
     pub(in crate::peer) fn on_fence_promise(&mut self, now: Now, from: MemberId, promise: &FencePromise) {
         let partitions = self.gap_sealing.on_promise(now.monotonic_ms, from, promise);
         for partition in partitions {
-            let others: Vec<MemberId> = self.owners_of(partition).iter().copied().filter(|owner| *owner != self.me).collect();
+            let others: Vec<MemberId> =
+                self.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != self.cluster.me()).collect();
             let wishes = others.into_iter().map(|other| (other, self.rounds.want(partition, other))).collect();
             self.gap_sealing.wait_for(partition, wishes);
         }
@@ -220,7 +223,7 @@ impl Peer {
         let rounds = &self.rounds;
         let closed = self.gap_sealing.take_closed(now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
         for (partition, seen) in closed {
-            if self.owners_of(partition).contains(&self.me) && self.replica.store().is_complete(partition) {
+            if self.cluster.owners_of(partition).contains(&self.cluster.me()) && self.replica.store().is_complete(partition) {
                 self.replica.store_mut().take_clock(partition, &seen);
             }
         }
@@ -228,11 +231,11 @@ impl Peer {
 
     /// The number of open gaps in owned partitions. Returns 0 while a member is down, because they cannot be determined then.
     pub(in crate::peer) fn open_gap_count(&self) -> u32 {
-        if !self.founders().iter().all(|founder| self.is_live(founder.member)) {
+        if !self.cluster.founders().iter().all(|founder| self.cluster.is_live(founder.member)) {
             return 0;
         }
         let ended = self.ended_actors();
-        let owned = self.partitions().filter(|partition| self.is_owner(*partition));
+        let owned = self.cluster.partitions().filter(|partition| self.cluster.is_owner(*partition));
         owned.map(|partition| self.open_gaps(partition, &ended).len() as u32).sum()
     }
 }

@@ -28,18 +28,19 @@ impl Peer {
 
     /// Resolves the completeness of partitions that have no other owner to pull from.
     pub(in crate::peer) fn resolve_unshared_partitions(&mut self, now: Now) {
-        for partition in self.partitions() {
-            if self.owners_of(partition) == [self.me] {
+        for partition in self.cluster.partitions() {
+            if self.cluster.owners_of(partition) == [self.cluster.me()] {
                 self.note_compared(now, partition, None);
             }
         }
     }
 
     fn note_compared(&mut self, now: Now, partition: PartitionId, partner: Option<(MemberId, bool)>) {
-        if !self.owners_of(partition).contains(&self.me) {
+        if !self.cluster.owners_of(partition).contains(&self.cluster.me()) {
             return;
         }
-        let others: Vec<MemberId> = self.owners_of(partition).iter().copied().filter(|owner| *owner != self.me).collect();
+        let others: Vec<MemberId> =
+            self.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != self.cluster.me()).collect();
         let (_, progress) = self.replica.store_mut().note_compared(partition, partner, &others);
         match progress {
             Completeness::Restored => self.gap_sealing.look_soon(now.monotonic_ms),
@@ -59,11 +60,6 @@ impl Peer {
         }
     }
 
-    /// All partitions, owned or not.
-    pub(in crate::peer) fn partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
-        (0..self.owners.all.len()).map(|at| PartitionId(at as u16))
-    }
-
     /// Drops the local copy of a partition, as if this peer had lost ownership and immediately regained it. Returns the LSN that
     /// must be durable for the drop to take effect.
     ///
@@ -78,9 +74,10 @@ impl Peer {
 
     pub(in crate::peer) fn incomplete(&self) -> Incomplete {
         let store = self.replica.store();
-        let missing = self.partitions().filter(|partition| !store.is_complete(*partition) && self.is_owner(*partition));
+        let missing =
+            self.cluster.partitions().filter(|partition| !store.is_complete(*partition) && self.cluster.is_owner(*partition));
         missing.fold(Incomplete::default(), |sum, partition| {
-            let (compared, needed) = store.standing(partition).compared_of(self.owners_of(partition).len());
+            let (compared, needed) = store.standing(partition).compared_of(self.cluster.owners_of(partition).len());
             Incomplete {
                 partitions: sum.partitions + 1,
                 compared: sum.compared + compared.min(needed) as u32,

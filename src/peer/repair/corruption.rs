@@ -111,7 +111,7 @@ impl Peer {
     /// The in-memory metadata of a key's record.
     fn corrupt_record(&self, (partition, key): &(PartitionId, Bytes)) -> Option<Corrupt> {
         let store = self.replica.store();
-        match self.is_owner(*partition) {
+        match self.cluster.is_owner(*partition) {
             true => store.lost(*partition, key).map(Corrupt::Record),
             false => store.lost_hint(*partition, key).map(Corrupt::Hint),
         }
@@ -154,8 +154,9 @@ impl Peer {
             repair.resend_ms = now.monotonic_ms + RESEND_MS;
             let fetch = Fetch { operation: repair.operation, key: place.1.clone(), mode: FetchMode::Full, hash: 0 };
             // Non-owners may hold a hint for the key.
-            let others = self.placement.iter().flat_map(|placement| placement.members()).map(|founder| founder.member);
-            for member in others.filter(|member| *member != self.me) {
+            let others =
+                self.cluster.placement().into_iter().flat_map(|placement| placement.members()).map(|founder| founder.member);
+            for member in others.filter(|member| *member != self.cluster.me()) {
                 self.effects.send(member, Message::Fetch(fetch.clone()));
             }
             if now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS {
@@ -281,7 +282,7 @@ impl Peer {
             }
             // The version has been superseded, and this replica was merely stale.
             let is_gone = !answer.is_live(dot) && answer.context().contains(dot);
-            if is_gone && self.owners_of(*partition).contains(member) {
+            if is_gone && self.cluster.owners_of(*partition).contains(member) {
                 return restored(Vec::new(), merged);
             }
         }
@@ -328,9 +329,10 @@ impl Peer {
 
     /// True if all members have responded. After `GIVE_UP_MS`, only the owners are required.
     fn have_all_answered(&self, now: Now, partition: PartitionId, repair: &RecordRepair) -> bool {
-        let may_be_silent = |member: MemberId| repair.is_old(now) && !self.owners_of(partition).contains(&member);
-        let is_answered = |member: MemberId| member == self.me || repair.responses.contains_key(&member) || may_be_silent(member);
-        self.founders().iter().all(|founder| is_answered(founder.member))
+        let may_be_silent = |member: MemberId| repair.is_old(now) && !self.cluster.owners_of(partition).contains(&member);
+        let is_answered =
+            |member: MemberId| member == self.cluster.me() || repair.responses.contains_key(&member) || may_be_silent(member);
+        self.cluster.founders().iter().all(|founder| is_answered(founder.member))
     }
 
     fn remove_repair(&mut self, place: &(PartitionId, Bytes)) {

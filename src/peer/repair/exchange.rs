@@ -78,10 +78,11 @@ impl Peer {
 
     /// Schedules anti-entropy for each (owned partition, other owner) pair, once the placement is known.
     pub(in crate::peer) fn set_pairs(&mut self, now_ms: u64) {
-        let pairs =
-            self.owners.all.iter().zip(0u16..).filter(|(owners, _)| owners.contains(&self.me)).flat_map(|(owners, partition)| {
-                owners.iter().filter(|owner| **owner != self.me).map(move |owner| (PartitionId(partition), *owner))
-            });
+        let pairs = self.cluster.owners().iter().zip(0u16..).filter(|(owners, _)| owners.contains(&self.cluster.me())).flat_map(
+            |(owners, partition)| {
+                owners.iter().filter(|owner| **owner != self.cluster.me()).map(move |owner| (PartitionId(partition), *owner))
+            },
+        );
         self.rounds.set_pairs(now_ms, pairs);
     }
 
@@ -111,9 +112,10 @@ impl Peer {
             Comparing::FetchEntries(fetch) => fetch.partition,
             _ => return,
         });
-        let owners = self.owners_of(partition);
-        if !owners.contains(&self.me) || !owners.contains(&from) {
-            let reason = format!("{} and the requesting peer do not both own partition {}", self.config.name, partition.0);
+        let owners = self.cluster.owners_of(partition);
+        if !owners.contains(&self.cluster.me()) || !owners.contains(&from) {
+            let reason =
+                format!("{} and the requesting peer do not both own partition {}", self.cluster.config().name, partition.0);
             return self.respond_to_exchange(from, Comparing::Declined(Declined { pull, reason }), outbox);
         }
         let complete = self.replica.store().is_complete(partition);
@@ -205,7 +207,7 @@ impl Peer {
         taking: &Taking,
     ) -> Result<(), StoreError> {
         let key = taking.key();
-        if let Err(reason) = self.serves(key).and_then(|own| match own == partition {
+        if let Err(reason) = self.cluster.serves(key).and_then(|own| match own == partition {
             true => Ok(()),
             false => {
                 Err(format!("received a key of partition {} in an anti-entropy exchange for partition {}", own.0, partition.0))
@@ -275,7 +277,7 @@ impl Peer {
 
     fn send_pull_request(&mut self, id: OperationId, question: Comparing, outbox: &mut Vec<Output>) {
         let Some(to) = self.pulls.in_flight.get(&id).map(Pull::partner) else { return };
-        if self.links.contains_key(&to) {
+        if self.cluster.links().contains_key(&to) {
             outbox.push(Output::Send { to: smallvec![to], message: Message::Comparing(Box::new(question)), after: Position(0) });
         }
     }
@@ -309,10 +311,11 @@ impl Peer {
     pub(super) fn begin_pulls(&mut self, now: Now) {
         let unfinished = self.pulls.in_flight.len();
         let room = PULLS_MAX.min(PULLS_SETTLING_MAX.saturating_sub(self.pulls.awaiting_sync.len())).saturating_sub(unfinished);
-        let live: BTreeSet<MemberId> = self.links.keys().copied().filter(|member| self.is_live(*member)).collect();
+        let live: BTreeSet<MemberId> =
+            self.cluster.links().keys().copied().filter(|member| self.cluster.is_live(*member)).collect();
         let begun = self.rounds.begin(now.monotonic_ms, room, |member| live.contains(&member));
         for (partition, partner, known) in begun {
-            let Some(start) = self.links.get(&partner).map(|link| link.start) else { continue };
+            let Some(start) = self.cluster.links().get(&partner).map(|link| link.start) else { continue };
             let id = self.next_operation_id();
             self.pulls.in_flight.insert(id, Pull::new(id, partition, partner, start, known));
             self.pulls.ready(id);
@@ -348,7 +351,7 @@ impl Peer {
 
     /// Starts anti-entropy immediately with a member that has become reachable, since either side may have missed writes.
     pub(in crate::peer) fn start_exchanges_with(&mut self, now: Now, member: MemberId) {
-        let start = self.links.get(&member).map(|link| link.start);
+        let start = self.cluster.links().get(&member).map(|link| link.start);
         let stale = |pull: &&Pull| pull.partner() == member && Some(pull.start()) != start;
         self.abandon_all(now, stale, "the remote peer restarted");
         self.rounds.want_all_with(member);

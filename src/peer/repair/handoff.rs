@@ -1,68 +1,15 @@
 //! Hinted handoff: selects fallback nodes, accepts hints for owners that are down, and delivers them.
 
 use crate::broken::{Rule, is_broken};
-use crate::coordinator::Walk;
 use crate::hinted_handoff::without_expired;
-use crate::limits::KEY_BYTES_MAX;
 use crate::message::{Applied, Apply, DebtStatus, Message, Naming, OperationId, Position};
 use crate::peer::replica::Task;
 use crate::peer::{Now, Output, Peer};
-use crate::ring::{MemberId, PartitionId};
+use crate::ring::MemberId;
 use crate::storage::StoreError;
 use smallvec::smallvec;
 
-/// The role in which a peer stores an entry.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::peer) enum Role {
-    /// It owns the key.
-    Owner,
-    /// It is a fallback node and stores a hint for owners that are down.
-    Fallback,
-}
-
 impl Peer {
-    /// The down owners and live fallback nodes in a partition's preference list. Both are empty while all owners are live.
-    pub(in crate::peer) fn preference_list(&self, partition: PartitionId) -> Walk {
-        if self.are_all_live() {
-            return Walk::default();
-        }
-        let down: Vec<MemberId> = self.owners_of(partition).iter().copied().filter(|owner| !self.is_live(*owner)).collect();
-        let stand_ins = if down.is_empty() { Vec::new() } else { self.live_fallbacks(partition).collect() };
-        Walk { down, stand_ins }
-    }
-
-    /// The live fallback nodes of a partition, in preference order.
-    pub(in crate::peer) fn live_fallbacks(&self, partition: PartitionId) -> impl Iterator<Item = MemberId> {
-        let placement = self.placement.as_ref();
-        let all = placement
-            .into_iter()
-            .flat_map(move |placement| placement.stand_ins(partition).iter().map(move |member| placement.member(*member).member));
-        all.filter(|member| self.is_live(*member))
-    }
-
-    pub(in crate::peer) fn is_owner(&self, partition: PartitionId) -> bool {
-        self.owners.own.get(usize::from(partition.0)).is_some_and(|is_own| *is_own)
-    }
-
-    /// The role in which this peer would store an entry, or a human-readable reason to reject it. `owed` lists the hint targets.
-    pub(in crate::peer) fn role_for(&self, key: &[u8], owed: &[MemberId]) -> Result<(PartitionId, Role), String> {
-        let Some(placement) = &self.placement else {
-            return Err(format!("{} belongs to no cluster yet", self.config.name));
-        };
-        if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            return Err(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len()));
-        }
-        let partition = placement.partition(key);
-        if self.is_owner(partition) {
-            return Ok((partition, Role::Owner));
-        }
-        // A hint for a non-owner could never be delivered.
-        if !owed.is_empty() && owed.iter().all(|member| self.owners_of(partition).contains(member)) {
-            return Ok((partition, Role::Fallback));
-        }
-        Err(format!("{} does not own partition {}", self.config.name, partition.0))
-    }
-
     /// Delivers hints to reachable targets, as fast as their send windows allow.
     pub(in crate::peer) fn deliver_hints(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let store = self.replica.store();
@@ -72,7 +19,7 @@ impl Peer {
         }
         let debtors: Vec<MemberId> = store.debtors().collect();
         for member in debtors {
-            if self.is_live(member) {
+            if self.cluster.is_live(member) {
                 self.deliver_hints_to(now, member, outbox);
             } else {
                 self.handoff.forget(member);
@@ -111,7 +58,7 @@ impl Peer {
         match self.replica.store_mut().hint_to_pay(payment.partition, &payment.key)? {
             Some((entry, position)) if position == payment.position => {
                 // Drop expired versions only if the wall clock is trusted.
-                let entry = match self.is_clock_trusted() {
+                let entry = match self.cluster.is_clock_trusted(self.now) {
                     true => without_expired(&entry, now.wall_ms).unwrap_or(entry),
                     false => entry,
                 };
@@ -167,7 +114,7 @@ impl Peer {
     /// The pending hints per target, for the status report.
     pub(in crate::peer) fn pending_hints(&self, now: Now) -> Vec<DebtStatus> {
         let status = |debt: crate::storage::Debt| {
-            let founder = self.founders().iter().find(|founder| founder.member == debt.member);
+            let founder = self.cluster.founders().iter().find(|founder| founder.member == debt.member);
             let (paid, in_flight) = self.handoff.progress(debt.member);
             DebtStatus {
                 member: debt.member,

@@ -4,7 +4,7 @@ mod clock_gaps;
 mod completeness;
 pub(super) mod corruption;
 pub(super) mod exchange;
-pub(super) mod handoff;
+mod handoff;
 pub(super) mod losses;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 use super::Task;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
 use crate::message::{Apply, Naming, OperationId, Position, Scope, Uncovered};
-use crate::peer::repair::handoff::Role;
+use crate::peer::cluster::ownership::Role;
 use crate::peer::{Now, Output, Peer};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Held, StoreError, Taken, Whereabouts};
@@ -15,7 +15,7 @@ const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
 
 impl Peer {
     pub(in crate::peer) fn on_apply(&mut self, now: Now, from: MemberId, apply: Apply, outbox: &mut Vec<Output>) {
-        let role = self.role_for(&apply.key, &apply.owed).and_then(|(partition, _)| match from == self.me {
+        let role = self.cluster.role_for(&apply.key, &apply.owed).and_then(|(partition, _)| match from == self.cluster.me() {
             true => Ok(partition),
             false => self.check_space(partition, &apply.key, &apply.entry).map(|()| partition),
         });
@@ -46,9 +46,14 @@ impl Peer {
     /// Fast path for a replicated write: a plain value that supersedes everything stored for the key. Returns false, with no
     /// effect, if the write needs the general path. `found` is the prefetched lookup, if any.
     pub(in crate::peer) fn try_fast_apply(&mut self, now: Now, from: MemberId, apply: &Apply, found: Whereabouts) -> bool {
-        let partition = found.partition.unwrap_or_else(|| self.partition_of(&apply.key));
-        let is_usual = from != self.me && apply.owed.is_empty() && !apply.relief && (1..=KEY_BYTES_MAX).contains(&apply.key.len());
-        if !is_usual || !self.has_no_backpressure() || !self.is_owner(partition) || !self.replica.store.ensure_loaded(partition) {
+        let partition = found.partition.unwrap_or_else(|| self.cluster.partition_of(&apply.key));
+        let is_usual =
+            from != self.cluster.me() && apply.owed.is_empty() && !apply.relief && (1..=KEY_BYTES_MAX).contains(&apply.key.len());
+        if !is_usual
+            || !self.has_no_backpressure()
+            || !self.cluster.is_owner(partition)
+            || !self.replica.store.ensure_loaded(partition)
+        {
             return false;
         }
         let Some(taken) = self.replica.store.take_plain(partition, (&apply.key, found), &apply.entry, None) else { return false };
@@ -62,18 +67,18 @@ impl Peer {
         let store = self.replica.store();
         let brings_something = || unpack(packed).is_ok_and(|entry| !entry.versions().is_empty());
         if store.has_no_room() || (store.is_full() && brings_something()) {
-            return Err(format!("the disk of {} is full", self.config.name));
+            return Err(format!("the disk of {} is full", self.cluster.config().name));
         }
         if store.is_out_of_memory() && !store.knows(partition, key) && brings_something() {
-            return Err(format!("{} has no memory left for new keys", self.config.name));
+            return Err(format!("{} has no memory left for new keys", self.cluster.config().name));
         }
         Ok(())
     }
 
     pub(super) fn try_apply(&mut self, now: Now, partition: PartitionId, from: MemberId, apply: &Apply) -> Result<(), StoreError> {
         // For a non-owner, `on_apply` has already validated the hint targets.
-        let role = if self.is_owner(partition) { Role::Owner } else { Role::Fallback };
-        let retry = match from == self.me && role == Role::Owner {
+        let role = if self.cluster.is_owner(partition) { Role::Owner } else { Role::Fallback };
+        let retry = match from == self.cluster.me() && role == Role::Owner {
             true => self.operations.get(&apply.operation).and_then(|operation| operation.retry.clone()),
             false => None,
         };

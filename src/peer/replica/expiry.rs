@@ -46,7 +46,7 @@ impl Peer {
     /// Reclaims the next batch of the running sweep.
     pub(in crate::peer) fn reclaim_expired(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let Some(mut cursor) = self.expiry.cursor.take() else { return };
-        if !self.is_clock_trusted() {
+        if !self.cluster.is_clock_trusted(self.now) {
             return;
         }
         let mut cutoff_ms = now.wall_ms.saturating_sub(EXPIRED_KEPT_MS);

@@ -12,7 +12,7 @@ use bytes::Bytes;
 impl Peer {
     pub(in crate::peer) fn on_fetch(&mut self, now: Now, from: MemberId, fetch: Fetch, outbox: &mut Vec<Output>) {
         // A peer that cannot serve the key sends no response, and the coordinator queries another.
-        if let Ok(partition) = self.partition_to_serve(&fetch.key) {
+        if let Ok(partition) = self.cluster.partition_to_serve(&fetch.key) {
             self.run_in_order(now, partition, Task::Fetch(from, fetch), outbox);
         }
     }
@@ -21,7 +21,7 @@ impl Peer {
     fn can_read_locally(&mut self, partition: PartitionId, key: &Bytes) -> bool {
         let is_held = self.replica.has_waiting() && self.replica.is_held(&(partition, key.clone()));
         !is_held
-            && self.is_owner(partition)
+            && self.cluster.is_owner(partition)
             && !self.loopback.has_write_of(partition, key)
             && self.replica.store.ensure_loaded(partition)
     }
@@ -83,7 +83,7 @@ impl Peer {
         fetch: &Fetch,
         outbox: &mut Vec<Output>,
     ) -> Result<(), StoreError> {
-        let is_owner = self.is_owner(partition);
+        let is_owner = self.cluster.is_owner(partition);
         let complete = is_owner && self.counts_as_complete(partition);
         if is_owner && let Some(position) = self.replica.store.agrees(partition, &fetch.key, fetch.hash) {
             let agreed = Agreed { operation: fetch.operation, complete };
@@ -121,7 +121,7 @@ impl Peer {
         id: OperationId,
         outbox: &mut Vec<Output>,
     ) -> Result<(), StoreError> {
-        let entry = match (self.is_owner(partition), self.pending_needs_values(id)) {
+        let entry = match (self.cluster.is_owner(partition), self.pending_needs_values(id)) {
             (true, true) => self.replica.store.read(partition, key)?.0,
             (true, false) => self.replica.store.read_dots(partition, key)?.0,
             // A fallback node has only its hint for the key.

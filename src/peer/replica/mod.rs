@@ -9,7 +9,6 @@ mod tests;
 use super::{Now, Output, Peer};
 use crate::anti_entropy::Taking;
 use crate::broken::{Rule, is_broken};
-use crate::limits::KEY_BYTES_MAX;
 use crate::message::{Apply, Fetch, Fetched, Message, OperationId, Position};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskJob, Store, StoreError, Unread};
@@ -171,7 +170,7 @@ impl Peer {
             }
             Err(StoreError::Unreadable(reason)) => self.reject_task(now, task, &reason, outbox),
             Err(StoreError::HintsFull) => {
-                let name = &self.config.name;
+                let name = &self.cluster.config().name;
                 let reason = format!("hint storage on {name} is full; rejecting new hints");
                 self.reject_task(now, task, &reason, outbox);
             }
@@ -204,26 +203,5 @@ impl Peer {
             return true;
         }
         self.replica.store.is_complete(partition)
-    }
-
-    /// The key's partition, or an error if the key is invalid or this peer does not own it.
-    pub(super) fn serves(&self, key: &[u8]) -> Result<PartitionId, String> {
-        let partition = self.partition_to_serve(key)?;
-        if self.owners_of(partition).contains(&self.me) {
-            Ok(partition)
-        } else {
-            Err(format!("{} does not own partition {}", self.config.name, partition.0))
-        }
-    }
-
-    /// The key's partition, owned or not. Fails if the key is invalid or the cluster is not formed.
-    fn partition_to_serve(&self, key: &[u8]) -> Result<PartitionId, String> {
-        let Some(placement) = &self.placement else {
-            return Err(format!("{} belongs to no cluster yet", self.config.name));
-        };
-        if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            return Err(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len()));
-        }
-        Ok(placement.partition(key))
     }
 }

@@ -14,7 +14,7 @@ use crate::message::{
 use crate::peer::{Now, Output, Peer};
 use crate::ring::{PartitionId, group};
 use crate::storage::{RetryNote, Whereabouts};
-use crate::vclock::{Dot, Path, SealKey, SealKeys, Sealed, Seen};
+use crate::vclock::{Dot, Path, Sealed, Seen};
 use bytes::Bytes;
 use std::hash::Hasher;
 
@@ -160,14 +160,14 @@ impl Peer {
     }
 
     fn start(&mut self, now: Now, to: ReplyTo, request: Request, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
-        if self.placement.is_none() {
+        if self.cluster.placement().is_none() {
             return Err(self.not_formed());
         }
         if self.is_overloaded() {
             let message = format!(
                 "{} is overloaded, with {} requests in flight (limit {REQUESTS_IN_FLIGHT_MAX}) or a write backlog: try again \
                  shortly",
-                self.config.name,
+                self.cluster.config().name,
                 self.in_flight()
             );
             return Err(Rejection(FailureKind::Overloaded, message, RETRY_HINT_MS));
@@ -184,7 +184,7 @@ impl Peer {
             let message = format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len());
             return Err(Rejection(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message, 0));
         }
-        let partition = self.partition_of(key);
+        let partition = self.cluster.partition_of(key);
         if let Some(target) = self.forward_to(to, partition, write.as_ref())? {
             return self.forward(now, to, target, request, outbox);
         }
@@ -226,7 +226,7 @@ impl Peer {
         let demand = Demand { w, strict: write.strict, needs_owners };
         self.check_write_quorum(partition, demand)?;
         let is_expiry = matches!(intent, Intent::Expire { .. });
-        if !self.is_owner(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
+        if !self.cluster.is_owner(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
             let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
                  current value: try again when an owner is up, or write the whole key";
             return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_HINT_MS));
@@ -279,7 +279,7 @@ impl Peer {
         };
         let message = format!(
             "{} has no memory left for {}: {advice}. Reads, deletes and updates of existing keys still work",
-            self.config.name,
+            self.cluster.config().name,
             if is_new_key { "new keys" } else { "new expiries" }
         );
         Err(Rejection(FailureKind::OutOfMemory, message, 0))
@@ -306,8 +306,10 @@ impl Peer {
         }
         match self.clock_trouble() {
             Some(trouble) => {
-                let message =
-                    format!("{} cannot set an expiry: {trouble}. Correct its clock, or use another peer", self.config.name);
+                let message = format!(
+                    "{} cannot set an expiry: {trouble}. Correct its clock, or use another peer",
+                    self.cluster.config().name
+                );
                 Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS))
             }
             None => Ok(()),
@@ -329,18 +331,18 @@ impl Peer {
         }
         let again = self.retries.get(retry.session, retry.number).cloned().map(Box::new);
         let start = self.replica.store().start();
-        if again.is_none() && retry.first.is_some_and(|first| first.member == self.me && first.start != start) {
+        if again.is_none() && retry.first.is_some_and(|first| first.member == self.cluster.me() && first.start != start) {
             let message = format!(
                 "{} has restarted since the first attempt and has no record of it: read the key to see whether it took effect",
-                self.config.name
+                self.cluster.config().name
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
-        let is_retry_here = retry.first.is_some_and(|first| first.member == self.me);
+        let is_retry_here = retry.first.is_some_and(|first| first.member == self.cluster.me());
         if again.is_none() && is_retry_here && self.retries.may_have_evicted(self.now.monotonic_ms, retry.session, retry.number) {
             let message = format!(
                 "{} has handled too many writes since the first attempt to recognize it: read the key to see whether it took effect",
-                self.config.name
+                self.cluster.config().name
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
@@ -383,7 +385,7 @@ impl Peer {
 
     fn start_scan(&mut self, now: Now, to: ReplyTo, list: &List, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
         self.counts.lists += 1;
-        let Some(placement) = &self.placement else { return Err(self.not_formed()) };
+        let Some(placement) = self.cluster.placement() else { return Err(self.not_formed()) };
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
             let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
             return Err(Rejection(FailureKind::BadRequest, message, 0));
@@ -399,11 +401,11 @@ impl Peer {
         };
         let r = self.quorum(list.r, PartitionId(all.start), "R")?;
         let live_owners = all.map(|partition| {
-            let owners = self.owners_of(PartitionId(partition)).iter().copied();
-            (partition, owners.filter(|owner| self.is_live(*owner)).collect::<Vec<_>>())
+            let owners = self.cluster.owners_of(PartitionId(partition)).iter().copied();
+            (partition, owners.filter(|owner| self.cluster.is_live(*owner)).collect::<Vec<_>>())
         });
         let bounds = (list.prefix.clone(), list.after.clone(), list.limit as usize);
-        let scan = Scan::new(bounds, live_owners, r, self.me)
+        let scan = Scan::new(bounds, live_owners, r, self.cluster.me())
             .map_err(|(partition, live)| self.too_few(live, r, "owner", PartitionId(partition)))?;
         let id = self.next_operation_id();
         scan.send(id, &mut self.effects);
@@ -420,19 +422,14 @@ impl Peer {
     }
 
     fn quorum(&self, quorum: Quorum, partition: PartitionId, name: &str) -> Result<usize, Rejection> {
-        let replicas = self.owners_of(partition).len();
+        let replicas = self.cluster.owners_of(partition).len();
         quorum_size(quorum, replicas, name).map_err(|message| Rejection(FailureKind::BadRequest, message, 0))
-    }
-
-    fn live_owners(&self, partition: PartitionId) -> usize {
-        let owners = self.owners_of(partition);
-        if self.are_all_live() { owners.len() } else { owners.iter().filter(|owner| self.is_live(**owner)).count() }
     }
 
     /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
     fn check_read_quorum(&self, partition: PartitionId, r: usize) -> Result<(), Rejection> {
-        let owners = self.live_owners(partition);
-        if owners >= r || owners + self.live_fallbacks(partition).take(READ_STAND_INS_MAX).count() >= r {
+        let owners = self.cluster.live_owners(partition);
+        if owners >= r || owners + self.cluster.live_fallbacks(partition).take(READ_STAND_INS_MAX).count() >= r {
             Ok(())
         } else {
             Err(self.too_few(owners, r, "R", partition))
@@ -442,18 +439,18 @@ impl Peer {
     /// Rejects a write if fewer than W eligible replicas are reachable.
     fn check_write_quorum(&self, partition: PartitionId, demand: Demand) -> Result<(), Rejection> {
         let Demand { w, strict, needs_owners } = demand;
-        let live = self.live_owners(partition);
+        let live = self.cluster.live_owners(partition);
         if live >= w {
             return Ok(());
         }
-        let walk = self.preference_list(partition);
+        let walk = self.cluster.preference_list(partition);
         // A fallback node counts once, even if it holds hints for several owners.
         let takers = live + walk.stand_ins.len().min(walk.down.len());
         if takers >= w && !strict && !needs_owners {
             return Ok(());
         }
         if needs_owners && takers >= w && !strict {
-            let down = walk.down.iter().map(|owner| self.name_of(*owner)).collect::<Vec<_>>().join(", ");
+            let down = walk.down.iter().map(|owner| self.cluster.name_of(*owner)).collect::<Vec<_>>().join(", ");
             let message = format!(
                 "a delete without a context needs {w} owners of the key, and {live} can be reached (down: {down}): nothing was \
                  done; read the key first and delete with the returned context, or wait until they are back"
@@ -464,8 +461,12 @@ impl Peer {
     }
 
     pub(super) fn too_few(&self, live: usize, needed: usize, name: &str, partition: PartitionId) -> Rejection {
-        let owners = self.owners_of(partition);
-        let down = owners.iter().filter(|owner| !self.is_live(**owner)).map(|owner| self.name_of(*owner)).collect::<Vec<_>>();
+        let owners = self.cluster.owners_of(partition);
+        let down = owners
+            .iter()
+            .filter(|owner| !self.cluster.is_live(**owner))
+            .map(|owner| self.cluster.name_of(*owner))
+            .collect::<Vec<_>>();
         let message = format!(
             "{live} of the key's {} owners can be reached, and {name}={needed} are needed (down: {}): nothing was done; bring them \
              back or try again later",
@@ -483,24 +484,15 @@ impl Peer {
             let message = format!("a context must be at most {CONTEXT_BYTES_MAX} bytes, got {}", context.len());
             return Err(Rejection(FailureKind::TooLarge, message, 0));
         }
-        match Sealed::open(context, &self.seal_keys(), key) {
+        match Sealed::open(context, &self.cluster.seal_keys(), key) {
             Ok(sealed) => Ok(Some(sealed)),
             Err(error) => Err(Rejection(FailureKind::BadContext, error.to_string(), 0)),
         }
     }
 
     pub(super) fn not_formed(&self) -> Rejection {
-        let message = format!("{} belongs to no cluster yet: form one with `henge form ADDR…`", self.config.name);
+        let message = format!("{} belongs to no cluster yet: form one with `henge form ADDR…`", self.cluster.config().name);
         Rejection(FailureKind::NotFormed, message, 0)
-    }
-
-    pub(super) fn seal_keys(&self) -> SealKeys {
-        let secret = self.placement.as_ref().map(|placement| *placement.secret()).unwrap_or_default();
-        SealKeys { newest: SealKey { number: 0, secret }, previous: None }
-    }
-
-    pub(in crate::peer) fn partition_of(&self, key: &[u8]) -> PartitionId {
-        self.placement.as_ref().map_or(PartitionId(0), |placement| placement.partition(key))
     }
 
     pub(in crate::peer) fn pending(&self, id: OperationId) -> Option<&PendingWrite> {

@@ -8,12 +8,12 @@
 //! This is only a fast path. A read falls back to a regular quorum read (`read`) if the partition changed recently, a hash
 //! differs, the value is not in memory, or the request times out.
 
+use super::hedge::HEDGE_RETRY_MS;
 use super::operation::ReadParams;
 use crate::broken::{Rule, is_broken};
 use crate::coordinator::{Merged, Pace, found_or_missing, plain_found};
 use crate::limits::REST_MS;
 use crate::message::{Confirm, Confirmed, Message, OperationId, Position, Quorum};
-use crate::peer::cluster::latency::HEDGE_RETRY_MS;
 use crate::peer::{CHECK_MS, Now, Output, Peer};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Whereabouts;
@@ -104,7 +104,7 @@ impl Peer {
     /// any.
     #[inline]
     pub(in crate::peer) fn read(&mut self, now: Now, params: ReadParams, found: Whereabouts, outbox: &mut Vec<Output>) {
-        if params.must_see.is_none() && self.is_owner(params.partition) {
+        if params.must_see.is_none() && self.cluster.is_owner(params.partition) {
             if params.r == 1 {
                 if self.reply_from_local(now, &params, found, outbox) {
                     return;
@@ -128,7 +128,7 @@ impl Peer {
         if now.monotonic_ms < since_ms + REST_MS {
             return None;
         }
-        let owners = &self.owners.all[usize::from(partition.0)];
+        let owners = &self.cluster.owners()[usize::from(partition.0)];
         let is_for_it =
             |round: &Round| round.waits_for.len() == params.r - 1 && round.waits_for.iter().all(|other| owners.contains(other));
         if let Some(at) = self.digest_reads.unsent.iter().position(is_for_it) {
@@ -146,7 +146,7 @@ impl Peer {
         let changed_at = store.changed_at(partition);
         let hashes = &mut self.digest_reads.hashes;
         if hashes.is_empty() {
-            hashes.resize(self.owners.all.len(), CachedHash { changed_at: Position(u64::MAX), hash: 0, since_ms: now_ms });
+            hashes.resize(self.cluster.owners().len(), CachedHash { changed_at: Position(u64::MAX), hash: 0, since_ms: now_ms });
         }
         let cached = &mut hashes[usize::from(partition.0)];
         if cached.changed_at != changed_at {
@@ -171,7 +171,7 @@ impl Peer {
         let mut owners = self.classify_owners(params.partition);
         self.probe_slow_owners(now, &params.key, &owners);
         self.shuffle(&mut owners);
-        let quick = owners.iter().filter(|(owner, pace)| *owner != self.me && *pace == Pace::Quick);
+        let quick = owners.iter().filter(|(owner, pace)| *owner != self.cluster.me() && *pace == Pace::Quick);
         let others: Others = quick.map(|(owner, _)| *owner).take(params.r - 1).collect();
         (others.len() == params.r - 1).then_some(others)
     }
@@ -203,8 +203,8 @@ impl Peer {
 
     /// True if this peer owns a complete copy of the partition whose hash is `hash` and whose last change is durable.
     fn digest_matches(&mut self, partition: PartitionId, hash: u64) -> bool {
-        let is_known = usize::from(partition.0) < self.owners.all.len();
-        if !is_known || !self.is_owner(partition) || !self.counts_as_complete(partition) {
+        let is_known = usize::from(partition.0) < self.cluster.owners().len();
+        if !is_known || !self.cluster.is_owner(partition) || !self.counts_as_complete(partition) {
             return false;
         }
         let cached = self.cached_hash(partition);
@@ -279,7 +279,7 @@ impl Peer {
         }
         let Some(own) = self.read_local(params.partition, &params.key) else { return false };
         let merged = Merged { entry: own.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
-        let seal = params.wants_context.then(|| self.seal_keys());
+        let seal = params.wants_context.then(|| self.cluster.seal_keys());
         let reply = found_or_missing(&merged, &params.key, &params.path, now.wall_ms, params.last_writer_wins, seal);
         self.reply(params.to, reply, Position(0), outbox);
         true

@@ -23,12 +23,12 @@ impl Peer {
         outbox: &mut Vec<Output>,
     ) -> bool {
         let is_usual = get.path.is_empty() && get.session.is_empty() && (1..=KEY_BYTES_MAX).contains(&get.key.len());
-        if !is_usual || self.is_overloaded() || !self.are_all_live() {
+        if !is_usual || self.is_overloaded() || !self.cluster.are_all_live() {
             return false;
         }
-        let partition = found.partition.unwrap_or_else(|| self.partition_of(&get.key));
-        let Ok(r) = quorum_size(get.r, self.owners_of(partition).len(), "R") else { return false };
-        if !self.is_owner(partition) {
+        let partition = found.partition.unwrap_or_else(|| self.cluster.partition_of(&get.key));
+        let Ok(r) = quorum_size(get.r, self.cluster.owners_of(partition).len(), "R") else { return false };
+        if !self.cluster.is_owner(partition) {
             return false;
         }
         self.counts.gets += 1;

@@ -27,16 +27,16 @@ impl Peer {
             Body::Json(_) => return false,
         };
         let is_usual = context.is_empty() && (1..=KEY_BYTES_MAX).contains(&key.len()) && value.len() <= VALUE_BYTES_MAX;
-        if !is_usual || !self.has_no_backpressure() || self.is_overloaded() || !self.are_all_live() {
+        if !is_usual || !self.has_no_backpressure() || self.is_overloaded() || !self.cluster.are_all_live() {
             return false;
         }
         if retry.is_some_and(|retry| retry.first.is_some() || self.retries.get(retry.session, retry.number).is_some()) {
             return false;
         }
-        let partition = found.partition.unwrap_or_else(|| self.partition_of(key));
+        let partition = found.partition.unwrap_or_else(|| self.cluster.partition_of(key));
         // With W = 1 the write would complete before it reaches the other owners.
-        let Ok(w @ 2..) = quorum_size(*w, self.owners_of(partition).len(), "W") else { return false };
-        if !self.is_owner(partition) || self.loopback.has_write_of(partition, key) {
+        let Ok(w @ 2..) = quorum_size(*w, self.cluster.owners_of(partition).len(), "W") else { return false };
+        if !self.cluster.is_owner(partition) || self.loopback.has_write_of(partition, key) {
             return false;
         }
         let store = self.replica.store_mut();
@@ -65,14 +65,14 @@ impl Peer {
             covered: held.dot.into_iter().collect(),
             shown: None,
         };
-        let mut write = Write::new(plan, self.owners_of(partition), Demand { w, strict: *strict, needs_owners: false });
+        let mut write = Write::new(plan, self.cluster.owners_of(partition), Demand { w, strict: *strict, needs_owners: false });
         let (id, complete) = (self.next_operation_id(), self.counts_as_complete(partition));
         // Sent together with the other writes of this batch.
-        write.send_to_others(self.me, id, &mut self.effects);
+        write.send_to_others(self.cluster.me(), id, &mut self.effects);
         if after == Position(0) {
-            write.count(self.me, self.sync_mode(), complete);
+            write.count(self.cluster.me(), self.sync_mode(), complete);
         } else {
-            self.acknowledge(self.me, id, (Dots::new(), complete), (after, false));
+            self.acknowledge(self.cluster.me(), id, (Dots::new(), complete), (after, false));
         }
         let machine = Machine::Write { write, removal: None };
         self.begin(now, id, Operation { to: ReplyTo::Client(from), deadline_ms, machine, retry: None, wants_context: false });

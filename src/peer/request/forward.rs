@@ -37,7 +37,7 @@ impl Forwarding {
     }
 
     /// The targets that may still respond, with their send times (monotonic milliseconds).
-    pub fn waits_for(&self) -> impl Iterator<Item = (MemberId, u64)> {
+    pub(super) fn waits_for(&self) -> impl Iterator<Item = (MemberId, u64)> {
         self.asked.iter().filter_map(|(member, since)| Some((*member, (*since)?)))
     }
 
@@ -58,13 +58,13 @@ impl Peer {
     }
 
     /// An owner that has not been asked yet.
-    pub(in crate::peer) fn another_owner(&self, forwarding: &Forwarding) -> Option<MemberId> {
+    pub(super) fn another_owner(&self, forwarding: &Forwarding) -> Option<MemberId> {
         let key = match forwarding.request.as_deref()? {
             Request::Get(get) => &get.key,
             write => WriteRequest::of(write)?.key,
         };
         let is_new = |owner| forwarding.asked.iter().all(|(asked, _)| *asked != owner);
-        self.best_owner(self.partition_of(key), is_new)
+        self.best_owner(self.cluster.partition_of(key), is_new)
     }
 
     /// The member to forward a request to, or `None` to coordinate it here. A retry goes to the coordinator of its first attempt.
@@ -76,30 +76,30 @@ impl Peer {
     ) -> Result<Option<MemberId>, Rejection> {
         let (retry, strict) = write.map_or((None, false), |write| (write.retry, write.strict));
         let is_write = write.is_some();
-        let owners = self.owners_of(partition);
+        let owners = self.cluster.owners_of(partition);
         let was_forwarded = matches!(to, ReplyTo::Peer(..));
         let mut first = retry.and_then(|retry| self.first_coordinator(&retry));
         if is_broken(Rule::RetryElsewhere) {
             first = None;
         }
         if let Some(first) = first
-            && first.member != self.me
+            && first.member != self.cluster.me()
             && (!was_forwarded || retry.and_then(|retry| retry.first) != Some(first))
         {
             if matches!(to, ReplyTo::Peer(from, _) if from == first.member) {
                 // The original coordinator would not have forwarded the retry if it still had the dedup entry.
                 let message = format!(
                     "{} no longer has a record of the first attempt: read the key to see whether it took effect",
-                    self.name_of(first.member)
+                    self.cluster.name_of(first.member)
                 );
                 return Err(Rejection(FailureKind::Unknown, message, 0));
             }
-            if self.is_live(first.member) {
+            if self.cluster.is_live(first.member) {
                 return Ok(Some(first.member));
             }
             let message = format!(
                 "{}, which received the first attempt, is unreachable: read the key to see whether the write took effect",
-                self.name_of(first.member)
+                self.cluster.name_of(first.member)
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
@@ -108,7 +108,7 @@ impl Peer {
             // it. This also applies to a first attempt that arrives after its retry.
             return Ok(None);
         }
-        if owners.contains(&self.me) {
+        if owners.contains(&self.cluster.me()) {
             let was_tried = retry.is_some_and(|retry| retry.first.is_some());
             return match self.has_space_for(write) {
                 true => Ok(None),
@@ -122,7 +122,8 @@ impl Peer {
         if was_forwarded && (is_write || live.is_some()) {
             let message = format!(
                 "{} does not own partition {}: the peers disagree about the ring; try again",
-                self.config.name, partition.0
+                self.cluster.config().name,
+                partition.0
             );
             return Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS));
         }
@@ -139,10 +140,10 @@ impl Peer {
     fn first_coordinator(&self, retry: &Retry) -> Option<Attempt> {
         let first = retry.first?;
         if self.retries.get(retry.session, retry.number).is_some() {
-            return Some(Attempt { member: self.me, start: self.replica.store().start() });
+            return Some(Attempt { member: self.cluster.me(), start: self.replica.store().start() });
         }
         match self.retries.handed_on(retry.session, retry.number) {
-            Some(to) if first.member == self.me && first.start == self.replica.store().start() => Some(to),
+            Some(to) if first.member == self.cluster.me() && first.start == self.replica.store().start() => Some(to),
             _ => Some(first),
         }
     }
@@ -157,11 +158,11 @@ impl Peer {
             Request::Expire(expire) => (&expire.key, &mut expire.retry),
             _ => return None,
         };
-        if !self.is_owner(self.partition_of(key)) {
+        if !self.cluster.is_owner(self.cluster.partition_of(key)) {
             return None;
         }
         let retry = retry.as_mut()?;
-        match (self.first_coordinator(retry), self.links.get(&target)) {
+        match (self.first_coordinator(retry), self.cluster.links().get(&target)) {
             (Some(first), _) => {
                 retry.first = Some(first);
                 None
@@ -183,7 +184,7 @@ impl Peer {
         retry: Option<Retry>,
         was_forwarded: bool,
     ) -> Result<Option<MemberId>, Rejection> {
-        let name = &self.config.name;
+        let name = &self.cluster.config().name;
         if retry.is_some_and(|retry| retry.first.is_some()) {
             let message = format!(
                 "{name} has no record of the first attempt, and no owner of the key is reachable: read the key later to \
@@ -191,8 +192,8 @@ impl Peer {
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
-        match self.live_fallbacks(partition).next() {
-            Some(first) if first != self.me && !was_forwarded => Ok(Some(first)),
+        match self.cluster.live_fallbacks(partition).next() {
+            Some(first) if first != self.cluster.me() && !was_forwarded => Ok(Some(first)),
             _ if self.replica.store().is_full() => Err(self.disk_is_full()),
             _ => Ok(None),
         }
@@ -200,7 +201,7 @@ impl Peer {
 
     /// Selects another owner to coordinate a write because the local disk is full.
     fn other_coordinator(&self, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Rejection> {
-        match self.best_owner(partition, |owner| owner != self.me).filter(|_| !was_forwarded) {
+        match self.best_owner(partition, |owner| owner != self.cluster.me()).filter(|_| !was_forwarded) {
             Some(other) => Ok(Some(other)),
             None => Err(self.disk_is_full()),
         }
@@ -215,7 +216,7 @@ impl Peer {
     fn disk_is_full(&self) -> Rejection {
         let message = format!(
             "the disk of {} is full: writes are rejected until space is freed; reads still work, and so do deletes while they fit",
-            self.config.name
+            self.cluster.config().name
         );
         Rejection(FailureKind::Storage, message, RETRY_HINT_MS)
     }
@@ -233,11 +234,11 @@ impl Peer {
         let deadline_ms = deadline(now, deadline_of(&request));
         // A retry belongs to the coordinator of its first attempt, and an owner that forwards has recorded the target for retries.
         let is_tied = WriteRequest::of(&request).is_some_and(|write| {
-            write.retry.is_some_and(|retry| retry.first.is_some()) || self.is_owner(self.partition_of(write.key))
+            write.retry.is_some_and(|retry| retry.first.is_some()) || self.cluster.is_owner(self.cluster.partition_of(write.key))
         });
         let kept = (!is_tied).then(|| Box::new(request.clone()));
         if let Request::Get(get) = &request {
-            let owners = self.classify_owners(self.partition_of(&get.key));
+            let owners = self.classify_owners(self.cluster.partition_of(&get.key));
             self.probe_slow_owners(now, &get.key, &owners);
         }
         let forwarding = Forwarding { asked: vec![(target, Some(now.monotonic_ms))], request: kept, first_try };
@@ -256,7 +257,7 @@ impl Peer {
     }
 
     /// Forwards a request to one more owner, if there is one. True if it did.
-    pub(in crate::peer) fn forward_to_next(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) -> bool {
+    pub(super) fn forward_to_next(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) -> bool {
         let Some(Machine::Forward(forwarding)) = self.operations.get(&id).map(|operation| &operation.machine) else { return false };
         let Some(another) = self.another_owner(forwarding) else { return false };
         let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {

@@ -5,6 +5,7 @@ pub(super) mod digest_read;
 mod fast_get;
 mod fast_put;
 mod forward;
+mod hedge;
 pub(super) mod operation;
 mod read;
 pub(super) mod table;

@@ -147,7 +147,7 @@ impl Peer {
     /// Resends an operation's unanswered requests.
     fn resend(&mut self, now: Now, id: OperationId) {
         let walk = match self.operations.get(&id).map(|operation| &operation.machine) {
-            Some(Machine::Write { write, .. }) => self.preference_list(self.partition_of(write.key())),
+            Some(Machine::Write { write, .. }) => self.cluster.preference_list(self.cluster.partition_of(write.key())),
             _ => Walk::default(),
         };
         match self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
@@ -221,11 +221,11 @@ impl Peer {
                 (FailureKind::Unavailable, format!("{answered} of {asked} peers answered the scan in time: try again"))
             }
             Machine::Forward(forwarding) if forwarding.is_write() => {
-                let name = self.name_of(forwarding.target());
+                let name = self.cluster.name_of(forwarding.target());
                 (FailureKind::Unknown, format!("{name}, which received the write, did not respond. It may or may not take effect"))
             }
             Machine::Forward(forwarding) => {
-                let name = self.name_of(forwarding.target());
+                let name = self.cluster.name_of(forwarding.target());
                 (FailureKind::Unavailable, format!("{name}, an owner of the key, did not answer in time: try again"))
             }
         };

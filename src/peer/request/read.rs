@@ -17,7 +17,7 @@ impl Peer {
         self.shuffle(&mut reach.owners);
         let own = self.read_local(partition, &key);
         let question = Question { path: path.clone(), wall_ms: now.wall_ms };
-        let mut read = Read::new((key, question), reach, (r, must_see.map(|seen| *seen).unwrap_or_default()), self.me);
+        let mut read = Read::new((key, question), reach, (r, must_see.map(|seen| *seen).unwrap_or_default()), self.cluster.me());
         let outcome = read.begin(id, now.monotonic_ms, own, &mut self.effects);
         let answer = ReplyOptions { path, last_writer_wins };
         let machine = Machine::Read { read, answer };
@@ -61,7 +61,7 @@ impl Peer {
 
     /// Records the latency of a replica's response.
     fn record_latency(&mut self, now: Now, from: MemberId, id: OperationId) {
-        if from == self.me {
+        if from == self.cluster.me() {
             return;
         }
         let took_ms = match self.operations.get(&id).map(|operation| &operation.machine) {
@@ -104,12 +104,12 @@ impl Peer {
                     owed: Vec::new(),
                     relief: false,
                 };
-                self.on_apply(now, self.me, apply, outbox);
+                self.on_apply(now, self.cluster.me(), apply, outbox);
                 self.view_for(now, write, outbox);
             }
             to => {
                 let lww = answer.last_writer_wins;
-                let seal = operation.wants_context.then(|| self.seal_keys());
+                let seal = operation.wants_context.then(|| self.cluster.seal_keys());
                 let reply = found_or_missing(merged, read.key(), &answer.path, now.wall_ms, lww, seal);
                 self.reply(to, reply, Position(0), outbox);
             }
@@ -119,7 +119,7 @@ impl Peer {
     /// Handles a replica's page of scan results.
     pub(in crate::peer) fn on_scan_page(&mut self, now: Now, from: MemberId, page: ScanPage, outbox: &mut Vec<Output>) {
         let id = page.operation;
-        let Some(placement) = &self.placement else { return };
+        let Some(placement) = self.cluster.placement() else { return };
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Scan(scan) = &mut operation.machine else { return };
         let outcome = scan.on_page(from, page, &|key| placement.partition(key).0, now.wall_ms);
@@ -129,7 +129,7 @@ impl Peer {
     /// Continues a scan at other owners after a member that it waits for went down.
     pub(super) fn fail_over_scan(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else { return };
-        match scan.fail_over(|owner| owner == self.me || self.gossip.is_reachable(owner)) {
+        match scan.fail_over(|owner| owner == self.cluster.me() || self.cluster.gossip().is_reachable(owner)) {
             true => self.advance_scan(self.now, id, Outcome::Again, outbox),
             false => self.end_without_quorum(id, outbox),
         }
@@ -161,8 +161,8 @@ impl Peer {
                 let Some(operation) = self.operations.get(&id) else { return };
                 let deadline_ms = operation.deadline_ms;
                 for key in keys {
-                    let partition = self.partition_of(&key);
-                    let r = self.owners_of(partition).len() / 2 + 1;
+                    let partition = self.cluster.partition_of(&key);
+                    let r = self.cluster.owners_of(partition).len() / 2 + 1;
                     let params = ReadParams {
                         id: self.next_operation_id(),
                         to: ReplyTo::Scan(id),
@@ -190,7 +190,7 @@ impl Peer {
     /// Updates a read with the currently reachable replicas.
     pub(super) fn refresh_read_targets(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(Machine::Read { read, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
-        let reach = self.reach(self.partition_of(read.key()), read.has_session());
+        let reach = self.reach(self.cluster.partition_of(read.key()), read.has_session());
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Read { read, .. } = &mut operation.machine else { return };
         read.judge_at(now.wall_ms);

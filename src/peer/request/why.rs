@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 impl Peer {
     pub(super) fn start_why(&mut self, now: Now, to: ReplyTo, why: &Why, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
-        let Some(placement) = &self.placement else { return Err(self.not_formed()) };
+        let Some(placement) = self.cluster.placement() else { return Err(self.not_formed()) };
         let bad = |message: String| Rejection(FailureKind::BadRequest, message, 0);
         if why.key.is_empty() || why.key.len() > KEY_BYTES_MAX {
             return Err(bad(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", why.key.len())));
@@ -21,11 +21,11 @@ impl Peer {
         let partition = placement.partition(&why.key);
         let member = |index: &crate::ring::MemberIndex| placement.member(*index).member;
         let owners: Vec<MemberId> = placement.owners(partition).iter().map(member).collect();
-        let others = placement.stand_ins(partition).iter().map(member).filter(|member| self.is_live(*member));
+        let others = placement.stand_ins(partition).iter().map(member).filter(|member| self.cluster.is_live(*member));
         let count = owners.len();
         let members: Vec<MemberId> = owners.iter().copied().chain(others).collect();
         let question = Question { path, wall_ms: now.wall_ms };
-        let inquiry = Inquiry::new((why.key.clone(), question), (members, count), |member| self.is_live(member));
+        let inquiry = Inquiry::new((why.key.clone(), question), (members, count), |member| self.cluster.is_live(member));
         let id = self.next_operation_id();
         inquiry.send(id, &mut self.effects);
         let nobody = inquiry.is_done();
@@ -60,7 +60,7 @@ impl Peer {
         let (owners, others) = inquiry.members();
         let members = owners.iter().map(|owner| (owner, true)).chain(others.iter().map(|other| (other, false)));
         let replica = |((member, is_owner), held): ((&MemberId, bool), _)| {
-            let founder = self.founders().iter().find(|founder| founder.member == *member);
+            let founder = self.cluster.founders().iter().find(|founder| founder.member == *member);
             let text = |of: fn(&Founder) -> &String| founder.map(of).cloned().unwrap_or_default();
             Replica {
                 member: *member,
@@ -68,7 +68,7 @@ impl Peer {
                 address: text(|founder| &founder.address),
                 zone: text(|founder| &founder.zone),
                 is_owner,
-                is_live: self.is_live(*member),
+                is_live: self.cluster.is_live(*member),
                 held,
             }
         };
@@ -78,8 +78,8 @@ impl Peer {
             path,
             group: Bytes::copy_from_slice(group(key)),
             hash: group_hash(key),
-            partition: self.partition_of(key).0,
-            partitions: self.owners.all.len() as u16,
+            partition: self.cluster.partition_of(key).0,
+            partitions: self.cluster.owners().len() as u16,
             replicas: members.zip(finding.held).map(replica).collect(),
             versions: finding.versions,
             more: finding.more,
@@ -91,8 +91,8 @@ impl Peer {
     /// The member whose store writes under an actor, if it is known.
     fn member_of_actor(&self, actor: Actor) -> Option<MemberId> {
         if actor == self.replica.store().actor() {
-            return Some(self.me);
+            return Some(self.cluster.me());
         }
-        self.links.iter().find(|(_, linked)| linked.actor == actor).map(|(member, _)| *member)
+        self.cluster.links().iter().find(|(_, linked)| linked.actor == actor).map(|(member, _)| *member)
     }
 }

@@ -25,7 +25,7 @@ impl Peer {
             Err(reason) => return self.fail(id, FailureKind::Storage, reason, 0, outbox),
         };
         let partition = pending.partition;
-        let is_owner = self.is_owner(partition);
+        let is_owner = self.cluster.is_owner(partition);
         // Another attempt of this write may have been prepared while this one waited for the disk or for other owners.
         let meanwhile = pending
             .retry
@@ -110,8 +110,8 @@ impl Peer {
 
     /// A majority of the owners, or all live ones if they are fewer: reading first must not refuse a write that can reach its W.
     fn live_majority(&self, partition: PartitionId) -> usize {
-        let owners = self.owners_of(partition);
-        owners.iter().filter(|owner| self.is_live(**owner)).count().min(owners.len() / 2 + 1)
+        let owners = self.cluster.owners_of(partition);
+        owners.iter().filter(|owner| self.cluster.is_live(**owner)).count().min(owners.len() / 2 + 1)
     }
 
     /// Merges this coordinator's writes that its replica has yet to apply, so that array edits of one batch build on each other.
@@ -134,7 +134,8 @@ impl Peer {
         let until_ms = operation.deadline_ms;
         let Machine::PendingWrite(pending) = &mut operation.machine else { return };
         if !self.replica.store().can_mint(pending.partition, draft.dots()) {
-            let message = format!("{} is out of version ids and is restarting; nothing was written, try again", self.config.name);
+            let message =
+                format!("{} is out of version ids and is restarting; nothing was written, try again", self.cluster.config().name);
             return self.fail(id, FailureKind::Unavailable, message, RETRY_HINT_MS, outbox);
         }
         let is_blind_removal = pending.sealed.is_none() && draft.dots() == 0;
@@ -153,14 +154,14 @@ impl Peer {
             // Use the monotonic clock, so that a wall clock jump cannot evict a write that may still be retried.
             self.retries.insert(now.monotonic_ms, retry.session, retry.number, remembered(retry, until_ms));
         }
-        let write = Write::new(draft.plan(key.clone(), first, time, expiry_ms), self.owners_of(partition), demand);
+        let write = Write::new(draft.plan(key.clone(), first, time, expiry_ms), self.cluster.owners_of(partition), demand);
         let removal = retry.as_ref().filter(|_| is_blind_removal).map(|retry| (retry.session, retry.number));
         self.send_write(id, partition, write, (retry, removal), outbox);
     }
 
     /// The partition clock to prepare a write with. It is empty on a fallback node (mutant `standin_clock`).
     fn clock_for(&self, partition: PartitionId) -> &Seen {
-        if self.is_owner(partition) { self.replica.store().clock(partition) } else { const { &Seen::new() } }
+        if self.cluster.is_owner(partition) { self.replica.store().clock(partition) } else { const { &Seen::new() } }
     }
 
     /// The local state against which a write is prepared.
@@ -172,12 +173,12 @@ impl Peer {
     /// The dot after which an increment may compact this actor's amounts, or `None` if it may compact none. A fallback node never
     /// compacts: it keeps no trace of delivered hints, so it could accept an already compacted amount again.
     fn compaction_bound(&mut self, key: &Bytes, entry: &Entry) -> Option<Dot> {
-        let partition = self.partition_of(key);
-        if !self.is_owner(partition) {
+        let partition = self.cluster.partition_of(key);
+        if !self.cluster.is_owner(partition) {
             return None;
         }
         let store = self.replica.store();
-        if let Some(placement) = &self.placement {
+        if let Some(placement) = self.cluster.placement() {
             self.counter_compaction.sweep(|key, dot| store.clock(placement.partition(key)).contains(dot));
         }
         let clock = store.clock(partition);
@@ -192,9 +193,9 @@ impl Peer {
         let partition = pending.partition;
         let mut entry = entry.clone();
         entry.fill(self.clock_for(partition));
-        let answered = (self.owners_of(partition).len() / 2 + 1) as u8;
+        let answered = (self.cluster.owners_of(partition).len() / 2 + 1) as u8;
         let sealed = Sealed { live: Seen::new(), context: entry.context().clone() };
-        let context = sealed.seal(&self.seal_keys(), &pending.key);
+        let context = sealed.seal(&self.cluster.seal_keys(), &pending.key);
         self.reply(operation.to, Reply::Missing(Missing { context, answered }), Position(0), outbox);
     }
 
@@ -206,7 +207,7 @@ impl Peer {
         (retry, removal): (Option<Box<RetryNote>>, Option<(u64, u64)>),
         outbox: &mut Vec<Output>,
     ) {
-        let walk = self.preference_list(partition);
+        let walk = self.cluster.preference_list(partition);
         write.send(id, &walk, &mut self.effects);
         self.loopback.note_write(partition);
         if let Some(operation) = self.operations.get_mut(&id) {
@@ -232,7 +233,7 @@ impl Peer {
                 let message = format!(
                     "{} started this delete earlier and has no record of its acknowledgement. It may or may not have taken \
                      effect: read the key to check, or delete it again with a new write number",
-                    self.config.name
+                    self.cluster.config().name
                 );
                 self.fail(id, FailureKind::Unknown, message, 0, outbox);
             }
@@ -244,7 +245,7 @@ impl Peer {
         let Some(operation) = self.operations.get(&id) else { return };
         let Machine::PendingWrite(pending) = &operation.machine else { return };
         let (partition, key, demand) = (pending.partition, pending.key.clone(), pending.demand);
-        if !self.is_owner(partition) && !still_holds(entry, again, pending.sealed.as_deref()) {
+        if !self.cluster.is_owner(partition) && !still_holds(entry, again, pending.sealed.as_deref()) {
             let message =
                 "this peer accepted the write as a fallback node and has since delivered it to the owners: read the key to check"
                     .to_string();
@@ -261,7 +262,7 @@ impl Peer {
             let message = format!(
                 "{} started this write earlier and has since lost its copy of the key. It may or may not have taken effect: read \
                  the key to check, or write again with a new write number",
-                self.config.name
+                self.cluster.config().name
             );
             return self.fail(id, FailureKind::Unknown, message, 0, outbox);
         }
@@ -273,7 +274,7 @@ impl Peer {
             let message = format!(
                 "{} has not applied the first attempt yet, which is waiting for disk I/O: read the key to see whether it took \
                  effect",
-                self.config.name
+                self.cluster.config().name
             );
             return self.fail(id, FailureKind::Unknown, message, 0, outbox);
         }
@@ -308,7 +309,7 @@ impl Peer {
             covered: again.covered.dots().collect(),
             shown: Some(Box::new(Shown { context, left })),
         };
-        let write = Write::new(plan, self.owners_of(partition), demand);
+        let write = Write::new(plan, self.cluster.owners_of(partition), demand);
         self.send_write(id, partition, write, (None, None), outbox);
     }
 
@@ -317,7 +318,7 @@ impl Peer {
         let Some(pending) = self.pending(id) else { return };
         let is_expiry = matches!(pending.intent, Intent::Expire { .. });
         // A patch needs only the versions its client saw. An expiry needs every acknowledged write, and so a majority.
-        let r = if is_expiry { self.owners_of(pending.partition).len() / 2 + 1 } else { 1 };
+        let r = if is_expiry { self.cluster.owners_of(pending.partition).len() / 2 + 1 } else { 1 };
         self.read_first(now, id, r, outbox);
     }
 
@@ -363,7 +364,7 @@ impl Peer {
                 let Some(mut operation) = self.operations.remove(&id) else { return };
                 let new_id = self.next_operation_id();
                 if let Machine::Write { write, .. } = &mut operation.machine {
-                    let walk = self.preference_list(self.partition_of(write.key()));
+                    let walk = self.cluster.preference_list(self.cluster.partition_of(write.key()));
                     write.send(new_id, &walk, &mut self.effects);
                 }
                 operation.retry = None;
@@ -377,7 +378,7 @@ impl Peer {
     /// Sends a write to newly selected fallback nodes.
     pub(super) fn replicate_to_fallbacks(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
         let Some(Machine::Write { write, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
-        let walk = self.preference_list(self.partition_of(write.key()));
+        let walk = self.cluster.preference_list(self.cluster.partition_of(write.key()));
         if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
             write.send_to_new(id, &walk, &mut self.effects);
             self.flush_effects(outbox);
@@ -388,8 +389,8 @@ impl Peer {
         let Some(operation) = self.operations.get(&id) else { return };
         let Machine::Write { write, removal } = &operation.machine else { return };
         self.counter_compaction.acknowledge(write.key(), &written.dots);
-        let coordinator = Attempt { member: self.me, start: self.replica.store().start() };
-        let seal = operation.wants_context.then(|| self.seal_keys());
+        let coordinator = Attempt { member: self.cluster.me(), start: self.replica.store().start() };
+        let seal = operation.wants_context.then(|| self.cluster.seal_keys());
         let receipt = receipt(written, coordinator, write.key(), seal);
         if let Some((session, number)) = *removal {
             self.retries.acknowledge(session, number, Acknowledged { demand: write.demand(), receipt: receipt.clone() });

@@ -183,7 +183,7 @@ fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
     let (first, second) = (owners[0], owners[1]);
     let slow = |cluster: &TestCluster| {
         let peer = cluster.peer(first);
-        let paces = peer.classify_owners(peer.partition_of(b"k"));
+        let paces = peer.classify_owners(peer.cluster.partition_of(b"k"));
         paces.into_iter().filter(|(_, pace)| *pace == crate::coordinator::Pace::Slow).map(|(owner, _)| owner).collect::<Vec<_>>()
     };
     cluster.filter = Box::new(move |to, message| to != second || !matches!(message, Message::Apply(_)));

@@ -155,7 +155,7 @@ fn actor_known_to_be_in_use_is_never_denied() {
     // The link closes, and then the actor's gossip record arrives.
     cluster.step(0, Input::LinkDown { member: third });
     assert!(answer(&mut cluster, 0).is_some());
-    let mut record = cluster.peer(2).gossip.own_record().clone();
+    let mut record = cluster.peer(2).cluster.gossip().own_record().clone();
     (record.actor, record.start) = (STRANGER, back);
     let news = crate::message::Gossip::Tell { news: vec![crate::message::News::Record(Box::new(record))] };
     let (from, start) = (cluster.id(1), cluster.peer(1).introduction().start);

@@ -36,7 +36,7 @@ fn start_with_quarantine(cluster: &mut TestCluster, at: usize) {
 }
 
 pub(super) fn held(cluster: &mut TestCluster, at: usize, key: &str) -> usize {
-    let partition = cluster.peer(at).partition_of(key.as_bytes());
+    let partition = cluster.peer(at).cluster.partition_of(key.as_bytes());
     let store = cluster.machines[at].peer.as_mut().expect("the peer is up").replica.store_mut();
     store.read(partition, key.as_bytes()).map_or(0, |(entry, _)| entry.versions().len())
 }
@@ -151,7 +151,7 @@ fn quarantine_empties_a_data_directory_rejected_as_a_stale_copy() {
     assert_eq!((store.keys(), store.is_complete(PartitionId(3))), (0, false));
     assert_ne!(store.member(), member);
     let given_up: Vec<_> = store.fences().filter(|(_, fence)| fence.member == store.member()).map(|(actor, _)| actor).collect();
-    let ended: Vec<_> = cluster.peer(0).gossip.own_record().ended.iter().map(|ended| ended.actor).collect();
+    let ended: Vec<_> = cluster.peer(0).cluster.gossip().own_record().ended.iter().map(|ended| ended.actor).collect();
     assert_eq!((given_up.len(), &ended), (1, &given_up), "nobody has to tell it which actor it has given up");
     let moved = cluster.machines[0].disk.files("quarantine/");
     assert_eq!(moved.len(), before + 1, "the log, and the note of the refusal");
@@ -276,12 +276,12 @@ fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
         let mut cluster = TestCluster::new(3);
         cluster.put(0, key, value, &NONE);
         damage_value(&mut cluster, 0, "needle");
-        let before = cluster.peer(0).store().summary(cluster.peer(0).partition_of(key.as_bytes()));
+        let before = cluster.peer(0).store().summary(cluster.peer(0).cluster.partition_of(key.as_bytes()));
         assert_eq!(held(&mut cluster, 0, key), 0, "it is cold");
         let answer = read_at_one(&mut cluster, 0, key);
         assert!(matches!(&answer, Reply::Found(found) if found.value.is_some()), "{key}: {answer:?}");
         assert_eq!(
-            cluster.peer(0).store().summary(cluster.peer(0).partition_of(key.as_bytes())),
+            cluster.peer(0).store().summary(cluster.peer(0).cluster.partition_of(key.as_bytes())),
             before,
             "the same dots and bytes"
         );

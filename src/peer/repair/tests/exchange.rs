@@ -30,7 +30,7 @@ impl TestCluster {
         let up: Vec<usize> = (0..self.machines.len()).filter(|at| self.machines[*at].peer.is_some()).collect();
         let mut differences = Vec::new();
         for partition in partitions() {
-            let owners = self.peer(up[0]).owners_of(partition).to_vec();
+            let owners = self.peer(up[0]).cluster.owners_of(partition).to_vec();
             let owners: Vec<usize> = up.iter().copied().filter(|at| owners.contains(&self.id(*at))).collect();
             let state = |at: usize| (self.peer(at).store().summary(partition), self.peer(at).store().clock(partition).clone());
             if owners.iter().any(|at| state(*at) != state(owners[0])) {
@@ -64,7 +64,7 @@ fn responses_that_depend_on_a_pulled_clock_wait_until_it_is_durable() {
     let key = bytes("held");
     cluster.put(0, "held", "1", &NONE);
     cluster.wait(1_000);
-    let partition = cluster.peer(0).partition_of(&key);
+    let partition = cluster.peer(0).cluster.partition_of(&key);
     let peer = cluster.machines[0].peer.as_mut().expect("it is up");
     let store = peer.replica.store_mut();
     assert!(store.read_dots(partition, &key).expect("it is held").1 <= store.durable());
@@ -165,7 +165,7 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
     let context = cluster.found(b, "{g}k").context;
     written(cluster.ask(b, remove("{g}k", "", &context)));
     cluster.put(b, "{g}different", "1", &NONE);
-    let partition = cluster.peer(a).partition_of(b"{g}k");
+    let partition = cluster.peer(a).cluster.partition_of(b"{g}k");
     let (from, start) = (cluster.id(b), cluster.peer(b).introduction().start);
     // Drop `b`'s responses to the Merkle tree walk.
     cluster.filter =
@@ -190,7 +190,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
         cluster.put(b, &format!("{{g}}{n}"), "1", &NONE);
     }
     cluster.wait(62_000);
-    let partition = cluster.peer(a).partition_of(b"{g}");
+    let partition = cluster.peer(a).cluster.partition_of(b"{g}");
     let all = cluster.peer(b).store().keys();
     assert_eq!((cluster.peer(a).rounds.in_step(), cluster.peer(a).store().keys()), ((8, 8), all), "else this test shows nothing");
     cluster.filter = Box::new(move |to, message| !(to == a && matches!(message, Message::Apply(_))));
@@ -218,7 +218,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
 fn contexts_that_exceed_one_response_are_paged() {
     let mut cluster = TestCluster::new(3);
     let (a, b) = (0, 1);
-    let partition = cluster.peer(b).partition_of(b"{g}");
+    let partition = cluster.peer(b).cluster.partition_of(b"{g}");
     let (from, start) = (cluster.id(2), cluster.peer(2).introduction().start);
     let stranger = |n: u64| Dot { actor: Actor(77), counter: Start(5).base() + 2 * n + 1 };
     for n in 0..9_000 {
@@ -326,7 +326,7 @@ fn storm(seed: u64) {
             84..86 => {
                 let (at, partner) = (rng.random_range(0..3), rng.random_range(0..3));
                 let (key, partner) = (&keys[rng.random_range(0..2)], cluster.id(partner));
-                let partition = cluster.peer(at).partition_of(key.as_bytes());
+                let partition = cluster.peer(at).cluster.partition_of(key.as_bytes());
                 cluster.machines[at].peer.as_mut().expect("it is up").rounds.want(partition, partner);
             }
             _ => {

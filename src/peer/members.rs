@@ -1,0 +1,184 @@
+//! The driver's interface to membership, and the dispatch of link and gossip events to the other subsystems.
+
+use super::cluster::{Cluster, Link};
+use super::{Introduction, Now, Output, Peer, Verdict};
+use crate::gossip::{Event, Moment, Outcome, Swim};
+use crate::message::{Gossip, Position};
+use crate::ring::{Change, Founder, MemberId, Placement};
+use crate::vclock::Start;
+
+impl Peer {
+    /// This peer's handshake identity.
+    pub fn introduction(&self) -> Introduction {
+        self.cluster.introduction(self.replica.store())
+    }
+
+    /// Validates a handshake against the member list, the generations seen on links, the gossip records and the locally stored
+    /// writes.
+    pub fn judge(&self, other: &Introduction) -> Verdict {
+        self.cluster.judge(self.replica.store(), other)
+    }
+
+    /// Like [`Peer::judge`], but returns any rejection as a human-readable error that names both sides.
+    pub fn check_introduction(&self, other: &Introduction) -> Result<(), String> {
+        match self.judge(other) {
+            Verdict::Welcome => Ok(()),
+            Verdict::Refused(reason) | Verdict::Myself(reason) | Verdict::Copy(reason) => Err(reason),
+        }
+    }
+
+    /// Returns a reason if local fences or writes prove that another peer runs from a stale copy of its data directory.
+    ///
+    /// The copy cannot detect this itself, and its new generation is higher than all earlier ones. But this store has seen the
+    /// member's writes from generations that the copy lacks, and continuing from the copy would roll back acknowledged writes.
+    pub fn old_copy(&self, other: &Introduction) -> Option<String> {
+        Cluster::old_copy(self.replica.store(), other)
+    }
+
+    /// The newest known generation of a member.
+    pub fn newest_start(&self, member: MemberId) -> Option<Start> {
+        self.cluster.newest_start(member)
+    }
+
+    /// Records an accepted handshake. Call this just before the link comes up.
+    pub fn welcome(&mut self, other: &Introduction) {
+        self.cluster.welcome(other);
+    }
+
+    /// All members, including this one. Empty until the cluster is formed.
+    pub fn founders(&self) -> &[Founder] {
+        self.cluster.founders()
+    }
+
+    /// A member's gossiped address or, until that is known, its address at cluster bootstrap.
+    pub fn address_of(&self, member: MemberId) -> Option<&str> {
+        self.cluster.address_of(member)
+    }
+
+    /// Addresses to dial for a member, likeliest first: its gossiped address, then its bootstrap address, to which it may have
+    /// moved back since.
+    pub fn places_of(&self, member: MemberId) -> Vec<&str> {
+        self.cluster.places_of(member)
+    }
+
+    /// All known current and former member addresses, including this peer's former one. Any member found at one of them can supply
+    /// the addresses of others.
+    pub fn places(&self) -> Vec<&str> {
+        self.cluster.places()
+    }
+
+    /// A human-readable warning if the wall clock is more than a minute off the median of the other peers' clocks.
+    pub fn clock_trouble(&self) -> Option<String> {
+        self.cluster.clock_trouble(self.now)
+    }
+
+    /// Applies the bootstrap membership change (change 0), idempotently. Returns the LSN that must be durable before it is
+    /// acknowledged, or a human-readable error.
+    pub(super) fn form(&mut self, now: Now, change: Change, outbox: &mut Vec<Output>) -> Result<Position, String> {
+        let placement = Placement::from_changes(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
+        if let Some(mine) = self.cluster.placement() {
+            if self.replica.store().membership() == std::slice::from_ref(&change) {
+                return Ok(self.replica.store().appended());
+            }
+            return Err(format!(
+                "{} (member {:?}) belongs to cluster {:?} already and cannot be formed into cluster {:?}",
+                self.cluster.config().name,
+                self.cluster.me(),
+                mine.cluster(),
+                placement.cluster()
+            ));
+        }
+        if !placement.members().iter().any(|founder| founder.member == self.cluster.me()) {
+            return Err(format!(
+                "{} (member {:?}) is not a founding member of cluster {:?}",
+                self.cluster.config().name,
+                self.cluster.me(),
+                placement.cluster()
+            ));
+        }
+        let position = self.replica.store_mut().append_membership(&change);
+        self.cluster.set_placement(placement);
+        self.set_pairs(now.monotonic_ms);
+        self.cluster.init_gossip(now, self.replica.store());
+        outbox.push(Output::Members);
+        Ok(position)
+    }
+
+    /// Whether messages from this generation of a member are accepted.
+    pub(super) fn accepts_from(&self, from: MemberId, start: Start) -> bool {
+        self.cluster.is_current(from, start) && !self.is_fenced(from, start)
+    }
+
+    pub(super) fn on_link_up(&mut self, now: Now, member: MemberId, linked: Link, outbox: &mut Vec<Output>) {
+        self.cluster.add_link(member, linked);
+        self.gossip_link_up(now, member, linked, outbox);
+        self.on_new_link(now, outbox);
+    }
+
+    pub(super) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+        if self.cluster.remove_link(member) {
+            self.latency.on_link_down(member);
+            self.gossip_link_down(now, member, outbox);
+        }
+    }
+
+    /// Called when a member becomes reachable.
+    fn on_member_up(&mut self, now: Now, member: MemberId, _outbox: &mut Vec<Output>) {
+        self.start_exchanges_with(now, member);
+        self.gap_sealing.look_soon(now.monotonic_ms);
+    }
+
+    /// Called when a member becomes unreachable. Work that was waiting for it continues without it.
+    fn on_member_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+        self.stop_exchanges_with(now, member);
+        self.on_link_lost(member, outbox);
+        self.gap_sealing.on_member_down(now.monotonic_ms, member);
+    }
+
+    pub(super) fn on_gossip(&mut self, now: Now, from: MemberId, message: Gossip, outbox: &mut Vec<Output>) {
+        self.with_gossip(now, outbox, |swim, now, out| swim.on_message(now, from, message, out));
+    }
+
+    pub(super) fn wake_gossip(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        let incomplete = self.incomplete().partitions;
+        self.with_gossip(now, outbox, |swim, now, out| {
+            swim.set_incomplete(now, incomplete);
+            swim.on_wake(now, out);
+        });
+    }
+
+    fn gossip_link_up(&mut self, now: Now, member: MemberId, linked: Link, outbox: &mut Vec<Output>) {
+        self.with_gossip(now, outbox, |swim, now, out| swim.on_link_up(now, member, linked.actor, linked.start, out));
+        self.refresh_reachability(now, member, outbox);
+    }
+
+    fn gossip_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+        self.with_gossip(now, outbox, |swim, now, out| swim.on_link_down(now, member, out));
+        self.refresh_reachability(now, member, outbox);
+    }
+
+    fn with_gossip(&mut self, now: Now, outbox: &mut Vec<Output>, input: impl FnOnce(&mut Swim, Moment, &mut Outcome)) {
+        for event in self.cluster.step_gossip(now, self.replica.store_mut(), outbox, input) {
+            match event {
+                Event::Died(member) => {
+                    tracing::warn!(%member, "member marked dead");
+                    self.refresh_reachability(now, member, outbox);
+                }
+                Event::Returned(member) => {
+                    tracing::info!(%member, "member previously marked dead is alive");
+                    self.refresh_reachability(now, member, outbox);
+                }
+                Event::Copy(reason) => outbox.push(Output::Refused { reason }),
+            }
+        }
+    }
+
+    /// Notifies the rest of the peer if a member's reachability has changed.
+    fn refresh_reachability(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+        match self.cluster.update_reachability(member) {
+            Some(true) => self.on_member_up(now, member, outbox),
+            Some(false) => self.on_member_down(now, member, outbox),
+            None => {}
+        }
+    }
+}
