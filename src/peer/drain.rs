@@ -77,7 +77,9 @@ impl Peer {
         round.acknowledged.retain(|member, _| self.cluster.links().contains_key(member));
         for member in self.cluster.links().keys() {
             round.acknowledged.entry(*member).or_insert_with(|| {
-                self.effects.send(*member, Message::Forward(Box::new(Forward { operation: DRAIN_NOTICE, request: Request::Ring })));
+                self.outgoing
+                    .effects()
+                    .send(*member, Message::Forward(Box::new(Forward { operation: DRAIN_NOTICE, request: Request::Ring })));
                 false
             });
         }

@@ -10,6 +10,7 @@
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod cluster;
+mod dispatch;
 mod drain;
 mod interface;
 mod loading;
@@ -21,6 +22,7 @@ mod repair;
 mod replica;
 mod request;
 mod sequence;
+mod stats;
 mod status;
 #[cfg(test)]
 mod testing;
@@ -34,12 +36,12 @@ pub use prefetch::Found;
 pub use status::Load;
 
 use crate::anti_entropy::{Closing, Rounds, Strangers};
-use crate::coordinator::{Effects, Folding, RetryMemory};
+use crate::coordinator::{Folding, RetryMemory};
 use crate::gossip::View;
 use crate::hedging::Budget;
 use crate::hinted_handoff::Handoff;
 use crate::limits::{ASKED_AGAIN_BURST, ASKED_AGAIN_PERCENT};
-use crate::message::{MemberRecord, Message, OperationId, Position, Request, RequestCounts, SyncMode};
+use crate::message::{MemberRecord, Message, OperationId, Position, Request, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store, Whereabouts};
 use crate::vclock::{HybridClock, Start};
@@ -47,8 +49,7 @@ use cluster::latency::LatencyTracker;
 use cluster::{Cluster, Link};
 use drain::Drain;
 use loading::DeferredMessages;
-use outgoing::acks::PendingAck;
-use outgoing::loopback::Loopback;
+use outgoing::Outgoing;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use repair::corruption::RecordRepairs;
@@ -61,6 +62,7 @@ use request::operation::ReplyTo;
 use request::table::OperationTable;
 use request::write::remembered;
 use sequence::Sequences;
+use stats::Stats;
 use std::collections::{BTreeSet, VecDeque};
 
 /// The configuration of a peer.
@@ -82,6 +84,8 @@ pub struct PeerConfig {
 #[derive(Debug)]
 pub struct Peer {
     cluster: Cluster,
+    outgoing: Outgoing,
+    stats: Stats,
     replica: Replica,
     clock: HybridClock,
     retries: RetryMemory,
@@ -92,11 +96,6 @@ pub struct Peer {
     checks: VecDeque<(u64, OperationId)>,
     /// Retransmission budget.
     resend_budget: Budget,
-    /// Loopback queue.
-    loopback: Loopback,
-    /// Write acks to send at the end of this batch.
-    acks: Vec<PendingAck>,
-    effects: Effects,
     /// Hint delivery state.
     handoff: Handoff,
     /// Anti-entropy schedule.
@@ -104,13 +103,8 @@ pub struct Peer {
     pulls: Pulls,
     latency: LatencyTracker,
     digest_reads: DigestReads,
-    counts: RequestCounts,
-    repairs: u64,
-    /// Number of reads served with the help of fallback nodes.
-    stood_in: u64,
     /// The time of the current step.
     now: Now,
-    started_ms: u64,
     stripped_ms: u64,
     expiry: ExpirySweep,
     drain: Drain,
@@ -124,8 +118,6 @@ pub struct Peer {
     losses: Losses,
     /// Partitions that count as complete though acknowledged writes may be missing.
     doubtful: BTreeSet<PartitionId>,
-    /// Operator alarms, kept until the process exits.
-    alarms: Vec<String>,
     /// Process memory used outside this peer (bytes), as reported by the driver.
     overhead: usize,
     /// The value of `overhead` at the last memory accounting.
@@ -155,6 +147,8 @@ impl Peer {
             sequences: Sequences::new(store.start(), seed),
             latency: LatencyTracker::new(config.hedges),
             cluster: Cluster::new(&store, config, seed),
+            outgoing: Outgoing::default(),
+            stats: Stats::new(now),
             replica: Replica::new(store),
             clock: HybridClock::default(),
             retries,
@@ -162,18 +156,11 @@ impl Peer {
             operations: OperationTable::new(),
             checks: VecDeque::new(),
             resend_budget: Budget::new(ASKED_AGAIN_PERCENT, ASKED_AGAIN_BURST),
-            loopback: Loopback::default(),
-            acks: Vec::new(),
-            effects: Effects::default(),
             handoff: Handoff::default(),
             rounds: Rounds::default(),
             pulls: Pulls::default(),
             digest_reads: DigestReads::default(),
-            counts: RequestCounts::default(),
-            repairs: 0,
-            stood_in: 0,
             now,
-            started_ms: now.monotonic_ms,
             stripped_ms: now.monotonic_ms,
             expiry: ExpirySweep::new(now),
             drain: Drain::default(),
@@ -185,7 +172,6 @@ impl Peer {
             deferred: DeferredMessages::default(),
             losses: Losses::default(),
             doubtful: BTreeSet::new(),
-            alarms: Vec::new(),
             overhead: 0,
             overhead_accounted: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -277,7 +263,7 @@ impl Peer {
             outbox.push(Output::Disk(job));
         }
         self.drop_idle_hedges();
-        self.flush_acks(outbox);
+        self.outgoing.flush_acks(outbox);
         self.drive_drain(outbox);
     }
 

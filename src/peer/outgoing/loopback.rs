@@ -1,7 +1,6 @@
 //! The loopback queue, which carries messages between a coordinator and its local replica.
 
 use crate::message::{Message, Position};
-use crate::peer::{Now, Output, Peer};
 use crate::ring::PartitionId;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -40,18 +39,18 @@ impl Loopback {
         self.ready.iter().flat_map(Message::applies).filter(move |apply| apply.key == *key).map(|apply| &apply.entry)
     }
 
-    fn hold(&mut self, message: Message, after: Position) {
+    pub fn hold(&mut self, message: Message, after: Position) {
         let at = self.held.partition_point(|held| held.0 <= after);
         self.held.insert(at, (after, message));
     }
 
-    fn release(&mut self, durable: Position) {
+    pub fn release(&mut self, durable: Position) {
         while self.held.front().is_some_and(|held| held.0 <= durable) {
             self.ready.extend(self.held.pop_front().map(|held| held.1));
         }
     }
 
-    fn next(&mut self) -> Option<Message> {
+    pub fn pop(&mut self) -> Option<Message> {
         let next = self.ready.pop_front();
         if next.is_none() {
             self.writes = Default::default();
@@ -63,22 +62,4 @@ impl Loopback {
 /// The word index and bit mask of a partition in `Loopback::writes`.
 fn filter_bit(partition: PartitionId) -> (usize, u64) {
     (usize::from(partition.0 >> 6) % 4, 1 << (partition.0 & 63))
-}
-
-impl Peer {
-    /// Queues a loopback message for delivery once the WAL is durable up to `after`.
-    pub(super) fn send_loopback(&mut self, message: Message, after: Position) {
-        match after <= self.released() {
-            true => self.loopback.push(message),
-            false => self.loopback.hold(message, after),
-        }
-    }
-
-    /// Handles loopback messages until none is ready.
-    pub(in crate::peer) fn drain_loopback(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        self.loopback.release(self.released());
-        while let Some(message) = self.loopback.next() {
-            self.on_message(now, self.cluster.me(), message, outbox);
-        }
-    }
 }

@@ -1,23 +1,52 @@
 //! Routes outgoing messages to links or to the loopback queue.
 
-pub(super) mod acks;
-pub(super) mod loopback;
+mod acks;
+mod loopback;
 
-use super::{Output, Peer};
+use super::Output;
+use super::cluster::Cluster;
+use super::cluster::latency::LatencyTracker;
+use crate::coordinator::Effects;
 use crate::message::{Message, OperationId, Position, Request};
-use crate::ring::MemberId;
-use smallvec::smallvec;
+use acks::PendingAck;
+use loopback::Loopback;
 
-impl Peer {
+/// Messages that have been produced but not yet passed to the driver or handled locally.
+#[derive(Debug, Default)]
+pub(super) struct Outgoing {
+    /// Loopback queue.
+    loopback: Loopback,
+    /// Write acks to send at the end of this batch.
+    acks: Vec<PendingAck>,
+    effects: Effects,
+}
+
+impl Outgoing {
+    /// The buffer in which state machines queue messages until [`Outgoing::flush`].
+    #[inline]
+    pub fn effects(&mut self) -> &mut Effects {
+        &mut self.effects
+    }
+
+    #[inline]
+    pub fn loopback(&self) -> &Loopback {
+        &self.loopback
+    }
+
+    #[inline]
+    pub fn loopback_mut(&mut self) -> &mut Loopback {
+        &mut self.loopback
+    }
+
     /// Sends the messages queued by the state machines. Those for this peer use the loopback queue; those for members without a
     /// link are dropped.
-    pub(super) fn flush_effects(&mut self, outbox: &mut Vec<Output>) {
+    pub fn flush(&mut self, cluster: &Cluster, latency: &mut LatencyTracker, now_ms: u64, outbox: &mut Vec<Output>) {
         if self.effects.sends.is_empty() {
             return;
         }
         for (mut to, message) in self.effects.sends.drain(..) {
-            let includes_self = to.contains(&self.cluster.me());
-            to.retain(|member| *member != self.cluster.me() && self.cluster.links().contains_key(member));
+            let includes_self = to.contains(&cluster.me());
+            to.retain(|member| *member != cluster.me() && cluster.links().contains_key(member));
             if to.is_empty() {
                 if includes_self {
                     self.loopback.push(message);
@@ -38,20 +67,12 @@ impl Peer {
             };
             for member in &to {
                 match is_read {
-                    Some(true) => self.latency.on_read_sent(*member, self.now.monotonic_ms),
-                    Some(false) => self.latency.on_write_sent(*member, self.now.monotonic_ms),
+                    Some(true) => latency.on_read_sent(*member, now_ms),
+                    Some(false) => latency.on_write_sent(*member, now_ms),
                     None => {}
                 }
             }
             outbox.push(Output::Send { to, message, after: Position(0) });
-        }
-    }
-
-    /// Responds to a coordinator, possibly this peer, once the WAL is durable up to `after`.
-    pub(super) fn respond(&mut self, to: MemberId, message: Message, after: Position, outbox: &mut Vec<Output>) {
-        match to == self.cluster.me() {
-            true => self.send_loopback(message, after),
-            false => outbox.push(Output::Send { to: smallvec![to], message, after }),
         }
     }
 }

@@ -44,7 +44,7 @@ impl Peer {
         if self.gap_sealing.is_due(now.monotonic_ms) {
             self.look_for_gaps(now);
         }
-        self.gap_sealing.ask(now.monotonic_ms, &mut self.effects);
+        self.gap_sealing.ask(now.monotonic_ms, self.outgoing.effects());
         self.flush_effects(outbox);
         self.seal_pulled_gaps(now);
     }
@@ -96,7 +96,7 @@ impl Peer {
         }
         let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != self.cluster.me()).collect();
         for (to, actor) in self.orphans.look_into(&strange, &others) {
-            self.effects.send(to, Message::ActorAsk(ActorAsk { actor }));
+            self.outgoing.effects().send(to, Message::ActorAsk(ActorAsk { actor }));
         }
     }
 

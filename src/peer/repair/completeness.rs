@@ -1,12 +1,9 @@
-//! Partition completeness after data loss, and operator alarms.
+//! Partition completeness after data loss.
 
 use crate::message::Position;
 use crate::peer::{Now, Peer};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Completeness;
-
-/// Alarms shown in the status. Older ones remain in the log.
-const ALARMS_MAX: usize = 32;
 
 /// Recovery progress of the incomplete partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -48,7 +45,7 @@ impl Peer {
                 self.gap_sealing.look_soon(now.monotonic_ms);
                 self.doubtful.insert(partition);
                 let count = self.doubtful.len();
-                self.alarm_in_place(
+                self.stats.alarm_in_place(
                     "acknowledged writes may be missing",
                     format!(
                         "acknowledged writes may be missing in {count} of this peer's partitions: it lost data, and too few \
@@ -84,24 +81,5 @@ impl Peer {
                 needed: sum.needed + needed as u32,
             }
         })
-    }
-
-    /// Logs an alarm once and shows it in the status until the process ends or newer alarms displace it.
-    pub(in crate::peer) fn alarm(&mut self, text: String) {
-        if !self.alarms.contains(&text) {
-            if self.alarms.len() == ALARMS_MAX {
-                self.alarms.remove(0);
-            }
-            tracing::error!("{text}");
-            self.alarms.push(text);
-        }
-    }
-
-    /// Raises an alarm, or replaces an existing one with the prefix `begins`. A replacement is not logged.
-    fn alarm_in_place(&mut self, begins: &str, text: String) {
-        match self.alarms.iter_mut().find(|alarm| alarm.starts_with(begins)) {
-            Some(alarm) => *alarm = text,
-            None => self.alarm(text),
-        }
     }
 }

@@ -157,7 +157,7 @@ impl Peer {
             let others =
                 self.cluster.placement().into_iter().flat_map(|placement| placement.members()).map(|founder| founder.member);
             for member in others.filter(|member| *member != self.cluster.me()) {
-                self.effects.send(member, Message::Fetch(fetch.clone()));
+                self.outgoing.effects().send(member, Message::Fetch(fetch.clone()));
             }
             if now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS {
                 late.push(place.clone());
@@ -218,7 +218,7 @@ impl Peer {
                 self.replica.store_mut().give_up(lost.location);
                 self.losses.note_record(place, &unaccounted, self.replica.store().actor());
                 let key = String::from_utf8_lossy(&place.1).into_owned();
-                self.alarm(format!(
+                self.stats.alarm(format!(
                     "the record of the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
                      acknowledged writes of that key may be missing",
                     place.0.0
@@ -241,7 +241,7 @@ impl Peer {
                 if given_up {
                     store.give_up(lost.location);
                     let key = String::from_utf8_lossy(&place.1).into_owned();
-                    self.alarm(format!(
+                    self.stats.alarm(format!(
                         "the hint for the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
                          acknowledged writes of that key may be missing",
                         place.0.0

@@ -2,13 +2,14 @@
 
 use super::Task;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
-use crate::message::{Apply, Naming, OperationId, Position, Scope, Uncovered};
+use crate::message::{Applied, Apply, Message, Naming, OperationId, Position, Scope, Uncovered};
 use crate::peer::cluster::ownership::Role;
 use crate::peer::{Now, Output, Peer};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Held, StoreError, Taken, Whereabouts};
 use crate::vclock::{Dots, Entry, Kind, Path, Seen, Version, unpack};
 use bytes::Bytes;
+use smallvec::smallvec;
 
 /// A skewed clock affects every write, so the warning about it is rate-limited.
 const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
@@ -50,14 +51,14 @@ impl Peer {
         let is_usual =
             from != self.cluster.me() && apply.owed.is_empty() && !apply.relief && (1..=KEY_BYTES_MAX).contains(&apply.key.len());
         if !is_usual
-            || !self.has_no_backpressure()
+            || !self.replica.has_no_backpressure()
             || !self.cluster.is_owner(partition)
             || !self.replica.store.ensure_loaded(partition)
         {
             return false;
         }
         let Some(taken) = self.replica.store.take_plain(partition, (&apply.key, found), &apply.entry, None) else { return false };
-        self.finish_apply(now, from, (apply, &taken), self.counts_as_complete(partition));
+        self.finish_apply(now, from, (apply, &taken), self.replica.counts_as_complete(partition));
         true
     }
 
@@ -75,7 +76,13 @@ impl Peer {
         Ok(())
     }
 
-    pub(super) fn try_apply(&mut self, now: Now, partition: PartitionId, from: MemberId, apply: &Apply) -> Result<(), StoreError> {
+    pub(in crate::peer) fn try_apply(
+        &mut self,
+        now: Now,
+        partition: PartitionId,
+        from: MemberId,
+        apply: &Apply,
+    ) -> Result<(), StoreError> {
         // For a non-owner, `on_apply` has already validated the hint targets.
         let role = if self.cluster.is_owner(partition) { Role::Owner } else { Role::Fallback };
         let retry = match from == self.cluster.me() && role == Role::Owner {
@@ -93,7 +100,7 @@ impl Peer {
             // The dedup entry is logged, so a retransmission need not log it again.
             operation.retry = None;
         }
-        self.finish_apply(now, from, (apply, &taken), role == Role::Owner && self.counts_as_complete(partition));
+        self.finish_apply(now, from, (apply, &taken), role == Role::Owner && self.replica.counts_as_complete(partition));
         Ok(())
     }
 
@@ -105,20 +112,35 @@ impl Peer {
             tracing::warn!(from = ?from, ahead_ms = taken.newest.wall_ms() - now.wall_ms, "a write has a timestamp in the future; check the clocks");
         }
         if apply.operation != OperationId(0) {
-            let after = self.ack_barrier(apply, taken);
+            let after = self.replica.ack_barrier(apply, taken);
             self.acknowledge(from, apply.operation, (uncovered(apply, taken), complete), (after, apply.relief));
         }
     }
 
-    /// The LSN that an ack waits for. With `relief` the sender will drop its copy, so it relies on all state behind the ack,
-    /// including clocks merged by anti-entropy. The whole WAL must then be synced.
-    fn ack_barrier(&mut self, apply: &Apply, taken: &Taken) -> Position {
-        let store = &mut self.replica.store;
-        if !apply.relief {
-            return store.promise(taken.position);
+    /// Queues the ack of an applied write. `relief` means that the sender will drop its copy on receiving the ack.
+    pub(in crate::peer) fn acknowledge(
+        &mut self,
+        to: MemberId,
+        operation: OperationId,
+        (uncovered, complete): (Dots, bool),
+        (after, relief): (Position, bool),
+    ) {
+        let can_coalesce = uncovered.is_empty() && !relief;
+        let applied = Applied { operations: smallvec![operation], sync: self.sync_mode(), uncovered, refused: None, complete };
+        if to == self.cluster.me() {
+            return self.send_loopback(Message::Applied(applied), after);
         }
-        store.want_sync(store.appended());
-        store.appended()
+        self.outgoing.queue_ack(to, applied, after, can_coalesce);
+    }
+
+    /// Queues the rejection of a write, with a human-readable reason.
+    pub(in crate::peer) fn reject_write(&mut self, to: MemberId, operation: OperationId, reason: String) {
+        let (operations, sync) = (smallvec![operation], self.sync_mode());
+        let applied = Applied { operations, sync, uncovered: Dots::new(), refused: Some(reason), complete: false };
+        match to == self.cluster.me() {
+            true => self.send_loopback(Message::Applied(applied), Position(0)),
+            false => self.outgoing.queue_ack(to, applied, Position(0), false),
+        }
     }
 }
 

@@ -22,7 +22,7 @@ impl Peer {
         let is_held = self.replica.has_waiting() && self.replica.is_held(&(partition, key.clone()));
         !is_held
             && self.cluster.is_owner(partition)
-            && !self.loopback.has_write_of(partition, key)
+            && !self.outgoing.loopback().has_write_of(partition, key)
             && self.replica.store.ensure_loaded(partition)
     }
 
@@ -37,7 +37,7 @@ impl Peer {
             return None;
         }
         let (plain, value, position) = self.replica.store.read_plain(partition, key, found)?;
-        (self.read_barrier(position) <= self.released()).then_some((plain, value))
+        (self.replica.read_barrier(position) <= self.released()).then_some((plain, value))
     }
 
     /// Reads an owned key locally, if its entry is available immediately.
@@ -46,11 +46,11 @@ impl Peer {
             return None;
         }
         let (mut entry, position, hash) = self.replica.store.read_with_hash(partition, key).ok()?;
-        if self.read_barrier(position) > self.released() {
+        if self.replica.read_barrier(position) > self.released() {
             return None;
         }
         entry.fill(self.replica.store.clock(partition));
-        Some(Own { entry, hash, complete: self.counts_as_complete(partition) })
+        Some(Own { entry, hash, complete: self.replica.counts_as_complete(partition) })
     }
 
     /// Reads the local state of the key for a write that this peer coordinates, and passes it to [`Peer::on_view`].
@@ -70,13 +70,13 @@ impl Peer {
         let item = |Listed { key, hash, hidden_ms }: Listed| ScanItem { key: key.into(), hash, hidden_ms };
         let items = items.into_iter().map(item).collect();
         let incomplete: Vec<u16> =
-            ask.partitions.iter().copied().filter(|partition| !self.counts_as_complete(PartitionId(*partition))).collect();
+            ask.partitions.iter().copied().filter(|partition| !self.replica.counts_as_complete(PartitionId(*partition))).collect();
         let page = ScanPage { operation: ask.operation, items, more, complete: incomplete.is_empty(), incomplete };
         let after = store.promise(store.appended());
         self.respond(from, Message::ScanPage(page), after, outbox);
     }
 
-    pub(super) fn try_fetch(
+    pub(in crate::peer) fn try_fetch(
         &mut self,
         partition: PartitionId,
         from: MemberId,
@@ -84,10 +84,10 @@ impl Peer {
         outbox: &mut Vec<Output>,
     ) -> Result<(), StoreError> {
         let is_owner = self.cluster.is_owner(partition);
-        let complete = is_owner && self.counts_as_complete(partition);
+        let complete = is_owner && self.replica.counts_as_complete(partition);
         if is_owner && let Some(position) = self.replica.store.agrees(partition, &fetch.key, fetch.hash) {
             let agreed = Agreed { operation: fetch.operation, complete };
-            self.respond(from, Message::Agreed(agreed), self.read_barrier(position), outbox);
+            self.respond(from, Message::Agreed(agreed), self.replica.read_barrier(position), outbox);
             return Ok(());
         }
         let (mut entry, position) = match fetch.mode {
@@ -103,7 +103,7 @@ impl Peer {
         if is_owner {
             entry.fill(self.replica.store.clock(partition));
         }
-        let after = self.read_barrier(position);
+        let after = self.replica.read_barrier(position);
         let entry = match fetch.mode {
             FetchMode::Full | FetchMode::Explain => pack(&entry),
             FetchMode::Dots => pack_bare(&entry),
@@ -113,7 +113,7 @@ impl Peer {
         Ok(())
     }
 
-    pub(super) fn try_view(
+    pub(in crate::peer) fn try_view(
         &mut self,
         now: Now,
         partition: PartitionId,

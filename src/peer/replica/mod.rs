@@ -6,12 +6,11 @@ mod fetch;
 #[cfg(test)]
 mod tests;
 
-use super::{Now, Output, Peer};
 use crate::anti_entropy::Taking;
 use crate::broken::{Rule, is_broken};
-use crate::message::{Apply, Fetch, Fetched, Message, OperationId, Position};
+use crate::message::{Apply, Fetch, OperationId, Position};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{DiskJob, Store, StoreError, Unread};
+use crate::storage::{DiskJob, Location, Store, Taken};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -47,7 +46,7 @@ pub(super) enum Task {
 }
 
 impl Task {
-    fn key(&self) -> &Bytes {
+    pub fn key(&self) -> &Bytes {
         match self {
             Task::Apply(_, Apply { key, .. }) | Task::Fetch(_, Fetch { key, .. }) => key,
             Task::View(key, _) | Task::DeliverHint(key, _) | Task::Expire(key, _) | Task::Serve(key, ..) => key,
@@ -110,98 +109,67 @@ impl Replica {
             _ => VecDeque::new(),
         }
     }
-}
 
-impl Peer {
     /// True if no key is waiting for the disk, and neither disk space nor memory is low.
-    pub(super) fn has_no_backpressure(&self) -> bool {
-        let store = &self.replica.store;
-        !self.replica.has_waiting() && !store.is_full() && !store.is_short_of_memory() && !store.is_out_of_memory()
+    pub fn has_no_backpressure(&self) -> bool {
+        let store = &self.store;
+        !self.has_waiting() && !store.is_full() && !store.is_short_of_memory() && !store.is_out_of_memory()
     }
 
     /// The LSN that must be durable before a read of the record at `position` is answered.
-    pub(super) fn read_barrier(&self, position: Position) -> Position {
+    pub fn read_barrier(&self, position: Position) -> Position {
         if is_broken(Rule::ReadEarly) {
             return Position(0);
         }
-        self.replica.store.promise(position)
-    }
-
-    /// Resumes a key's tasks after a disk read.
-    pub(super) fn on_record(&mut self, now: Now, ticket: u64, record: Result<(), Unread>, outbox: &mut Vec<Output>) {
-        let Some(place) = self.replica.tickets.remove(&ticket) else { return };
-        let Some((_, tasks)) = self.replica.waiting.remove(&place) else { return };
-        let (partition, key) = place;
-        match record {
-            Ok(()) => tasks.into_iter().for_each(|task| self.run_in_order(now, partition, task, outbox)),
-            Err(unread) if unread.is_damaged => self.repair_record(now, (partition, key), tasks, &unread.reason, outbox),
-            Err(unread) => tasks.into_iter().for_each(|task| self.reject_task(now, task, &unread.reason, outbox)),
-        }
-    }
-
-    pub(super) fn run_in_order(&mut self, now: Now, partition: PartitionId, task: Task, outbox: &mut Vec<Output>) {
-        if !self.replica.waiting.is_empty()
-            && let Some((_, tasks)) = self.replica.waiting.get_mut(&(partition, task.key().clone()))
-        {
-            tasks.push_back(task);
-            return;
-        }
-        if !self.replica.store.ensure_loaded(partition) {
-            return self.replica.hold((partition, task.key().clone()), LOADING, VecDeque::from([task]));
-        }
-        let done = match &task {
-            Task::Apply(from, apply) => self.try_apply(now, partition, *from, apply),
-            Task::Fetch(from, fetch) => self.try_fetch(partition, *from, fetch, outbox),
-            Task::View(key, id) => self.try_view(now, partition, key, *id, outbox),
-            Task::DeliverHint(_, id) => self.try_deliver_hint(now, *id, outbox),
-            Task::Expire(key, by_ms) => self.replica.store.expire(partition, key, *by_ms),
-            Task::ApplyPulled(pull, taking) => self.try_apply_pulled(now, partition, *pull, taking),
-            Task::Serve(key, answer, place) => self.try_serve(partition, key, *answer, *place, outbox),
-        };
-        match done {
-            Ok(()) => {}
-            Err(StoreError::Cold(location)) => {
-                self.replica.last_ticket += 1;
-                let (ticket, key) = (self.replica.last_ticket, task.key().clone());
-                self.replica.tickets.insert(ticket, (partition, key.clone()));
-                self.replica.waiting.insert((partition, key), (ticket, VecDeque::from([task])));
-                let job = DiskJob::Read(self.replica.store.read_job(ticket, location));
-                outbox.push(Output::Disk(job));
-            }
-            Err(StoreError::Unreadable(reason)) => self.reject_task(now, task, &reason, outbox),
-            Err(StoreError::HintsFull) => {
-                let name = &self.cluster.config().name;
-                let reason = format!("hint storage on {name} is full; rejecting new hints");
-                self.reject_task(now, task, &reason, outbox);
-            }
-        }
-    }
-
-    pub(super) fn reject_task(&mut self, now: Now, task: Task, reason: &str, outbox: &mut Vec<Output>) {
-        match task {
-            Task::Apply(from, apply) => {
-                self.reject_write(from, apply.operation, reason.to_string());
-            }
-            Task::Fetch(from, fetch) => {
-                // Empty bytes mean that the key exists but is unreadable.
-                let fetched =
-                    Fetched { operation: fetch.operation, entry: Bytes::new(), mode: fetch.mode, complete: false, holding: None };
-                self.respond(from, Message::Fetched(fetched), Default::default(), outbox);
-            }
-            Task::View(_, id) => self.on_view(now, id, Err(reason.to_string()), outbox),
-            Task::DeliverHint(_, id) => self.on_hint_unreadable(now, id, reason),
-            // The expired version stays hidden, and a later sweep retries.
-            Task::Expire(..) => {}
-            Task::ApplyPulled(pull, _) => self.reject_pulled(pull, reason.to_string()),
-            Task::Serve(_, answer, place) => self.reject_serve(answer, place, outbox),
-        }
+        self.store.promise(position)
     }
 
     /// Whether this peer's responses for a partition count as those of a complete replica, one that has lost no data.
-    pub(super) fn counts_as_complete(&self, partition: PartitionId) -> bool {
+    pub fn counts_as_complete(&self, partition: PartitionId) -> bool {
         if is_broken(Rule::IncompleteCounts) {
             return true;
         }
-        self.replica.store.is_complete(partition)
+        self.store.is_complete(partition)
+    }
+
+    /// The LSN that an ack waits for. With `relief` the sender will drop its copy, so it relies on all state behind the ack,
+    /// including clocks merged by anti-entropy. The whole WAL must then be synced.
+    fn ack_barrier(&mut self, apply: &Apply, taken: &Taken) -> Position {
+        let store = &mut self.store;
+        if !apply.relief {
+            return store.promise(taken.position);
+        }
+        store.want_sync(store.appended());
+        store.appended()
+    }
+
+    /// The queue of a key, if its tasks are waiting.
+    #[inline]
+    pub fn queue_of(&mut self, partition: PartitionId, key: &Bytes) -> Option<&mut VecDeque<Task>> {
+        if self.waiting.is_empty() {
+            return None;
+        }
+        self.waiting.get_mut(&(partition, key.clone())).map(|(_, tasks)| tasks)
+    }
+
+    /// Queues a task until its partition's index is loaded.
+    pub fn wait_for_index(&mut self, partition: PartitionId, task: Task) {
+        self.hold((partition, task.key().clone()), LOADING, VecDeque::from([task]));
+    }
+
+    /// Queues a task until the record at `location` is in memory. Returns the disk read that loads it.
+    pub fn wait_for_record(&mut self, partition: PartitionId, task: Task, location: Location) -> DiskJob {
+        self.last_ticket += 1;
+        let (ticket, key) = (self.last_ticket, task.key().clone());
+        self.tickets.insert(ticket, (partition, key.clone()));
+        self.waiting.insert((partition, key), (ticket, VecDeque::from([task])));
+        DiskJob::Read(self.store.read_job(ticket, location))
+    }
+
+    /// Dequeues the tasks that were waiting for a disk read, and returns them with their key.
+    pub fn release_read(&mut self, ticket: u64) -> Option<((PartitionId, Bytes), VecDeque<Task>)> {
+        let place = self.tickets.remove(&ticket)?;
+        let (_, tasks) = self.waiting.remove(&place)?;
+        Some((place, tasks))
     }
 }

@@ -189,10 +189,10 @@ impl Peer {
             return self.forward(now, to, target, request, outbox);
         }
         let (count, intent) = match &request {
-            Request::Put(put) => (&mut self.counts.puts, Intent::put(&put.body)),
-            Request::Remove(remove) => (&mut self.counts.removes, Intent::remove(&remove.path)),
-            Request::Update(update) => (&mut self.counts.updates, Intent::update(&update.patch, update.ttl_ms > 0)),
-            Request::Expire(expire) => (&mut self.counts.updates, Ok(Intent::Expire { never: expire.expiry_ms == 0 })),
+            Request::Put(put) => (&mut self.stats.counts_mut().puts, Intent::put(&put.body)),
+            Request::Remove(remove) => (&mut self.stats.counts_mut().removes, Intent::remove(&remove.path)),
+            Request::Update(update) => (&mut self.stats.counts_mut().updates, Intent::update(&update.patch, update.ttl_ms > 0)),
+            Request::Expire(expire) => (&mut self.stats.counts_mut().updates, Ok(Intent::Expire { never: expire.expiry_ms == 0 })),
             _ => {
                 let Request::Get(get) = request else { return Ok(()) };
                 return self.start_get(now, to, (get, partition), outbox);
@@ -217,7 +217,7 @@ impl Peer {
         intent: Intent,
         outbox: &mut Vec<Output>,
     ) -> Result<(), Rejection> {
-        if self.loopback.has_write_of(partition, write.key) {
+        if self.outgoing.loopback().has_write_of(partition, write.key) {
             // Apply the earlier write to this key first, so that this one sees it.
             self.drain_loopback(now, outbox);
         }
@@ -362,7 +362,7 @@ impl Peer {
         (get, partition): (Get, PartitionId),
         outbox: &mut Vec<Output>,
     ) -> Result<(), Rejection> {
-        self.counts.gets += 1;
+        self.stats.counts_mut().gets += 1;
         let r = self.quorum(get.r, partition, "R")?;
         self.check_read_quorum(partition, r)?;
         let path = Path::parse(&get.path).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
@@ -384,7 +384,7 @@ impl Peer {
     }
 
     fn start_scan(&mut self, now: Now, to: ReplyTo, list: &List, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
-        self.counts.lists += 1;
+        self.stats.counts_mut().lists += 1;
         let Some(placement) = self.cluster.placement() else { return Err(self.not_formed()) };
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
             let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
@@ -408,7 +408,7 @@ impl Peer {
         let scan = Scan::new(bounds, live_owners, r, self.cluster.me())
             .map_err(|(partition, live)| self.too_few(live, r, "owner", PartitionId(partition)))?;
         let id = self.next_operation_id();
-        scan.send(id, &mut self.effects);
+        scan.send(id, self.outgoing.effects());
         let operation = Operation {
             to,
             deadline_ms: deadline(now, list.deadline_ms),

@@ -181,7 +181,7 @@ impl Peer {
         for mut round in std::mem::take(&mut self.digest_reads.unsent) {
             let sums = round.reads.iter().map(|read| (read.params.partition, read.hash)).collect();
             let confirm = Message::Confirm(Confirm { operation: round.id(), sums });
-            self.effects.send_to_all(round.waits_for.iter().copied().collect(), confirm);
+            self.outgoing.effects().send_to_all(round.waits_for.iter().copied().collect(), confirm);
             round.sent_ms = now.monotonic_ms;
             round.due_ms = self.latency.plan_shared_hedge(&round.waits_for, now.monotonic_ms);
             self.digest_reads.sent.push_back(round);
@@ -204,7 +204,7 @@ impl Peer {
     /// True if this peer owns a complete copy of the partition whose hash is `hash` and whose last change is durable.
     fn digest_matches(&mut self, partition: PartitionId, hash: u64) -> bool {
         let is_known = usize::from(partition.0) < self.cluster.owners().len();
-        if !is_known || !self.cluster.is_owner(partition) || !self.counts_as_complete(partition) {
+        if !is_known || !self.cluster.is_owner(partition) || !self.replica.counts_as_complete(partition) {
             return false;
         }
         let cached = self.cached_hash(partition);
@@ -212,7 +212,7 @@ impl Peer {
         if is_broken(Rule::SumsUnread) {
             is_equal = true;
         }
-        is_equal && self.read_barrier(cached.changed_at) <= self.released()
+        is_equal && self.replica.read_barrier(cached.changed_at) <= self.released()
     }
 
     /// Handles a digest response, which lists the mismatches.
@@ -265,7 +265,7 @@ impl Peer {
     /// Serves a read from the local copy, which R owners are known to hold. Returns false if that is not possible immediately.
     /// `found` is the prefetched lookup.
     fn reply_from_local(&mut self, now: Now, params: &ReadParams, found: Whereabouts, outbox: &mut Vec<Output>) -> bool {
-        if !self.counts_as_complete(params.partition) {
+        if !self.replica.counts_as_complete(params.partition) {
             return false;
         }
         let answered = params.r as u8;

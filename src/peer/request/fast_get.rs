@@ -31,7 +31,7 @@ impl Peer {
         if !self.cluster.is_owner(partition) {
             return false;
         }
-        self.counts.gets += 1;
+        self.stats.counts_mut().gets += 1;
         let params = ReadParams {
             id: self.next_operation_id(),
             to: ReplyTo::Client(from),

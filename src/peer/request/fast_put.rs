@@ -27,7 +27,7 @@ impl Peer {
             Body::Json(_) => return false,
         };
         let is_usual = context.is_empty() && (1..=KEY_BYTES_MAX).contains(&key.len()) && value.len() <= VALUE_BYTES_MAX;
-        if !is_usual || !self.has_no_backpressure() || self.is_overloaded() || !self.cluster.are_all_live() {
+        if !is_usual || !self.replica.has_no_backpressure() || self.is_overloaded() || !self.cluster.are_all_live() {
             return false;
         }
         if retry.is_some_and(|retry| retry.first.is_some() || self.retries.get(retry.session, retry.number).is_some()) {
@@ -36,7 +36,7 @@ impl Peer {
         let partition = found.partition.unwrap_or_else(|| self.cluster.partition_of(key));
         // With W = 1 the write would complete before it reaches the other owners.
         let Ok(w @ 2..) = quorum_size(*w, self.cluster.owners_of(partition).len(), "W") else { return false };
-        if !self.cluster.is_owner(partition) || self.loopback.has_write_of(partition, key) {
+        if !self.cluster.is_owner(partition) || self.outgoing.loopback().has_write_of(partition, key) {
             return false;
         }
         let store = self.replica.store_mut();
@@ -44,7 +44,7 @@ impl Peer {
             return false;
         }
         let Some(held) = store.plain_held(partition, key, found).filter(|_| store.can_put_plain()) else { return false };
-        self.counts.puts += 1;
+        self.stats.counts_mut().puts += 1;
         let time = self.clock.issue(now.wall_ms);
         let deadline_ms = deadline(now, *deadline_ms);
         let mut note = retry.map(|retry| self.new_dedup_entry(retry, digest(request)));
@@ -66,9 +66,9 @@ impl Peer {
             shown: None,
         };
         let mut write = Write::new(plan, self.cluster.owners_of(partition), Demand { w, strict: *strict, needs_owners: false });
-        let (id, complete) = (self.next_operation_id(), self.counts_as_complete(partition));
+        let (id, complete) = (self.next_operation_id(), self.replica.counts_as_complete(partition));
         // Sent together with the other writes of this batch.
-        write.send_to_others(self.cluster.me(), id, &mut self.effects);
+        write.send_to_others(self.cluster.me(), id, self.outgoing.effects());
         if after == Position(0) {
             write.count(self.cluster.me(), self.sync_mode(), complete);
         } else {

@@ -248,7 +248,7 @@ impl Peer {
             id,
             Operation { to, deadline_ms, machine: Machine::Forward(forwarding), retry: None, wants_context: false },
         );
-        self.effects.send(target, Message::Forward(Box::new(Forward { operation: id, request })));
+        self.outgoing.effects().send(target, Message::Forward(Box::new(Forward { operation: id, request })));
         if is_read {
             self.plan_hedge(now, id);
         }
@@ -265,7 +265,7 @@ impl Peer {
         };
         let Some(request) = forwarding.request.as_deref().cloned() else { return false };
         forwarding.asked.push((another, Some(now.monotonic_ms)));
-        self.effects.send(another, Message::Forward(Box::new(Forward { operation: id, request })));
+        self.outgoing.effects().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
         self.flush_effects(outbox);
         true
     }

@@ -41,7 +41,7 @@ impl Peer {
         for (owner, _) in owners.iter().filter(|(_, pace)| *pace == Pace::Slow) {
             if self.latency.take_probe(*owner, now.monotonic_ms) {
                 let fetch = Fetch { operation: OperationId(0), key: key.clone(), mode: FetchMode::Dots, hash: 0 };
-                self.effects.send(*owner, Message::Fetch(fetch));
+                self.outgoing.effects().send(*owner, Message::Fetch(fetch));
             }
         }
     }
@@ -86,7 +86,7 @@ impl Peer {
             let is_overdue = self.waits_for_overdue(now, id);
             if self.latency.take_hedge(is_overdue) {
                 if let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-                    read.ask_another(id, now.monotonic_ms, &mut self.effects);
+                    read.ask_another(id, now.monotonic_ms, self.outgoing.effects());
                     self.flush_effects(outbox);
                 } else {
                     self.forward_to_next(now, id, outbox);

@@ -151,10 +151,10 @@ impl Peer {
             _ => Walk::default(),
         };
         match self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-            Some(Machine::Write { write, .. }) => write.send(id, &walk, &mut self.effects),
-            Some(Machine::Read { read, .. }) => read.again(id, now.monotonic_ms, &mut self.effects),
-            Some(Machine::Scan(scan)) => scan.send(id, &mut self.effects),
-            Some(Machine::Why { inquiry, .. }) => inquiry.send(id, &mut self.effects),
+            Some(Machine::Write { write, .. }) => write.send(id, &walk, self.outgoing.effects()),
+            Some(Machine::Read { read, .. }) => read.again(id, now.monotonic_ms, self.outgoing.effects()),
+            Some(Machine::Scan(scan)) => scan.send(id, self.outgoing.effects()),
+            Some(Machine::Why { inquiry, .. }) => inquiry.send(id, self.outgoing.effects()),
             Some(Machine::PendingWrite(_) | Machine::Forward(_)) | None => {}
         }
     }
@@ -258,7 +258,7 @@ impl Peer {
     /// Sends an operation's result, and counts it if it is a failure.
     pub(in crate::peer) fn reply(&mut self, to: ReplyTo, reply: Reply, after: Position, outbox: &mut Vec<Output>) {
         if matches!(reply, Reply::Failed(_)) {
-            self.counts.failed += 1;
+            self.stats.counts_mut().failed += 1;
         }
         self.send_reply(to, reply, after, outbox);
     }

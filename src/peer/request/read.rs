@@ -18,7 +18,7 @@ impl Peer {
         let own = self.read_local(partition, &key);
         let question = Question { path: path.clone(), wall_ms: now.wall_ms };
         let mut read = Read::new((key, question), reach, (r, must_see.map(|seen| *seen).unwrap_or_default()), self.cluster.me());
-        let outcome = read.begin(id, now.monotonic_ms, own, &mut self.effects);
+        let outcome = read.begin(id, now.monotonic_ms, own, self.outgoing.effects());
         let answer = ReplyOptions { path, last_writer_wins };
         let machine = Machine::Read { read, answer };
         self.begin(now, id, Operation { to, deadline_ms, machine, retry: None, wants_context });
@@ -45,7 +45,7 @@ impl Peer {
         }
         let Machine::Read { read, .. } = &mut operation.machine else { return };
         read.judge_at(now.wall_ms);
-        let outcome = read.on_fetched(id, now.monotonic_ms, (from, fetched), &mut self.effects);
+        let outcome = read.on_fetched(id, now.monotonic_ms, (from, fetched), self.outgoing.effects());
         self.advance_read(now, id, outcome, outbox);
     }
 
@@ -55,7 +55,7 @@ impl Peer {
         self.record_latency(now, from, id);
         let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else { return };
         read.judge_at(now.wall_ms);
-        let outcome = read.on_agreed(now.monotonic_ms, (from, agreed), &mut self.effects);
+        let outcome = read.on_agreed(now.monotonic_ms, (from, agreed), self.outgoing.effects());
         self.advance_read(now, id, outcome, outbox);
     }
 
@@ -82,10 +82,9 @@ impl Peer {
     pub(super) fn finish_read(&mut self, now: Now, id: OperationId, merged: &Merged, outbox: &mut Vec<Output>) {
         let Some(operation) = self.operations.remove(&id) else { return };
         let Machine::Read { read, answer } = &operation.machine else { return };
-        self.repairs += merged.behind.len() as u64;
-        self.stood_in += u64::from(merged.stood_in > 0);
+        self.stats.record_read(merged.behind.len(), merged.stood_in > 0);
         self.note_unanswered(now, read);
-        repair(read.key(), merged, OperationId(0), &mut self.effects);
+        repair(read.key(), merged, OperationId(0), self.outgoing.effects());
         self.flush_effects(outbox);
         match operation.to {
             ReplyTo::Scan(scan) => {
@@ -151,7 +150,7 @@ impl Peer {
                 let Some(operation) = self.operations.remove(&id) else { return };
                 let new_id = self.next_operation_id();
                 if let Machine::Scan(scan) = &operation.machine {
-                    scan.send(new_id, &mut self.effects);
+                    scan.send(new_id, self.outgoing.effects());
                 }
                 self.begin(now, new_id, operation);
                 self.flush_effects(outbox);
@@ -194,7 +193,7 @@ impl Peer {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Read { read, .. } = &mut operation.machine else { return };
         read.judge_at(now.wall_ms);
-        let outcome = read.look(id, now.monotonic_ms, &reach, &mut self.effects);
+        let outcome = read.look(id, now.monotonic_ms, &reach, self.outgoing.effects());
         self.advance_read(now, id, outcome, outbox);
     }
 

@@ -27,7 +27,7 @@ impl Peer {
         let question = Question { path, wall_ms: now.wall_ms };
         let inquiry = Inquiry::new((why.key.clone(), question), (members, count), |member| self.cluster.is_live(member));
         let id = self.next_operation_id();
-        inquiry.send(id, &mut self.effects);
+        inquiry.send(id, self.outgoing.effects());
         let nobody = inquiry.is_done();
         let machine = Machine::Why { inquiry, path: why.path.clone() };
         self.begin(

@@ -117,7 +117,7 @@ impl Peer {
     /// Merges this coordinator's writes that its replica has yet to apply, so that array edits of one batch build on each other.
     fn add_pending_writes(&self, partition: PartitionId, key: &Bytes, entry: &mut Entry) {
         entry.fill(self.clock_for(partition));
-        self.loopback.writes_of(key).filter_map(|packed| unpack(packed).ok()).for_each(|pending| entry.merge(pending));
+        self.outgoing.loopback().writes_of(key).filter_map(|packed| unpack(packed).ok()).for_each(|pending| entry.merge(pending));
     }
 
     fn remember(&mut self, id: OperationId, first: Remembered) {
@@ -208,8 +208,8 @@ impl Peer {
         outbox: &mut Vec<Output>,
     ) {
         let walk = self.cluster.preference_list(partition);
-        write.send(id, &walk, &mut self.effects);
-        self.loopback.note_write(partition);
+        write.send(id, &walk, self.outgoing.effects());
+        self.outgoing.loopback_mut().note_write(partition);
         if let Some(operation) = self.operations.get_mut(&id) {
             operation.machine = Machine::Write { write, removal };
             operation.retry = retry;
@@ -365,7 +365,7 @@ impl Peer {
                 let new_id = self.next_operation_id();
                 if let Machine::Write { write, .. } = &mut operation.machine {
                     let walk = self.cluster.preference_list(self.cluster.partition_of(write.key()));
-                    write.send(new_id, &walk, &mut self.effects);
+                    write.send(new_id, &walk, self.outgoing.effects());
                 }
                 operation.retry = None;
                 self.begin(now, new_id, operation);
@@ -380,7 +380,7 @@ impl Peer {
         let Some(Machine::Write { write, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
         let walk = self.cluster.preference_list(self.cluster.partition_of(write.key()));
         if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-            write.send_to_new(id, &walk, &mut self.effects);
+            write.send_to_new(id, &walk, self.outgoing.effects());
             self.flush_effects(outbox);
         }
     }

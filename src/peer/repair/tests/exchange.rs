@@ -101,7 +101,7 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
     assert_eq!(cluster.differences(), [""; 0]);
     for at in 0..3 {
         assert_eq!(cluster.peer(at).store().keys(), 70, "the deleted ones are gone, and did not come back");
-        assert_eq!(cluster.peer(at).repairs, 0, "no read has repaired anything");
+        assert_eq!(cluster.peer(at).stats.read_repairs(), 0, "no read has repaired anything");
         let (partitions, in_step) = cluster.peer(at).rounds.in_step();
         assert_eq!((partitions, in_step), (8, 8), "and all know that they agree");
     }

@@ -1,0 +1,81 @@
+//! Counters and operator alarms for the status report.
+
+use super::Now;
+use crate::message::RequestCounts;
+
+/// Alarms shown in the status. Older ones remain in the log.
+const ALARMS_MAX: usize = 32;
+
+/// Counters and alarms since startup.
+#[derive(Debug)]
+pub(super) struct Stats {
+    counts: RequestCounts,
+    read_repairs: u64,
+    /// Number of reads served with the help of fallback nodes.
+    fallback_reads: u64,
+    started_ms: u64,
+    /// Operator alarms, kept until the process exits.
+    alarms: Vec<String>,
+}
+
+impl Stats {
+    pub fn new(now: Now) -> Stats {
+        Stats {
+            counts: RequestCounts::default(),
+            read_repairs: 0,
+            fallback_reads: 0,
+            started_ms: now.monotonic_ms,
+            alarms: Vec::new(),
+        }
+    }
+
+    pub fn counts(&self) -> RequestCounts {
+        self.counts
+    }
+
+    #[inline]
+    pub fn counts_mut(&mut self) -> &mut RequestCounts {
+        &mut self.counts
+    }
+
+    /// Counts the read repairs of a finished quorum read, and whether it used fallback nodes.
+    pub fn record_read(&mut self, stale_replicas: usize, used_fallback: bool) {
+        self.read_repairs += stale_replicas as u64;
+        self.fallback_reads += u64::from(used_fallback);
+    }
+
+    pub fn read_repairs(&self) -> u64 {
+        self.read_repairs
+    }
+
+    pub fn fallback_reads(&self) -> u64 {
+        self.fallback_reads
+    }
+
+    pub fn uptime_ms(&self, now: Now) -> u64 {
+        now.monotonic_ms.saturating_sub(self.started_ms)
+    }
+
+    pub fn alarms(&self) -> &[String] {
+        &self.alarms
+    }
+
+    /// Logs an alarm once and shows it in the status until the process ends or newer alarms displace it.
+    pub fn alarm(&mut self, text: String) {
+        if !self.alarms.contains(&text) {
+            if self.alarms.len() == ALARMS_MAX {
+                self.alarms.remove(0);
+            }
+            tracing::error!("{text}");
+            self.alarms.push(text);
+        }
+    }
+
+    /// Raises an alarm, or replaces an existing one with the prefix `begins`. A replacement is not logged.
+    pub fn alarm_in_place(&mut self, begins: &str, text: String) {
+        match self.alarms.iter_mut().find(|alarm| alarm.starts_with(begins)) {
+            Some(alarm) => *alarm = text,
+            None => self.alarm(text),
+        }
+    }
+}
