@@ -63,7 +63,8 @@ impl Peer {
 
     fn is_finished(&self, round: &Round) -> bool {
         let has_acknowledged = |member| round.acknowledged.get(member) == Some(&true);
-        self.in_flight() == 0 && self.cluster.links().keys().filter(|member| self.cluster.is_live(**member)).all(has_acknowledged)
+        self.requests.in_flight() == 0
+            && self.cluster.links().keys().filter(|member| self.cluster.is_live(**member)).all(has_acknowledged)
     }
 
     /// Sends the notices that are due.
@@ -72,7 +73,7 @@ impl Peer {
         if round.had_work && self.is_finished(&round) {
             round = Round::default();
         }
-        round.had_work |= self.in_flight() > 0;
+        round.had_work |= self.requests.in_flight() > 0;
         // A notice may have been lost with its link.
         round.acknowledged.retain(|member, _| self.cluster.links().contains_key(member));
         for member in self.cluster.links().keys() {

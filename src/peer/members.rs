@@ -125,14 +125,14 @@ impl Peer {
     /// Called when a member becomes reachable.
     fn on_member_up(&mut self, now: Now, member: MemberId, _outbox: &mut Vec<Output>) {
         self.start_exchanges_with(now, member);
-        self.gap_sealing.look_soon(now.monotonic_ms);
+        self.repair.on_member_up(now);
     }
 
     /// Called when a member becomes unreachable. Work that was waiting for it continues without it.
     fn on_member_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
         self.stop_exchanges_with(now, member);
         self.on_link_lost(member, outbox);
-        self.gap_sealing.on_member_down(now.monotonic_ms, member);
+        self.repair.on_member_down(now, member);
     }
 
     pub(super) fn on_gossip(&mut self, now: Now, from: MemberId, message: Gossip, outbox: &mut Vec<Output>) {

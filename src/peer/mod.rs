@@ -6,6 +6,9 @@
 //!
 //! Acks and read responses carry an LSN (`Position`), and the driver holds them until the write-ahead log (WAL) is durable up to
 //! it. Replication and read requests are sent immediately.
+//!
+//! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
+//! `repair`, `request`. `dispatch` and `members` pass tasks and events between them.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -35,14 +38,9 @@ pub use interface::{Input, Now, Origin, Output};
 pub use prefetch::Found;
 pub use status::Load;
 
-use crate::anti_entropy::{Closing, Rounds, Strangers};
-use crate::coordinator::{Folding, RetryMemory};
 use crate::gossip::View;
-use crate::hedging::Budget;
-use crate::hinted_handoff::Handoff;
-use crate::limits::{ASKED_AGAIN_BURST, ASKED_AGAIN_PERCENT};
-use crate::message::{MemberRecord, Message, OperationId, Position, Request, SyncMode};
-use crate::ring::{MemberId, PartitionId};
+use crate::message::{MemberRecord, Message, Position, Request, SyncMode};
+use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store, Whereabouts};
 use crate::vclock::{HybridClock, Start};
 use cluster::latency::LatencyTracker;
@@ -52,18 +50,13 @@ use loading::DeferredMessages;
 use outgoing::Outgoing;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
-use repair::corruption::RecordRepairs;
-use repair::exchange::Pulls;
-use repair::losses::Losses;
+use repair::Repair;
 use replica::Replica;
 use replica::expiry::ExpirySweep;
-use request::digest_read::DigestReads;
+use request::Requests;
 use request::operation::ReplyTo;
-use request::table::OperationTable;
-use request::write::remembered;
 use sequence::Sequences;
 use stats::Stats;
-use std::collections::{BTreeSet, VecDeque};
 
 /// The configuration of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -86,23 +79,12 @@ pub struct Peer {
     cluster: Cluster,
     outgoing: Outgoing,
     stats: Stats,
+    requests: Requests,
+    repair: Repair,
     replica: Replica,
     clock: HybridClock,
-    retries: RetryMemory,
-    counter_compaction: Folding,
-    operations: OperationTable,
     sequences: Sequences,
-    /// When each operation is next checked for a timeout or a retransmission, earliest first.
-    checks: VecDeque<(u64, OperationId)>,
-    /// Retransmission budget.
-    resend_budget: Budget,
-    /// Hint delivery state.
-    handoff: Handoff,
-    /// Anti-entropy schedule.
-    rounds: Rounds,
-    pulls: Pulls,
     latency: LatencyTracker,
-    digest_reads: DigestReads,
     /// The time of the current step.
     now: Now,
     stripped_ms: u64,
@@ -111,20 +93,12 @@ pub struct Peer {
     stopping: bool,
     /// The current batch arrived during a very long process pause, so its messages and requests are discarded.
     discards_batch: bool,
-    gap_sealing: Closing,
-    orphans: Strangers,
-    record_repairs: RecordRepairs,
     deferred: DeferredMessages,
-    losses: Losses,
-    /// Partitions that count as complete though acknowledged writes may be missing.
-    doubtful: BTreeSet<PartitionId>,
     /// Process memory used outside this peer (bytes), as reported by the driver.
     overhead: usize,
     /// The value of `overhead` at the last memory accounting.
     overhead_accounted: usize,
     rng: ChaCha8Rng,
-    /// Random salt, drawn per batch, that selects the replicas its reads query.
-    batch_salt: u128,
 }
 
 /// Interval between checks of an operation: the granularity of deadlines, and the retransmission timeout.
@@ -139,43 +113,26 @@ const OVERHEAD_SHARE: usize = 64;
 impl Peer {
     /// Creates a peer over an open store. All of its randomness derives from `seed`.
     pub fn new(mut store: Store, config: PeerConfig, seed: u64, now: Now) -> Peer {
-        let mut retries = RetryMemory::default();
-        for note in store.take_retries() {
-            retries.insert(now.monotonic_ms, note.session, note.number, remembered(&note, 0));
-        }
         let mut peer = Peer {
             sequences: Sequences::new(store.start(), seed),
             latency: LatencyTracker::new(config.hedges),
             cluster: Cluster::new(&store, config, seed),
             outgoing: Outgoing::default(),
             stats: Stats::new(now),
+            requests: Requests::new(store.take_retries(), now),
+            repair: Repair::new(now),
             replica: Replica::new(store),
             clock: HybridClock::default(),
-            retries,
-            counter_compaction: Folding::default(),
-            operations: OperationTable::new(),
-            checks: VecDeque::new(),
-            resend_budget: Budget::new(ASKED_AGAIN_PERCENT, ASKED_AGAIN_BURST),
-            handoff: Handoff::default(),
-            rounds: Rounds::default(),
-            pulls: Pulls::default(),
-            digest_reads: DigestReads::default(),
             now,
             stripped_ms: now.monotonic_ms,
             expiry: ExpirySweep::new(now),
             drain: Drain::default(),
             stopping: false,
             discards_batch: false,
-            gap_sealing: Closing::new(now.monotonic_ms),
-            orphans: Strangers::default(),
-            record_repairs: RecordRepairs::default(),
             deferred: DeferredMessages::default(),
-            losses: Losses::default(),
-            doubtful: BTreeSet::new(),
             overhead: 0,
             overhead_accounted: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
-            batch_salt: 0,
         };
         peer.set_pairs(now.monotonic_ms);
         peer.cluster.init_gossip(now, peer.replica.store());
@@ -246,7 +203,7 @@ impl Peer {
     /// before any other method.
     pub fn settle(&mut self, now: Now, outbox: &mut Vec<Output>) {
         self.discards_batch = false;
-        self.batch_salt = self.rng.random();
+        self.requests.set_batch_salt(self.rng.random());
         if self.stopping {
             return;
         }
@@ -284,23 +241,21 @@ impl Peer {
         if self.stopping {
             return store.next_wake();
         }
-        let check = self.checks.front().map(|check| check.0);
-        let hedge = self.latency.next_wake().into_iter().chain(self.digest_reads.next_wake()).min();
-        let pulls = [self.rounds.next_wake(), self.pulls.next_wake()];
-        let gap_sealing = self.cluster.placement().is_some().then(|| self.gap_sealing.next_wake());
-        let own = [check, hedge, store.next_wake(), store.next_unload(), self.next_reclaim(), self.next_hint_delivery()];
-        let rest = own.into_iter().chain([self.cluster.gossip().next_wake(), gap_sealing, self.next_record_repair()]);
-        rest.chain(pulls).flatten().min()
+        let timers = [
+            self.requests.next_wake(),
+            self.latency.next_wake(),
+            store.next_wake(),
+            store.next_unload(),
+            self.next_reclaim(),
+            self.cluster.gossip().next_wake(),
+            self.repair.next_wake(&self.cluster, store),
+        ];
+        timers.into_iter().flatten().min()
     }
 
     /// True while requests are rejected with `Overloaded`. The driver can leave them unread in their sockets instead.
     pub fn is_overloaded(&self) -> bool {
-        self.in_flight() >= crate::limits::REQUESTS_IN_FLIGHT_MAX || self.replica.store().has_much_to_write()
-    }
-
-    /// The number of requests in flight.
-    fn in_flight(&self) -> usize {
-        self.operations.len() + self.digest_reads.len()
+        self.requests.in_flight() >= crate::limits::REQUESTS_IN_FLIGHT_MAX || self.replica.store().has_much_to_write()
     }
 
     /// Reports the process memory used outside this peer (bytes), for code and connection buffers. The cache shrinks to make room.
@@ -319,7 +274,7 @@ impl Peer {
     /// Recounts memory use and assigns the rest of the budget to the cache.
     fn account_memory(&mut self) {
         self.overhead_accounted = self.overhead;
-        let overhead = self.overhead + self.retries.bytes();
+        let overhead = self.overhead + self.requests.dedup_table().bytes();
         self.replica.store_mut().weigh(overhead);
     }
 
@@ -364,7 +319,7 @@ impl Peer {
     }
 
     fn on_wake(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        self.handoff.on_wake(now.monotonic_ms);
+        self.repair.wake_handoff(now);
         self.replica.store_mut().on_wake();
         if now.monotonic_ms >= self.stripped_ms + STRIP_MS {
             self.stripped_ms = now.monotonic_ms;
@@ -373,14 +328,11 @@ impl Peer {
             self.replica.store_mut().close_gaps();
             self.account_memory();
         }
-        let is_calm = !self.replica.has_waiting() && self.record_repairs.is_empty();
+        let is_calm = !self.replica.has_waiting() && self.repair.record_repairs().is_empty();
         self.replica.store_mut().unload_unused(now.monotonic_ms, is_calm);
         self.expiry.on_wake(now);
         self.wake_gossip(now, outbox);
-        while self.checks.front().is_some_and(|check| check.0 <= now.monotonic_ms) {
-            let Some((_, id)) = self.checks.pop_front() else { break };
-            self.check(now, id, outbox);
-        }
+        self.check_operations(now, outbox);
         self.wake_pulls(now, outbox);
         self.hedge(now, outbox);
         self.wake_digest_reads(now, outbox);

@@ -5,10 +5,8 @@
 //! latency measurements. After a very long pause it drops the backlog entirely, because a forwarded request may have outlived its
 //! dedup entry and would be applied twice.
 
-use super::request::operation::Operation;
 use super::{Now, Output, Peer};
 use crate::limits::{PAUSE_MS, STALE_MS};
-use crate::message::OperationId;
 
 impl Peer {
     /// Records the time of a step and detects a pause from overdue timers. Returns true if the backlog must be dropped.
@@ -29,14 +27,5 @@ impl Peer {
             outbox.push(Output::HangUp);
         }
         is_stale
-    }
-
-    fn end_overdue_operations(&mut self, outbox: &mut Vec<Output>) {
-        let is_over = |operation: &Operation| operation.deadline_ms <= self.now.monotonic_ms;
-        let over: Vec<OperationId> = self.operations.iter().filter(|(_, operation)| is_over(operation)).map(|(id, _)| id).collect();
-        if !over.is_empty() {
-            tracing::warn!(operations = over.len(), "process pause detected; timing out in-flight operations");
-        }
-        over.into_iter().for_each(|id| self.end_without_quorum(id, outbox));
     }
 }

@@ -1,8 +1,6 @@
 //! Prefetching: loads the data for a batch of inputs together, so that their CPU cache misses overlap.
 
-use super::request::operation::Machine;
 use super::{Input, Peer};
-use crate::fetch::{fetch, fetch_bytes};
 use crate::message::{Agreed, Applied, Fetch, FetchMode, Fetched, Get, Message, Put, Request};
 use crate::ring::{PartitionId, Placement};
 use crate::storage::{DiskDone, RecordRead, Whereabouts};
@@ -39,14 +37,7 @@ impl Peer {
             } => slice::from_ref(operation),
             _ => &[],
         });
-        let answered = answered.filter_map(|operation| self.operations.get(operation));
-        answered.clone().for_each(|operation| fetch(&operation.deadline_ms));
-        answered.for_each(|operation| match &operation.machine {
-            // A digest match completes the read, which then returns the local value.
-            Machine::Read { read, .. } => read.at_hand().into_iter().for_each(fetch_bytes),
-            Machine::Write { write, .. } => write.fetch(),
-            _ => {}
-        });
+        self.requests.prefetch(answered);
         // The keys, and whether their values are read.
         let keys = inputs.flat_map(|input| {
             let applies = if let Input::Message { message, .. } = input { message.applies() } else { &[] };

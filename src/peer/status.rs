@@ -29,13 +29,13 @@ impl Peer {
     pub fn load(&self) -> Load {
         let store = self.replica.store();
         Load {
-            operations: self.in_flight(),
-            pulls: self.pulls.in_flight(),
-            settling: self.pulls.settling(),
-            retries: self.retries.len(),
+            operations: self.requests.in_flight(),
+            pulls: self.repair.pulls().in_flight(),
+            settling: self.repair.pulls().settling(),
+            retries: self.requests.dedup_table().len(),
             hints: store.hints(),
             hint_bytes: store.hint_bytes(),
-            healings: self.record_repairs(),
+            healings: self.repair.record_repairs().running(),
         }
     }
 
@@ -44,7 +44,7 @@ impl Peer {
         let store = self.replica.store();
         let (incomplete, memory, scrubbed) = (self.incomplete(), store.memory(), store.scrubbed());
         let owned = self.cluster.owned_count();
-        let (shared, in_step) = self.rounds.in_step();
+        let (shared, in_step) = self.repair.rounds().in_step();
         let member = MemberStatus {
             member: self.cluster.me(),
             name: self.cluster.config().name.clone(),
@@ -62,7 +62,7 @@ impl Peer {
             memory_bytes_max: memory.bytes_max as u64,
             memory_held_bytes: memory.held as u64,
             memory_cache_bytes: memory.cached as u64,
-            in_flight: self.in_flight() as u32,
+            in_flight: self.requests.in_flight() as u32,
             requests: self.stats.counts(),
             repairs: self.stats.read_repairs(),
             debts: self.pending_hints(now),
@@ -114,7 +114,7 @@ impl Peer {
             sent_bytes: pairing.figures.sent_bytes,
             received_bytes: pairing.figures.received_bytes,
         };
-        self.rounds.pairings().into_iter().map(status).collect()
+        self.repair.rounds().pairings().into_iter().map(status).collect()
     }
 
     pub(super) fn description(&self) -> Description {

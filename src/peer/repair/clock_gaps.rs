@@ -41,10 +41,10 @@ impl Peer {
 
     /// Periodically looks for open gaps, and resends unanswered fence requests.
     pub(in crate::peer) fn wake_gap_sealing(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        if self.gap_sealing.is_due(now.monotonic_ms) {
+        if self.repair.gap_sealing.is_due(now.monotonic_ms) {
             self.look_for_gaps(now);
         }
-        self.gap_sealing.ask(now.monotonic_ms, self.outgoing.effects());
+        self.repair.gap_sealing.ask(now.monotonic_ms, self.outgoing.effects());
         self.flush_effects(outbox);
         self.seal_pulled_gaps(now);
     }
@@ -78,7 +78,7 @@ impl Peer {
             if gaps.is_empty() && orphans.is_empty() {
                 continue;
             }
-            if !self.gap_sealing.may_care(now.monotonic_ms, rank) {
+            if !self.repair.gap_sealing.may_care(now.monotonic_ms, rank) {
                 later = later.max(Some(rank));
                 continue;
             }
@@ -88,14 +88,14 @@ impl Peer {
             }
         }
         if let Some(rank) = later {
-            self.gap_sealing.look_for_rank(rank);
+            self.repair.gap_sealing.look_for_rank(rank);
         }
         if !open.is_empty() {
             let operation = self.next_operation_id();
-            self.gap_sealing.begin(now.monotonic_ms, operation, open, &members);
+            self.repair.gap_sealing.begin(now.monotonic_ms, operation, open, &members);
         }
         let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != self.cluster.me()).collect();
-        for (to, actor) in self.orphans.look_into(&strange, &others) {
+        for (to, actor) in self.repair.orphans.look_into(&strange, &others) {
             self.outgoing.effects().send(to, Message::ActorAsk(ActorAsk { actor }));
         }
     }
@@ -103,6 +103,7 @@ impl Peer {
     /// All ended actors, including orphans that every member has denied, with their members.
     fn ended_actors(&self) -> BTreeMap<Actor, MemberId> {
         let mut ended: BTreeMap<Actor, MemberId> = self
+            .repair
             .orphans
             .denied_by_all()
             .filter(|actor| !self.cluster.is_active_actor(*actor))
@@ -196,8 +197,8 @@ impl Peer {
 
     /// Records that a member does not use an actor. Once all members have denied it, the actor has ended.
     pub(in crate::peer) fn on_actor_denial(&mut self, now: Now, from: MemberId, denial: ActorDenial) {
-        if self.orphans.on_denial(from, denial.actor) {
-            self.gap_sealing.look_again(now.monotonic_ms);
+        if self.repair.orphans.on_denial(from, denial.actor) {
+            self.repair.gap_sealing.look_again(now.monotonic_ms);
         }
     }
 
@@ -208,20 +209,21 @@ impl Peer {
 
     /// Records a member's fence. Once all members have fenced, schedules a pull from every other owner.
     pub(in crate::peer) fn on_fence_promise(&mut self, now: Now, from: MemberId, promise: &FencePromise) {
-        let partitions = self.gap_sealing.on_promise(now.monotonic_ms, from, promise);
+        let partitions = self.repair.gap_sealing.on_promise(now.monotonic_ms, from, promise);
         for partition in partitions {
             let others: Vec<MemberId> =
                 self.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != self.cluster.me()).collect();
-            let wishes = others.into_iter().map(|other| (other, self.rounds.want(partition, other))).collect();
-            self.gap_sealing.wait_for(partition, wishes);
+            let wishes = others.into_iter().map(|other| (other, self.repair.rounds.want(partition, other))).collect();
+            self.repair.gap_sealing.wait_for(partition, wishes);
         }
         self.seal_pulled_gaps(now);
     }
 
     /// Seals the gaps whose pulls have finished. No replica can hold their missing dots, so they are added to the partition clock.
     pub(super) fn seal_pulled_gaps(&mut self, now: Now) {
-        let rounds = &self.rounds;
-        let closed = self.gap_sealing.take_closed(now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
+        let rounds = &self.repair.rounds;
+        let closed =
+            self.repair.gap_sealing.take_closed(now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
         for (partition, seen) in closed {
             if self.cluster.owners_of(partition).contains(&self.cluster.me()) && self.replica.store().is_complete(partition) {
                 self.replica.store_mut().take_clock(partition, &seen);

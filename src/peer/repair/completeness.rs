@@ -40,11 +40,11 @@ impl Peer {
             self.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != self.cluster.me()).collect();
         let (_, progress) = self.replica.store_mut().note_compared(partition, partner, &others);
         match progress {
-            Completeness::Restored => self.gap_sealing.look_soon(now.monotonic_ms),
+            Completeness::Restored => self.repair.gap_sealing.look_soon(now.monotonic_ms),
             Completeness::Doubtful => {
-                self.gap_sealing.look_soon(now.monotonic_ms);
-                self.doubtful.insert(partition);
-                let count = self.doubtful.len();
+                self.repair.gap_sealing.look_soon(now.monotonic_ms);
+                self.repair.doubtful.insert(partition);
+                let count = self.repair.doubtful.len();
                 self.stats.alarm_in_place(
                     "acknowledged writes may be missing",
                     format!(
@@ -62,10 +62,10 @@ impl Peer {
     ///
     /// Requires: the partition is loaded, and no other peer is pulling it from this one.
     pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
-        self.gap_sealing.give_up(partition);
+        self.repair.gap_sealing.give_up(partition);
         self.stop_exchanges_of(partition);
         let store = self.replica.store();
-        self.losses.note_copy(partition, store.clock(partition), store.actor());
+        self.repair.losses.note_copy(partition, store.clock(partition), store.actor());
         self.replica.store_mut().begin_anew(partition)
     }
 

@@ -24,6 +24,16 @@ impl RecordRepairs {
     pub fn is_empty(&self) -> bool {
         self.by_key.is_empty() && self.queue.is_empty()
     }
+
+    /// The number of running repairs.
+    pub fn running(&self) -> usize {
+        self.by_key.len()
+    }
+
+    /// The next repair timer (monotonic milliseconds).
+    pub fn next_wake(&self) -> Option<u64> {
+        self.by_key.values().map(|repair| repair.resend_ms).min()
+    }
 }
 
 #[derive(Debug)]
@@ -88,7 +98,7 @@ impl Peer {
         let Some(lost) = self.corrupt_record(&place) else {
             return tasks.into_iter().for_each(|task| self.reject_task(now, task, reason, outbox));
         };
-        let known = self.record_repairs.by_key.get(&place);
+        let known = self.repair.record_repairs.by_key.get(&place);
         if known
             .is_some_and(|repair| repair.lost.location() == lost.location() && now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS)
         {
@@ -103,8 +113,8 @@ impl Peer {
         let operation = self.next_operation_id();
         let repair =
             RecordRepair { operation, lost, responses: BTreeMap::new(), begun_ms: now.monotonic_ms, resend_ms: now.monotonic_ms };
-        self.record_repairs.keys.insert(operation, place.clone());
-        self.record_repairs.by_key.insert(place, repair);
+        self.repair.record_repairs.keys.insert(operation, place.clone());
+        self.repair.record_repairs.by_key.insert(place, repair);
         self.wake_record_repairs(now, outbox);
     }
 
@@ -119,13 +129,13 @@ impl Peer {
 
     /// Queues repairs for the keys in corrupt WAL ranges. Once all are repaired, the next startup can skip those ranges.
     pub(in crate::peer) fn on_corruption(&mut self, now: Now, keys: Vec<(PartitionId, Bytes)>, outbox: &mut Vec<Output>) {
-        self.record_repairs.queue.extend(keys);
+        self.repair.record_repairs.queue.extend(keys);
         self.start_queued_repairs(now, outbox);
     }
 
     fn start_queued_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        while self.record_repairs.by_key.len() < REPAIRS_MAX
-            && let Some(place) = self.record_repairs.queue.pop_front()
+        while self.repair.record_repairs.by_key.len() < REPAIRS_MAX
+            && let Some(place) = self.repair.record_repairs.queue.pop_front()
         {
             // A task already waiting for the record will detect the corruption itself.
             if self.replica.store().is_in_gap(&place) && !self.replica.is_held(&place) {
@@ -135,21 +145,11 @@ impl Peer {
         self.replica.store_mut().close_gaps();
     }
 
-    /// The number of running repairs.
-    pub(in crate::peer) fn record_repairs(&self) -> usize {
-        self.record_repairs.by_key.len()
-    }
-
-    /// The next repair timer (monotonic milliseconds).
-    pub(in crate::peer) fn next_record_repair(&self) -> Option<u64> {
-        self.record_repairs.by_key.values().map(|repair| repair.resend_ms).min()
-    }
-
     /// Queries all members again, rejects timed-out tasks, and gives up on versions that no member has.
     pub(in crate::peer) fn wake_record_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let due = |repair: &&mut RecordRepair| now.monotonic_ms >= repair.resend_ms;
         let mut late = Vec::new();
-        for (place, repair) in &mut self.record_repairs.by_key {
+        for (place, repair) in &mut self.repair.record_repairs.by_key {
             let Some(repair) = Some(repair).filter(due) else { continue };
             repair.resend_ms = now.monotonic_ms + RESEND_MS;
             let fetch = Fetch { operation: repair.operation, key: place.1.clone(), mode: FetchMode::Full, hash: 0 };
@@ -185,11 +185,11 @@ impl Peer {
         fetched: &Fetched,
         outbox: &mut Vec<Output>,
     ) -> bool {
-        let Some(place) = self.record_repairs.keys.get(&fetched.operation).cloned() else { return false };
+        let Some(place) = self.repair.record_repairs.keys.get(&fetched.operation).cloned() else { return false };
         if fetched.mode == FetchMode::Full
             && !fetched.entry.is_empty()
             && let Ok(entry) = unpack(&fetched.entry)
-            && let Some(repair) = self.record_repairs.by_key.get_mut(&place)
+            && let Some(repair) = self.repair.record_repairs.by_key.get_mut(&place)
         {
             repair.responses.insert(from, entry);
             self.try_finish_repair(now, &place, outbox);
@@ -199,7 +199,7 @@ impl Peer {
 
     /// If the responses suffice, rewrites the record and resumes the key's tasks.
     fn try_finish_repair(&mut self, now: Now, place: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
-        let Some(repair) = self.record_repairs.by_key.get(place) else { return };
+        let Some(repair) = self.repair.record_repairs.by_key.get(place) else { return };
         let lost = match repair.lost.clone() {
             Corrupt::Record(lost) => lost,
             Corrupt::Hint(lost) => return self.try_finish_hint_repair(now, place, &lost, outbox),
@@ -216,7 +216,7 @@ impl Peer {
             }
             if given_up {
                 self.replica.store_mut().give_up(lost.location);
-                self.losses.note_record(place, &unaccounted, self.replica.store().actor());
+                self.repair.losses.note_record(place, &unaccounted, self.replica.store().actor());
                 let key = String::from_utf8_lossy(&place.1).into_owned();
                 self.stats.alarm(format!(
                     "the record of the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
@@ -230,7 +230,7 @@ impl Peer {
 
     /// Like `try_finish_repair`, for a hint.
     fn try_finish_hint_repair(&mut self, now: Now, place: &(PartitionId, Bytes), lost: &LostHint, outbox: &mut Vec<Output>) {
-        let Some(repair) = self.record_repairs.by_key.get(place) else { return };
+        let Some(repair) = self.repair.record_repairs.by_key.get(place) else { return };
         let present = self.replica.store().lost_hint(place.0, &place.1);
         // No repair is needed if the hint has since been delivered from memory or replaced.
         if present.is_some_and(|present| present.location == lost.location) {
@@ -336,8 +336,8 @@ impl Peer {
     }
 
     fn remove_repair(&mut self, place: &(PartitionId, Bytes)) {
-        if let Some(repair) = self.record_repairs.by_key.remove(place) {
-            self.record_repairs.keys.remove(&repair.operation);
+        if let Some(repair) = self.repair.record_repairs.by_key.remove(place) {
+            self.repair.record_repairs.keys.remove(&repair.operation);
         }
     }
 }

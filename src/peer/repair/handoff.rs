@@ -22,27 +22,22 @@ impl Peer {
             if self.cluster.is_live(member) {
                 self.deliver_hints_to(now, member, outbox);
             } else {
-                self.handoff.forget(member);
+                self.repair.handoff.forget(member);
             }
         }
     }
 
-    /// The next hint delivery timer (monotonic milliseconds). `None` while the disk has no space to record a delivery.
-    pub(in crate::peer) fn next_hint_delivery(&self) -> Option<u64> {
-        if self.replica.store().takes_removals() { self.handoff.next_wake() } else { None }
-    }
-
     fn deliver_hints_to(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        while let Some(after) = self.handoff.turn(now.monotonic_ms, member) {
+        while let Some(after) = self.repair.handoff.turn(now.monotonic_ms, member) {
             let Some(hint) = self.replica.store().next_hint_for(member, after) else {
                 if self.replica.store().next_hint_for(member, Position(0)).is_some() {
-                    self.handoff.end_round(now.monotonic_ms, member);
+                    self.repair.handoff.end_round(now.monotonic_ms, member);
                 }
                 return;
             };
             let id = self.next_operation_id();
             let (partition, key) = (hint.partition, hint.key.clone());
-            self.handoff.send(now.monotonic_ms, id, member, hint);
+            self.repair.handoff.send(now.monotonic_ms, id, member, hint);
             self.run_in_order(now, partition, Task::DeliverHint(key, id), outbox);
         }
     }
@@ -54,7 +49,7 @@ impl Peer {
         id: OperationId,
         outbox: &mut Vec<Output>,
     ) -> Result<(), StoreError> {
-        let Some(payment) = self.handoff.payment(id).cloned() else { return Ok(()) };
+        let Some(payment) = self.repair.handoff.payment(id).cloned() else { return Ok(()) };
         match self.replica.store_mut().hint_to_pay(payment.partition, &payment.key)? {
             Some((entry, position)) if position == payment.position => {
                 // Drop expired versions only if the wall clock is trusted.
@@ -76,20 +71,20 @@ impl Peer {
                 }
             }
             // The hint has been updated and will be sent from its new LSN, or it is no longer needed.
-            _ => self.handoff.cancel(id),
+            _ => self.repair.handoff.cancel(id),
         }
         Ok(())
     }
 
     /// Handles the response to a hint delivery. Returns false if `id` is not a delivery.
     pub(in crate::peer) fn on_hint_applied(&mut self, now: Now, from: MemberId, id: OperationId, applied: &Applied) -> bool {
-        if self.handoff.payment(id).is_none() {
+        if self.repair.handoff.payment(id).is_none() {
             return false;
         }
         match &applied.refused {
             None => self.on_hint_delivered(from, id),
             Some(reason) => {
-                if self.handoff.on_refused(now.monotonic_ms, id, from) {
+                if self.repair.handoff.on_refused(now.monotonic_ms, id, from) {
                     tracing::debug!(from = ?from, reason, "the hint target rejected a hint");
                 }
             }
@@ -99,14 +94,14 @@ impl Peer {
 
     /// Backs off after a hint's record could not be read. The hint is retried later.
     pub(in crate::peer) fn on_hint_unreadable(&mut self, now: Now, id: OperationId, reason: &str) {
-        if let Some(member) = self.handoff.payment(id).map(|payment| payment.member) {
+        if let Some(member) = self.repair.handoff.payment(id).map(|payment| payment.member) {
             tracing::warn!(owed_to = ?member, reason, "cannot read a hint");
-            self.handoff.on_refused(now.monotonic_ms, id, member);
+            self.repair.handoff.on_refused(now.monotonic_ms, id, member);
         }
     }
 
     fn on_hint_delivered(&mut self, from: MemberId, id: OperationId) {
-        if let Some(payment) = self.handoff.on_paid(id, from) {
+        if let Some(payment) = self.repair.handoff.on_paid(id, from) {
             self.replica.store_mut().pay_hint(payment.partition, &payment.key, payment.member, payment.position);
         }
     }
@@ -115,7 +110,7 @@ impl Peer {
     pub(in crate::peer) fn pending_hints(&self, now: Now) -> Vec<DebtStatus> {
         let status = |debt: crate::storage::Debt| {
             let founder = self.cluster.founders().iter().find(|founder| founder.member == debt.member);
-            let (paid, in_flight) = self.handoff.progress(debt.member);
+            let (paid, in_flight) = self.repair.handoff.progress(debt.member);
             DebtStatus {
                 member: debt.member,
                 name: founder.map_or_else(|| format!("{:?}", debt.member), |founder| founder.name.clone()),

@@ -86,7 +86,7 @@ impl Peer {
         // For a non-owner, `on_apply` has already validated the hint targets.
         let role = if self.cluster.is_owner(partition) { Role::Owner } else { Role::Fallback };
         let retry = match from == self.cluster.me() && role == Role::Owner {
-            true => self.operations.get(&apply.operation).and_then(|operation| operation.retry.clone()),
+            true => self.requests.unlogged_dedup_entry(apply.operation),
             false => None,
         };
         let store = &mut self.replica.store;
@@ -94,11 +94,8 @@ impl Peer {
             Role::Owner => store.take(partition, &apply.key, &apply.entry, retry.as_deref())?,
             Role::Fallback => store.take_hint(partition, &apply.key, &apply.entry, &apply.owed, now.wall_ms)?,
         };
-        if retry.is_some()
-            && let Some(operation) = self.operations.get_mut(&apply.operation)
-        {
-            // The dedup entry is logged, so a retransmission need not log it again.
-            operation.retry = None;
+        if retry.is_some() {
+            self.requests.on_dedup_entry_logged(apply.operation);
         }
         self.finish_apply(now, from, (apply, &taken), role == Role::Owner && self.replica.counts_as_complete(partition));
         Ok(())

@@ -2,7 +2,7 @@
 
 use super::Task;
 use crate::coordinator::Own;
-use crate::message::{Agreed, Fetch, FetchMode, Fetched, Holding, Message, OperationId, ScanAsk, ScanItem, ScanPage};
+use crate::message::{Agreed, Fetch, FetchMode, Fetched, Holding, Message, ScanAsk, ScanItem, ScanPage};
 use crate::peer::{Now, Output, Peer};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Listed, StoreError, Whereabouts};
@@ -51,13 +51,6 @@ impl Peer {
         }
         entry.fill(self.replica.store.clock(partition));
         Some(Own { entry, hash, complete: self.replica.counts_as_complete(partition) })
-    }
-
-    /// Reads the local state of the key for a write that this peer coordinates, and passes it to [`Peer::on_view`].
-    pub(in crate::peer) fn view_for(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(pending) = self.pending(id) else { return };
-        let (partition, key) = (pending.partition, pending.key.clone());
-        self.run_in_order(now, partition, Task::View(key, id), outbox);
     }
 
     /// Responds with a page of this replica's keys in the requested partitions.
@@ -110,24 +103,6 @@ impl Peer {
         };
         let fetched = Fetched { operation: fetch.operation, entry, mode: fetch.mode, complete, holding };
         self.respond(from, Message::Fetched(fetched), after, outbox);
-        Ok(())
-    }
-
-    pub(in crate::peer) fn try_view(
-        &mut self,
-        now: Now,
-        partition: PartitionId,
-        key: &Bytes,
-        id: OperationId,
-        outbox: &mut Vec<Output>,
-    ) -> Result<(), StoreError> {
-        let entry = match (self.cluster.is_owner(partition), self.pending_needs_values(id)) {
-            (true, true) => self.replica.store.read(partition, key)?.0,
-            (true, false) => self.replica.store.read_dots(partition, key)?.0,
-            // A fallback node has only its hint for the key.
-            (false, _) => self.replica.store.read_hint(partition, key)?.map(|held| held.0).unwrap_or_default(),
-        };
-        self.on_view(now, id, Ok(entry), outbox);
         Ok(())
     }
 }

@@ -168,7 +168,7 @@ impl Peer {
                 "{} is overloaded, with {} requests in flight (limit {REQUESTS_IN_FLIGHT_MAX}) or a write backlog: try again \
                  shortly",
                 self.cluster.config().name,
-                self.in_flight()
+                self.requests.in_flight()
             );
             return Err(Rejection(FailureKind::Overloaded, message, RETRY_HINT_MS));
         }
@@ -319,7 +319,7 @@ impl Peer {
     /// Looks up a write in the dedup table. Fails if its sequence number was reused or the first attempt's entry may be lost.
     fn dedup_lookup(&self, retry: Option<Retry>, digest: u64) -> Result<DedupEntries, Rejection> {
         let Some(retry) = retry else { return Ok((None, None)) };
-        match self.retries.get(retry.session, retry.number) {
+        match self.requests.retries.get(retry.session, retry.number) {
             Some(first) if first.digest != digest => {
                 let message = format!(
                     "write number {} of this session was already used for a different request: give each write a unique number",
@@ -329,7 +329,7 @@ impl Peer {
             }
             _ => {}
         }
-        let again = self.retries.get(retry.session, retry.number).cloned().map(Box::new);
+        let again = self.requests.retries.get(retry.session, retry.number).cloned().map(Box::new);
         let start = self.replica.store().start();
         if again.is_none() && retry.first.is_some_and(|first| first.member == self.cluster.me() && first.start != start) {
             let message = format!(
@@ -339,7 +339,10 @@ impl Peer {
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
         let is_retry_here = retry.first.is_some_and(|first| first.member == self.cluster.me());
-        if again.is_none() && is_retry_here && self.retries.may_have_evicted(self.now.monotonic_ms, retry.session, retry.number) {
+        if again.is_none()
+            && is_retry_here
+            && self.requests.retries.may_have_evicted(self.now.monotonic_ms, retry.session, retry.number)
+        {
             let message = format!(
                 "{} has handled too many writes since the first attempt to recognize it: read the key to see whether it took effect",
                 self.cluster.config().name
@@ -495,8 +498,8 @@ impl Peer {
         Rejection(FailureKind::NotFormed, message, 0)
     }
 
-    pub(in crate::peer) fn pending(&self, id: OperationId) -> Option<&PendingWrite> {
-        match &self.operations.get(&id)?.machine {
+    pub(super) fn pending(&self, id: OperationId) -> Option<&PendingWrite> {
+        match &self.requests.operations.get(&id)?.machine {
             Machine::PendingWrite(pending) => Some(pending),
             _ => None,
         }
@@ -504,7 +507,7 @@ impl Peer {
 
     /// Whether a write needs the key's values as well as its dots. A patch needs the document's paths; a retry replicates the
     /// current state.
-    pub(in crate::peer) fn pending_needs_values(&self, id: OperationId) -> bool {
+    pub(super) fn pending_needs_values(&self, id: OperationId) -> bool {
         self.pending(id).is_some_and(|pending| pending.again.is_some() || pending.intent.needs_values())
     }
 }

@@ -110,9 +110,9 @@ impl Peer {
                     return;
                 }
             } else if let Some((at, hash)) = self.round_for(now, &params) {
-                self.resend_budget.earn();
-                self.digest_reads.unsent[at].reads.push(Waiting { params, hash, is_confirmed: true });
-                self.digest_reads.reads += 1;
+                self.requests.resend_budget.earn();
+                self.requests.digest_reads.unsent[at].reads.push(Waiting { params, hash, is_confirmed: true });
+                self.requests.digest_reads.reads += 1;
                 return;
             }
         }
@@ -131,20 +131,20 @@ impl Peer {
         let owners = &self.cluster.owners()[usize::from(partition.0)];
         let is_for_it =
             |round: &Round| round.waits_for.len() == params.r - 1 && round.waits_for.iter().all(|other| owners.contains(other));
-        if let Some(at) = self.digest_reads.unsent.iter().position(is_for_it) {
+        if let Some(at) = self.requests.digest_reads.unsent.iter().position(is_for_it) {
             return Some((at, hash));
         }
         let waits_for = self.digest_targets(now, params)?;
-        let reads = std::mem::take(&mut self.digest_reads.spare);
-        self.digest_reads.unsent.push(Round { waits_for, sent_ms: 0, due_ms: 0, reads });
-        Some((self.digest_reads.unsent.len() - 1, hash))
+        let reads = std::mem::take(&mut self.requests.digest_reads.spare);
+        self.requests.digest_reads.unsent.push(Round { waits_for, sent_ms: 0, due_ms: 0, reads });
+        Some((self.requests.digest_reads.unsent.len() - 1, hash))
     }
 
     /// Refreshes and returns a partition's cached hash. Requires: the partition exists.
     fn cached_hash(&mut self, partition: PartitionId) -> CachedHash {
         let (store, now_ms) = (self.replica.store(), self.now.monotonic_ms);
         let changed_at = store.changed_at(partition);
-        let hashes = &mut self.digest_reads.hashes;
+        let hashes = &mut self.requests.digest_reads.hashes;
         if hashes.is_empty() {
             hashes.resize(self.cluster.owners().len(), CachedHash { changed_at: Position(u64::MAX), hash: 0, since_ms: now_ms });
         }
@@ -163,7 +163,7 @@ impl Peer {
         let is_unchanged = |cached: &CachedHash| {
             cached.changed_at == self.replica.store().changed_at(partition) && self.now.monotonic_ms >= cached.since_ms + REST_MS
         };
-        r != Quorum::Exactly(1) && self.digest_reads.hashes.get(usize::from(partition.0)).is_some_and(is_unchanged)
+        r != Quorum::Exactly(1) && self.requests.digest_reads.hashes.get(usize::from(partition.0)).is_some_and(is_unchanged)
     }
 
     /// Selects R - 1 other owners that are neither slow nor down. All reads of a batch select the same ones where possible.
@@ -178,13 +178,13 @@ impl Peer {
 
     /// Sends the digest requests of this batch.
     pub(in crate::peer) fn send_digest_requests(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        for mut round in std::mem::take(&mut self.digest_reads.unsent) {
+        for mut round in std::mem::take(&mut self.requests.digest_reads.unsent) {
             let sums = round.reads.iter().map(|read| (read.params.partition, read.hash)).collect();
             let confirm = Message::Confirm(Confirm { operation: round.id(), sums });
             self.outgoing.effects().send_to_all(round.waits_for.iter().copied().collect(), confirm);
             round.sent_ms = now.monotonic_ms;
             round.due_ms = self.latency.plan_shared_hedge(&round.waits_for, now.monotonic_ms);
-            self.digest_reads.sent.push_back(round);
+            self.requests.digest_reads.sent.push_back(round);
         }
         self.flush_effects(outbox);
     }
@@ -223,11 +223,11 @@ impl Peer {
         confirmed: &Confirmed,
         outbox: &mut Vec<Output>,
     ) {
-        let at = self.digest_reads.sent.iter().position(|round| round.id() == confirmed.operation);
-        let took_ms = at.map(|at| now.monotonic_ms.saturating_sub(self.digest_reads.sent[at].sent_ms));
+        let at = self.requests.digest_reads.sent.iter().position(|round| round.id() == confirmed.operation);
+        let took_ms = at.map(|at| now.monotonic_ms.saturating_sub(self.requests.digest_reads.sent[at].sent_ms));
         self.latency.on_read_response(from, confirmed.operation, took_ms, now.monotonic_ms);
         let Some(at) = at else { return };
-        let round = &mut self.digest_reads.sent[at];
+        let round = &mut self.requests.digest_reads.sent[at];
         round.waits_for.retain(|other| *other != from);
         for place in &confirmed.others {
             if let Some(read) = round.reads.get_mut(*place as usize) {
@@ -241,11 +241,11 @@ impl Peer {
 
     /// Serves the reads that every queried owner confirmed, and starts quorum reads for the rest.
     fn end_round(&mut self, now: Now, at: usize, outbox: &mut Vec<Output>) {
-        let Some(mut round) = self.digest_reads.sent.remove(at) else { return };
+        let Some(mut round) = self.requests.digest_reads.sent.remove(at) else { return };
         for other in &round.waits_for {
             self.latency.note_waited(*other, now.monotonic_ms.saturating_sub(round.sent_ms));
         }
-        self.digest_reads.reads -= round.reads.len();
+        self.requests.digest_reads.reads -= round.reads.len();
         let has_all = round.waits_for.is_empty();
         let store = self.replica.store();
         let found = store.look_ahead(round.reads.iter().map(|read| Some((read.params.partition, &read.params.key[..], true))));
@@ -253,12 +253,12 @@ impl Peer {
             // Local changes made since the request are unconfirmed.
             let is_confirmed = is_confirmed && has_all && self.cached_hash(params.partition).hash == hash;
             if !(is_confirmed && self.reply_from_local(now, &params, found, outbox)) {
-                self.digest_reads.back_off(params.partition, now.monotonic_ms);
+                self.requests.digest_reads.back_off(params.partition, now.monotonic_ms);
                 self.begin_read(now, params, outbox);
             }
         }
         if round.reads.capacity() <= READS_KEPT_MAX {
-            self.digest_reads.spare = round.reads;
+            self.requests.digest_reads.spare = round.reads;
         }
     }
 
@@ -289,22 +289,23 @@ impl Peer {
     /// queried owner is unresponsive. Treating a request as lost is budgeted too: when everything is late, few requests are
     /// actually lost, and quorum reads would multiply the load on a busy cluster.
     pub(in crate::peer) fn wake_digest_reads(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        while let Some(at) = self.digest_reads.sent.iter().position(|round| round.due_ms <= now.monotonic_ms) {
-            let round = &self.digest_reads.sent[at];
+        while let Some(at) = self.requests.digest_reads.sent.iter().position(|round| round.due_ms <= now.monotonic_ms) {
+            let round = &self.requests.digest_reads.sent[at];
             let waited_ms = now.monotonic_ms.saturating_sub(round.sent_ms);
-            let is_lost = waited_ms >= WAIT_MS_MAX || (waited_ms >= CHECK_MS && self.resend_budget.take_all(round.reads.len()));
+            let is_lost =
+                waited_ms >= WAIT_MS_MAX || (waited_ms >= CHECK_MS && self.requests.resend_budget.take_all(round.reads.len()));
             let is_late = round.waits_for.iter().any(|other| self.latency.is_late(*other, now.monotonic_ms));
             if is_lost || is_late || self.latency.may_hedge() {
                 self.end_round(now, at, outbox);
             } else {
-                self.digest_reads.sent[at].due_ms = now.monotonic_ms + HEDGE_RETRY_MS;
+                self.requests.digest_reads.sent[at].due_ms = now.monotonic_ms + HEDGE_RETRY_MS;
             }
         }
     }
 
     /// Falls back to quorum reads for the rounds waiting on a member that has become unreachable.
     pub(super) fn fail_over_digest_reads(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        while let Some(at) = self.digest_reads.sent.iter().position(|round| round.waits_for.contains(&member)) {
+        while let Some(at) = self.requests.digest_reads.sent.iter().position(|round| round.waits_for.contains(&member)) {
             self.end_round(now, at, outbox);
         }
     }

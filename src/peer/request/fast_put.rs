@@ -30,7 +30,7 @@ impl Peer {
         if !is_usual || !self.replica.has_no_backpressure() || self.is_overloaded() || !self.cluster.are_all_live() {
             return false;
         }
-        if retry.is_some_and(|retry| retry.first.is_some() || self.retries.get(retry.session, retry.number).is_some()) {
+        if retry.is_some_and(|retry| retry.first.is_some() || self.requests.retries.get(retry.session, retry.number).is_some()) {
             return false;
         }
         let partition = found.partition.unwrap_or_else(|| self.cluster.partition_of(key));
@@ -55,7 +55,7 @@ impl Peer {
         let (dot, entry, position) = store.put_plain(partition, (key, &held), (kind, value), time, note.as_mut());
         let after = store.promise(position);
         if let Some(note) = &note {
-            self.retries.insert(now.monotonic_ms, note.session, note.number, remembered(note, deadline_ms));
+            self.requests.retries.insert(now.monotonic_ms, note.session, note.number, remembered(note, deadline_ms));
         }
         let plan = Plan {
             key: key.clone(),

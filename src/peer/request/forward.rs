@@ -103,7 +103,7 @@ impl Peer {
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
-        if retry.is_some_and(|retry| self.retries.get(retry.session, retry.number).is_some()) {
+        if retry.is_some_and(|retry| self.requests.retries.get(retry.session, retry.number).is_some()) {
             // This peer has already started the write, as an owner or a fallback node, and no other coordinator could deduplicate
             // it. This also applies to a first attempt that arrives after its retry.
             return Ok(None);
@@ -139,10 +139,10 @@ impl Peer {
     /// possibly to this one.
     fn first_coordinator(&self, retry: &Retry) -> Option<Attempt> {
         let first = retry.first?;
-        if self.retries.get(retry.session, retry.number).is_some() {
+        if self.requests.retries.get(retry.session, retry.number).is_some() {
             return Some(Attempt { member: self.cluster.me(), start: self.replica.store().start() });
         }
-        match self.retries.handed_on(retry.session, retry.number) {
+        match self.requests.retries.handed_on(retry.session, retry.number) {
             Some(to) if first.member == self.cluster.me() && first.start == self.replica.store().start() => Some(to),
             _ => Some(first),
         }
@@ -169,7 +169,7 @@ impl Peer {
             }
             (None, Some(linked)) => {
                 let to = Attempt { member: target, start: linked.start };
-                self.retries.hand_on(now.monotonic_ms, retry, to);
+                self.requests.retries.hand_on(now.monotonic_ms, retry, to);
                 Some((retry.session, retry.number))
             }
             (None, None) => None,
@@ -258,9 +258,12 @@ impl Peer {
 
     /// Forwards a request to one more owner, if there is one. True if it did.
     pub(super) fn forward_to_next(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) -> bool {
-        let Some(Machine::Forward(forwarding)) = self.operations.get(&id).map(|operation| &operation.machine) else { return false };
+        let Some(Machine::Forward(forwarding)) = self.requests.operations.get(&id).map(|operation| &operation.machine) else {
+            return false;
+        };
         let Some(another) = self.another_owner(forwarding) else { return false };
-        let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+        let Some(Machine::Forward(forwarding)) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine)
+        else {
             return false;
         };
         let Some(request) = forwarding.request.as_deref().cloned() else { return false };
@@ -286,7 +289,8 @@ impl Peer {
         if id == DRAIN_NOTICE {
             return self.drain.on_acknowledged(from);
         }
-        let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+        let Some(Machine::Forward(forwarding)) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine)
+        else {
             return;
         };
         let Some(since) = forwarding.take(from) else { return };
@@ -296,12 +300,12 @@ impl Peer {
         }
         // An owner that has just restarted may be linked to this peer before it reaches a quorum.
         let is_unavailable = matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == FailureKind::Unavailable);
-        let has_time = self.operations.get(&id).is_some_and(|operation| now.monotonic_ms < operation.deadline_ms);
+        let has_time = self.requests.operations.get(&id).is_some_and(|operation| now.monotonic_ms < operation.deadline_ms);
         if is_last && is_unavailable && has_time && self.forward_to_next(now, id, outbox) {
             return;
         }
         if (is_last || !matches!(forwarded.reply, Reply::Failed(_)))
-            && let Some(operation) = self.operations.remove(&id)
+            && let Some(operation) = self.requests.operations.remove(&id)
         {
             if let Machine::Forward(forwarding) = &operation.machine {
                 let late = forwarding.waits_for();
@@ -310,7 +314,7 @@ impl Peer {
                     && failure.kind != FailureKind::Unknown
                 {
                     // Nothing was written, so the next attempt counts as a first attempt at any coordinator.
-                    self.retries.take_back(session, number);
+                    self.requests.retries.take_back(session, number);
                 }
             }
             self.reply(operation.to, forwarded.reply, Position(0), outbox);
@@ -319,7 +323,8 @@ impl Peer {
 
     /// Handles a target becoming unreachable. A read moves to another owner; a write ends with an unknown outcome.
     pub(super) fn fail_over_forward(&mut self, id: OperationId, member: MemberId, outbox: &mut Vec<Output>) {
-        let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+        let Some(Machine::Forward(forwarding)) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine)
+        else {
             return;
         };
         let is_waiting = forwarding.take(member).is_none() || forwarding.waits_for().next().is_some();

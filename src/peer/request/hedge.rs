@@ -32,7 +32,7 @@ impl Peer {
     /// while the reads of one batch prefer the same peer, so they share a socket write and their responses arrive together.
     pub(super) fn shuffle(&self, owners: &mut OwnerPaces) {
         const ODD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
-        owners.sort_unstable_by_key(|(owner, _)| (owner.0 ^ self.batch_salt).wrapping_mul(ODD));
+        owners.sort_unstable_by_key(|(owner, _)| (owner.0 ^ self.requests.batch_salt).wrapping_mul(ODD));
     }
 
     /// Occasionally probes slow owners with a request that no read waits for. Reads avoid them, so their recovery would otherwise
@@ -63,7 +63,7 @@ impl Peer {
 
     /// The earliest hedge time among a read's outstanding requests, or `None` if there is no other owner to query.
     fn hedge_due(&self, id: OperationId) -> Option<u64> {
-        match &self.operations.get(&id)?.machine {
+        match &self.requests.operations.get(&id)?.machine {
             Machine::Read { read, .. } if read.has_another() => {
                 let others = read.waits_for().filter(|(member, _)| *member != self.cluster.me());
                 others.map(|(member, since)| self.latency.read_hedge_at(member, since)).min()
@@ -85,7 +85,9 @@ impl Peer {
             // An unresponsive member stalls more reads than the budget allows for, so those hedges bypass it.
             let is_overdue = self.waits_for_overdue(now, id);
             if self.latency.take_hedge(is_overdue) {
-                if let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
+                if let Some(Machine::Read { read, .. }) =
+                    self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine)
+                {
                     read.ask_another(id, now.monotonic_ms, self.outgoing.effects());
                     self.flush_effects(outbox);
                 } else {
@@ -98,7 +100,7 @@ impl Peer {
 
     fn waits_for_overdue(&self, now: Now, id: OperationId) -> bool {
         let is_late = |(member, _)| member != self.cluster.me() && self.latency.is_late(member, now.monotonic_ms);
-        match self.operations.get(&id).map(|operation| &operation.machine) {
+        match self.requests.operations.get(&id).map(|operation| &operation.machine) {
             Some(Machine::Read { read, .. }) => read.waits_for().any(is_late),
             Some(Machine::Forward(forwarding)) => forwarding.waits_for().any(is_late),
             _ => false,
@@ -107,7 +109,7 @@ impl Peer {
 
     /// Removes the timers of finished reads to avoid needless wake-ups.
     pub(in crate::peer) fn drop_idle_hedges(&mut self) {
-        while self.latency.pop_timer_if(|_, id| !self.operations.contains_key(&id)).is_some() {}
+        while self.latency.pop_timer_if(|_, id| !self.requests.operations.contains_key(&id)).is_some() {}
     }
 
     /// Records latency lower bounds for the members that had not responded when a read ended.

@@ -1,15 +1,105 @@
 //! The coordinator role: admits and routes client requests, and drives their quorum state machines.
 
 mod admit;
-pub(super) mod digest_read;
+mod digest_read;
 mod fast_get;
 mod fast_put;
 mod forward;
 mod hedge;
 pub(super) mod operation;
 mod read;
-pub(super) mod table;
+mod table;
 #[cfg(test)]
 mod tests;
 mod why;
-pub(super) mod write;
+mod write;
+
+use super::Now;
+use crate::coordinator::{Folding, RetryMemory};
+use crate::fetch::{fetch, fetch_bytes};
+use crate::hedging::Budget;
+use crate::limits::{ASKED_AGAIN_BURST, ASKED_AGAIN_PERCENT};
+use crate::message::OperationId;
+use crate::storage::RetryNote;
+use digest_read::DigestReads;
+use operation::Machine;
+use std::collections::VecDeque;
+use table::OperationTable;
+use write::remembered;
+
+/// The requests that this peer coordinates or has forwarded.
+#[derive(Debug)]
+pub(super) struct Requests {
+    operations: OperationTable,
+    /// When each operation is next checked for a timeout or a retransmission, earliest first.
+    checks: VecDeque<(u64, OperationId)>,
+    /// Retransmission budget.
+    resend_budget: Budget,
+    retries: RetryMemory,
+    counter_compaction: Folding,
+    digest_reads: DigestReads,
+    /// Random salt, drawn per batch, that selects the replicas its reads query.
+    batch_salt: u128,
+}
+
+impl Requests {
+    /// `persisted` holds the dedup entries recovered from the WAL.
+    pub fn new(persisted: impl IntoIterator<Item = RetryNote>, now: Now) -> Requests {
+        let mut retries = RetryMemory::default();
+        for note in persisted {
+            retries.insert(now.monotonic_ms, note.session, note.number, remembered(&note, 0));
+        }
+        Requests {
+            operations: OperationTable::new(),
+            checks: VecDeque::new(),
+            resend_budget: Budget::new(ASKED_AGAIN_PERCENT, ASKED_AGAIN_BURST),
+            retries,
+            counter_compaction: Folding::default(),
+            digest_reads: DigestReads::default(),
+            batch_salt: 0,
+        }
+    }
+
+    /// The number of requests in flight.
+    pub fn in_flight(&self) -> usize {
+        self.operations.len() + self.digest_reads.len()
+    }
+
+    /// Prefetches the state of operations that are about to receive a response.
+    #[inline]
+    pub fn prefetch<'a>(&self, answered: impl Iterator<Item = &'a OperationId> + Clone) {
+        let answered = answered.filter_map(|operation| self.operations.get(operation));
+        answered.clone().for_each(|operation| fetch(&operation.deadline_ms));
+        answered.for_each(|operation| match &operation.machine {
+            // A digest match completes the read, which then returns the local value.
+            Machine::Read { read, .. } => read.at_hand().into_iter().for_each(fetch_bytes),
+            Machine::Write { write, .. } => write.fetch(),
+            _ => {}
+        });
+    }
+
+    /// The next operation check or digest read timeout (monotonic milliseconds).
+    pub fn next_wake(&self) -> Option<u64> {
+        self.checks.front().map(|check| check.0).into_iter().chain(self.digest_reads.next_wake()).min()
+    }
+
+    pub fn set_batch_salt(&mut self, salt: u128) {
+        self.batch_salt = salt;
+    }
+
+    pub fn dedup_table(&self) -> &RetryMemory {
+        &self.retries
+    }
+
+    /// The dedup entry that the local replica must log with a write.
+    pub fn unlogged_dedup_entry(&self, id: OperationId) -> Option<Box<RetryNote>> {
+        self.operations.get(&id).and_then(|operation| operation.retry.clone())
+    }
+
+    /// Records that a write's dedup entry is logged, so that a retransmission does not log it again.
+    pub fn on_dedup_entry_logged(&mut self, id: OperationId) {
+        if let Some(operation) = self.operations.get_mut(&id) {
+            operation.retry = None;
+        }
+    }
+}

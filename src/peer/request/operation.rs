@@ -116,14 +116,14 @@ pub(in crate::peer) struct ReplyOptions {
 impl Peer {
     /// Registers an operation and schedules its periodic check.
     pub(in crate::peer) fn begin(&mut self, now: Now, id: OperationId, operation: Operation) {
-        self.resend_budget.earn();
-        self.checks.push_back((now.monotonic_ms + CHECK_MS, id));
-        self.operations.insert(id, operation);
+        self.requests.resend_budget.earn();
+        self.requests.checks.push_back((now.monotonic_ms + CHECK_MS, id));
+        self.requests.operations.insert(id, operation);
     }
 
     /// Ends an operation at its deadline. Otherwise resends its unanswered requests, if the retransmission budget allows.
-    pub(in crate::peer) fn check(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.get(&id) else { return };
+    fn check(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
+        let Some(operation) = self.requests.operations.get(&id) else { return };
         let is_hopeless = matches!(&operation.machine, Machine::Write { write, .. } if write.is_hopeless());
         if now.monotonic_ms >= operation.deadline_ms || is_hopeless {
             return self.end_without_quorum(id, outbox);
@@ -132,13 +132,13 @@ impl Peer {
             Machine::PendingWrite(pending) if pending.waits_for_first_attempt() => self.reply_to_retried_delete(now, id, outbox),
             // These have no replica requests to resend.
             Machine::PendingWrite(_) | Machine::Forward(_) => {}
-            _ if self.resend_budget.take() => self.resend(now, id),
+            _ if self.requests.resend_budget.take() => self.resend(now, id),
             _ => {}
         }
-        let Some(operation) = self.operations.get(&id) else { return };
+        let Some(operation) = self.requests.operations.get(&id) else { return };
         let next = (now.monotonic_ms + CHECK_MS).min(operation.deadline_ms);
-        let at = self.checks.partition_point(|check| check.0 <= next);
-        self.checks.insert(at, (next, id));
+        let at = self.requests.checks.partition_point(|check| check.0 <= next);
+        self.requests.checks.insert(at, (next, id));
         self.flush_effects(outbox);
         // Reachability may have changed without any response arriving: a link came up, or a member was marked dead.
         self.refresh_read_targets(now, id, outbox);
@@ -146,11 +146,11 @@ impl Peer {
 
     /// Resends an operation's unanswered requests.
     fn resend(&mut self, now: Now, id: OperationId) {
-        let walk = match self.operations.get(&id).map(|operation| &operation.machine) {
+        let walk = match self.requests.operations.get(&id).map(|operation| &operation.machine) {
             Some(Machine::Write { write, .. }) => self.cluster.preference_list(self.cluster.partition_of(write.key())),
             _ => Walk::default(),
         };
-        match self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
+        match self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine) {
             Some(Machine::Write { write, .. }) => write.send(id, &walk, self.outgoing.effects()),
             Some(Machine::Read { read, .. }) => read.again(id, now.monotonic_ms, self.outgoing.effects()),
             Some(Machine::Scan(scan)) => scan.send(id, self.outgoing.effects()),
@@ -162,7 +162,7 @@ impl Peer {
     /// Resends unanswered requests when a link comes up. They may have been lost with the old link, or started while there was
     /// none.
     pub(in crate::peer) fn on_new_link(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
+        let ids: Vec<OperationId> = self.requests.operations.iter().map(|(id, _)| id).collect();
         ids.into_iter().for_each(|id| self.resend(now, id));
         self.flush_effects(outbox);
     }
@@ -170,9 +170,9 @@ impl Peer {
     /// Updates all operations after a member has become unreachable.
     pub(in crate::peer) fn on_link_lost(&mut self, member: MemberId, outbox: &mut Vec<Output>) {
         self.fail_over_digest_reads(self.now, member, outbox);
-        let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
+        let ids: Vec<OperationId> = self.requests.operations.iter().map(|(id, _)| id).collect();
         for id in ids {
-            let Some(operation) = self.operations.get(&id) else { continue };
+            let Some(operation) = self.requests.operations.get(&id) else { continue };
             match &operation.machine {
                 Machine::Read { .. } => self.refresh_read_targets(self.now, id, outbox),
                 Machine::Scan(scan) if scan.waits_for(member) => self.fail_over_scan(id, outbox),
@@ -185,15 +185,15 @@ impl Peer {
     }
 
     /// Ends an operation that has not reached its quorum, with the best available result or an error.
-    pub(in crate::peer) fn end_without_quorum(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.get_mut(&id) else { return };
+    pub(super) fn end_without_quorum(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
+        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
         if let Machine::Read { read, .. } = &mut operation.machine {
             read.judge_at(self.now.wall_ms);
             if let Some(merged) = read.settle() {
                 return self.finish_read(self.now, id, &merged, outbox);
             }
         }
-        let Some(operation) = self.operations.get(&id) else { return };
+        let Some(operation) = self.requests.operations.get(&id) else { return };
         if matches!(operation.machine, Machine::Why { .. }) {
             return self.finish_why(id, outbox);
         }
@@ -241,7 +241,7 @@ impl Peer {
         retry_after_ms: u32,
         outbox: &mut Vec<Output>,
     ) {
-        let Some(operation) = self.operations.remove(&id) else { return };
+        let Some(operation) = self.requests.operations.remove(&id) else { return };
         let failure = Reply::Failed(Failure { kind, message, retry_after_ms });
         match operation.to {
             // A failed internal read also fails its parent scan or write.
@@ -273,6 +273,24 @@ impl Peer {
                 self.respond(member, message, after, outbox);
             }
             ReplyTo::Scan(_) | ReplyTo::Write(_) => unreachable!("local operations are completed by their own handlers"),
+        }
+    }
+
+    pub(in crate::peer) fn end_overdue_operations(&mut self, outbox: &mut Vec<Output>) {
+        let is_over = |operation: &Operation| operation.deadline_ms <= self.now.monotonic_ms;
+        let over: Vec<OperationId> =
+            self.requests.operations.iter().filter(|(_, operation)| is_over(operation)).map(|(id, _)| id).collect();
+        if !over.is_empty() {
+            tracing::warn!(operations = over.len(), "process pause detected; timing out in-flight operations");
+        }
+        over.into_iter().for_each(|id| self.end_without_quorum(id, outbox));
+    }
+
+    /// Runs the periodic checks that are due.
+    pub(in crate::peer) fn check_operations(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        while self.requests.checks.front().is_some_and(|check| check.0 <= now.monotonic_ms) {
+            let Some((_, id)) = self.requests.checks.pop_front() else { break };
+            self.check(now, id, outbox);
         }
     }
 }

@@ -36,7 +36,7 @@ impl Peer {
             return;
         }
         self.record_latency(now, from, id);
-        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
         if let Machine::Why { inquiry, .. } = &mut operation.machine {
             if inquiry.on_fetched(from, fetched) == Outcome::Done(()) {
                 self.end_without_quorum(id, outbox);
@@ -53,7 +53,9 @@ impl Peer {
     pub(in crate::peer) fn on_agreed(&mut self, now: Now, from: MemberId, agreed: Agreed, outbox: &mut Vec<Output>) {
         let id = agreed.operation;
         self.record_latency(now, from, id);
-        let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else { return };
+        let Some(Machine::Read { read, .. }) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+            return;
+        };
         read.judge_at(now.wall_ms);
         let outcome = read.on_agreed(now.monotonic_ms, (from, agreed), self.outgoing.effects());
         self.advance_read(now, id, outcome, outbox);
@@ -64,7 +66,7 @@ impl Peer {
         if from == self.cluster.me() {
             return;
         }
-        let took_ms = match self.operations.get(&id).map(|operation| &operation.machine) {
+        let took_ms = match self.requests.operations.get(&id).map(|operation| &operation.machine) {
             Some(Machine::Read { read, .. }) => read.took_ms(from, now.monotonic_ms),
             _ => None,
         };
@@ -80,7 +82,7 @@ impl Peer {
     }
 
     pub(super) fn finish_read(&mut self, now: Now, id: OperationId, merged: &Merged, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.remove(&id) else { return };
+        let Some(operation) = self.requests.operations.remove(&id) else { return };
         let Machine::Read { read, answer } = &operation.machine else { return };
         self.stats.record_read(merged.behind.len(), merged.stood_in > 0);
         self.note_unanswered(now, read);
@@ -119,7 +121,7 @@ impl Peer {
     pub(in crate::peer) fn on_scan_page(&mut self, now: Now, from: MemberId, page: ScanPage, outbox: &mut Vec<Output>) {
         let id = page.operation;
         let Some(placement) = self.cluster.placement() else { return };
-        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
         let Machine::Scan(scan) = &mut operation.machine else { return };
         let outcome = scan.on_page(from, page, &|key| placement.partition(key).0, now.wall_ms);
         self.advance_scan(now, id, outcome, outbox);
@@ -127,7 +129,9 @@ impl Peer {
 
     /// Continues a scan at other owners after a member that it waits for went down.
     pub(super) fn fail_over_scan(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else { return };
+        let Some(Machine::Scan(scan)) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+            return;
+        };
         match scan.fail_over(|owner| owner == self.cluster.me() || self.cluster.gossip().is_reachable(owner)) {
             true => self.advance_scan(self.now, id, Outcome::Again, outbox),
             false => self.end_without_quorum(id, outbox),
@@ -135,7 +139,7 @@ impl Peer {
     }
 
     fn on_scan_key(&mut self, id: OperationId, key: &Bytes, is_live: bool, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
         let Machine::Scan(scan) = &mut operation.machine else { return };
         let outcome = scan.on_read(key, is_live);
         if let Outcome::Done(ScanStep::Page { keys, resume_after }) = outcome {
@@ -147,7 +151,7 @@ impl Peer {
         match outcome {
             Outcome::Pending => {}
             Outcome::Again => {
-                let Some(operation) = self.operations.remove(&id) else { return };
+                let Some(operation) = self.requests.operations.remove(&id) else { return };
                 let new_id = self.next_operation_id();
                 if let Machine::Scan(scan) = &operation.machine {
                     scan.send(new_id, self.outgoing.effects());
@@ -157,7 +161,7 @@ impl Peer {
             }
             Outcome::Done(ScanStep::Page { keys, resume_after }) => self.finish_scan(id, keys, resume_after, outbox),
             Outcome::Done(ScanStep::Read(keys)) => {
-                let Some(operation) = self.operations.get(&id) else { return };
+                let Some(operation) = self.requests.operations.get(&id) else { return };
                 let deadline_ms = operation.deadline_ms;
                 for key in keys {
                     let partition = self.cluster.partition_of(&key);
@@ -181,16 +185,18 @@ impl Peer {
     }
 
     fn finish_scan(&mut self, id: OperationId, keys: Vec<Bytes>, resume_after: Option<Bytes>, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.remove(&id) else { return };
+        let Some(operation) = self.requests.operations.remove(&id) else { return };
         let listed = Listed { keys, more: resume_after.is_some(), resume_after: resume_after.unwrap_or_default() };
         self.reply(operation.to, Reply::Listed(listed), Position(0), outbox);
     }
 
     /// Updates a read with the currently reachable replicas.
     pub(super) fn refresh_read_targets(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(Machine::Read { read, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
+        let Some(Machine::Read { read, .. }) = self.requests.operations.get(&id).map(|operation| &operation.machine) else {
+            return;
+        };
         let reach = self.reach(self.cluster.partition_of(read.key()), read.has_session());
-        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
         let Machine::Read { read, .. } = &mut operation.machine else { return };
         read.judge_at(now.wall_ms);
         let outcome = read.look(id, now.monotonic_ms, &reach, self.outgoing.effects());
@@ -198,7 +204,7 @@ impl Peer {
     }
 
     fn end_if_exhausted(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.get(&id) else { return };
+        let Some(operation) = self.requests.operations.get(&id) else { return };
         if matches!(&operation.machine, Machine::Read { read, .. } if read.is_exhausted()) {
             self.end_without_quorum(id, outbox);
         }

@@ -44,7 +44,8 @@ impl Peer {
 
     /// Stops waiting for a member that has become unreachable.
     pub(super) fn fail_over_why(&mut self, id: OperationId, member: MemberId, outbox: &mut Vec<Output>) {
-        let Some(Machine::Why { inquiry, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+        let Some(Machine::Why { inquiry, .. }) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine)
+        else {
             return;
         };
         if inquiry.give_up(member) == Outcome::Done(()) {
@@ -54,7 +55,7 @@ impl Peer {
 
     /// Sends the result, once all reachable members have responded or the deadline has passed.
     pub(super) fn finish_why(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.remove(&id) else { return };
+        let Some(operation) = self.requests.operations.remove(&id) else { return };
         let Machine::Why { inquiry, path } = operation.machine else { return };
         let finding = inquiry.finding(|actor| self.member_of_actor(actor));
         let (owners, others) = inquiry.members();

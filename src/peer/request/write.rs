@@ -8,9 +8,10 @@ use crate::coordinator::{
 };
 use crate::limits::RETRY_HINT_MS;
 use crate::message::{Applied, Attempt, FailureKind, Missing, Naming, OperationId, Position, Reply, Uncovered};
+use crate::peer::replica::Task;
 use crate::peer::{Now, Output, Peer};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::RetryNote;
+use crate::storage::{RetryNote, StoreError};
 use crate::vclock::{Dot, Entry, Kind, Path, Sealed, Seen, pack, unpack};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 impl Peer {
     /// Continues a write once the local state of its key has been read.
     pub(in crate::peer) fn on_view(&mut self, now: Now, id: OperationId, view: Result<Entry, String>, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.get(&id) else { return };
+        let Some(operation) = self.requests.operations.get(&id) else { return };
         let Machine::PendingWrite(pending) = &operation.machine else { return };
         let mut entry = match view {
             Ok(entry) => entry,
@@ -30,7 +31,7 @@ impl Peer {
         let meanwhile = pending
             .retry
             .as_ref()
-            .and_then(|retry| self.retries.get(retry.session, retry.number).filter(|first| first.digest == retry.digest));
+            .and_then(|retry| self.requests.retries.get(retry.session, retry.number).filter(|first| first.digest == retry.digest));
         if pending.waits_for_first_attempt() {
             return self.reply_to_retried_delete(now, id, outbox);
         }
@@ -61,7 +62,9 @@ impl Peer {
         let is_expiry = matches!(pending.intent, Intent::Expire { .. });
         let everything = Question { path: Path::ROOT, wall_ms: now.wall_ms };
         let folds = if is_increment { self.compaction_bound(&pending.key.clone(), &entry) } else { None };
-        let Some(Machine::PendingWrite(pending)) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
+        let Some(Machine::PendingWrite(pending)) = self.requests.operations.get(&id).map(|operation| &operation.machine) else {
+            return;
+        };
         let view = View { folds, ..self.as_view(now, &entry, partition) };
         let sealed = pending.sealed.as_deref();
         let prepared = match is_repeated {
@@ -121,7 +124,7 @@ impl Peer {
     }
 
     fn remember(&mut self, id: OperationId, first: Remembered) {
-        if let Some(operation) = self.operations.get_mut(&id)
+        if let Some(operation) = self.requests.operations.get_mut(&id)
             && let Machine::PendingWrite(pending) = &mut operation.machine
         {
             pending.again = Some(Box::new(first));
@@ -130,7 +133,7 @@ impl Peer {
 
     /// Assigns dots to a prepared write and replicates it.
     fn replicate(&mut self, now: Now, id: OperationId, mut draft: Draft, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
         let until_ms = operation.deadline_ms;
         let Machine::PendingWrite(pending) = &mut operation.machine else { return };
         if !self.replica.store().can_mint(pending.partition, draft.dots()) {
@@ -145,14 +148,14 @@ impl Peer {
         let first = self.replica.store_mut().mint(partition, draft.dots());
         let time = self.clock.issue(now.wall_ms);
         if is_fold {
-            draft.cover_too(&self.counter_compaction.below(&key, draft.covered()));
-            self.counter_compaction.begin(&key, first, draft.covers().clone());
+            draft.cover_too(&self.requests.counter_compaction.below(&key, draft.covered()));
+            self.requests.counter_compaction.begin(&key, first, draft.covers().clone());
         }
         if let Some(retry) = &mut retry {
             (retry.first, retry.count, retry.wall_ms) = (first, draft.dots(), now.wall_ms);
             retry.covered = draft.covered().iter().copied().collect();
             // Use the monotonic clock, so that a wall clock jump cannot evict a write that may still be retried.
-            self.retries.insert(now.monotonic_ms, retry.session, retry.number, remembered(retry, until_ms));
+            self.requests.retries.insert(now.monotonic_ms, retry.session, retry.number, remembered(retry, until_ms));
         }
         let write = Write::new(draft.plan(key.clone(), first, time, expiry_ms), self.cluster.owners_of(partition), demand);
         let removal = retry.as_ref().filter(|_| is_blind_removal).map(|retry| (retry.session, retry.number));
@@ -179,16 +182,16 @@ impl Peer {
         }
         let store = self.replica.store();
         if let Some(placement) = self.cluster.placement() {
-            self.counter_compaction.sweep(|key, dot| store.clock(placement.partition(key)).contains(dot));
+            self.requests.counter_compaction.sweep(|key, dot| store.clock(placement.partition(key)).contains(dot));
         }
         let clock = store.clock(partition);
-        let may_fold = self.counter_compaction.may_fold(key, |dot| clock.contains(dot) || entry.has_seen(dot));
+        let may_fold = self.requests.counter_compaction.may_fold(key, |dot| clock.contains(dot) || entry.has_seen(dot));
         may_fold.then(|| store.began_behind(partition))
     }
 
     /// Responds with `Missing` to an expiry request whose majority read found no value.
     fn reply_missing(&mut self, id: OperationId, entry: &Entry, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.remove(&id) else { return };
+        let Some(operation) = self.requests.operations.remove(&id) else { return };
         let Machine::PendingWrite(pending) = operation.machine else { return };
         let partition = pending.partition;
         let mut entry = entry.clone();
@@ -210,7 +213,7 @@ impl Peer {
         let walk = self.cluster.preference_list(partition);
         write.send(id, &walk, self.outgoing.effects());
         self.outgoing.loopback_mut().note_write(partition);
-        if let Some(operation) = self.operations.get_mut(&id) {
+        if let Some(operation) = self.requests.operations.get_mut(&id) {
             operation.machine = Machine::Write { write, removal };
             operation.retry = retry;
         }
@@ -220,13 +223,15 @@ impl Peer {
     /// Gives a retried delete without a context the result of its first attempt, once that has ended. `FirstTry` explains why
     /// nothing is replicated.
     pub(super) fn reply_to_retried_delete(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(Machine::PendingWrite(pending)) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
-        let remembered = pending.retry.as_ref().and_then(|retry| self.retries.get(retry.session, retry.number));
+        let Some(Machine::PendingWrite(pending)) = self.requests.operations.get(&id).map(|operation| &operation.machine) else {
+            return;
+        };
+        let remembered = pending.retry.as_ref().and_then(|retry| self.requests.retries.get(retry.session, retry.number));
         match remembered.map_or(FirstTry::Unknown, |first| first.first_try(now.monotonic_ms, pending.demand)) {
             // `check` polls again.
             FirstTry::UnderWay => {}
             FirstTry::Acknowledged(acknowledged) => {
-                let Some(operation) = self.operations.remove(&id) else { return };
+                let Some(operation) = self.requests.operations.remove(&id) else { return };
                 self.reply(operation.to, Reply::Written(acknowledged.receipt.clone()), Position(0), outbox);
             }
             FirstTry::Unknown => {
@@ -242,7 +247,7 @@ impl Peer {
 
     /// Handles a retry by replicating the key's current state, which holds the first attempt's versions or their successors.
     fn replicate_retry(&mut self, id: OperationId, entry: &Entry, again: &Remembered, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.get(&id) else { return };
+        let Some(operation) = self.requests.operations.get(&id) else { return };
         let Machine::PendingWrite(pending) = &operation.machine else { return };
         let (partition, key, demand) = (pending.partition, pending.key.clone(), pending.demand);
         if !self.cluster.is_owner(partition) && !still_holds(entry, again, pending.sealed.as_deref()) {
@@ -252,7 +257,7 @@ impl Peer {
             return self.fail(id, FailureKind::Unknown, message, 0, outbox);
         }
         let place = (partition, key);
-        let is_lost = |dot: Dot| !entry.is_live(dot) && self.losses.may_hold(&place, dot);
+        let is_lost = |dot: Dot| !entry.is_live(dot) && self.repair.losses().may_hold(&place, dot);
         let mut has_lost_dot = again.dots().into_iter().any(is_lost);
         if is_broken(Rule::LossesForgotten) {
             has_lost_dot = false;
@@ -324,7 +329,7 @@ impl Peer {
 
     /// Updates the local replica from `r` owners, then prepares the write again.
     fn read_first(&mut self, now: Now, id: OperationId, r: usize, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
         let Machine::PendingWrite(pending) = &mut operation.machine else { return };
         pending.has_caught_up = true;
         let (partition, key, deadline_ms) = (pending.partition, pending.key.clone(), operation.deadline_ms);
@@ -354,14 +359,14 @@ impl Peer {
     }
 
     fn on_write_applied(&mut self, now: Now, from: MemberId, id: OperationId, applied: &Applied, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.get_mut(&id) else { return };
+        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
         let Machine::Write { write, .. } = &mut operation.machine else { return };
         match write.on_applied(from, applied) {
             // Another fallback node may accept it.
             Outcome::Pending if applied.refused.is_some() => self.replicate_to_fallbacks(id, outbox),
             Outcome::Pending => {}
             Outcome::Again => {
-                let Some(mut operation) = self.operations.remove(&id) else { return };
+                let Some(mut operation) = self.requests.operations.remove(&id) else { return };
                 let new_id = self.next_operation_id();
                 if let Machine::Write { write, .. } = &mut operation.machine {
                     let walk = self.cluster.preference_list(self.cluster.partition_of(write.key()));
@@ -377,27 +382,54 @@ impl Peer {
 
     /// Sends a write to newly selected fallback nodes.
     pub(super) fn replicate_to_fallbacks(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(Machine::Write { write, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else { return };
+        let Some(Machine::Write { write, .. }) = self.requests.operations.get(&id).map(|operation| &operation.machine) else {
+            return;
+        };
         let walk = self.cluster.preference_list(self.cluster.partition_of(write.key()));
-        if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
+        if let Some(Machine::Write { write, .. }) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine) {
             write.send_to_new(id, &walk, self.outgoing.effects());
             self.flush_effects(outbox);
         }
     }
 
     fn finish_write(&mut self, id: OperationId, written: Written, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.operations.get(&id) else { return };
+        let Some(operation) = self.requests.operations.get(&id) else { return };
         let Machine::Write { write, removal } = &operation.machine else { return };
-        self.counter_compaction.acknowledge(write.key(), &written.dots);
+        self.requests.counter_compaction.acknowledge(write.key(), &written.dots);
         let coordinator = Attempt { member: self.cluster.me(), start: self.replica.store().start() };
         let seal = operation.wants_context.then(|| self.cluster.seal_keys());
         let receipt = receipt(written, coordinator, write.key(), seal);
         if let Some((session, number)) = *removal {
-            self.retries.acknowledge(session, number, Acknowledged { demand: write.demand(), receipt: receipt.clone() });
+            self.requests.retries.acknowledge(session, number, Acknowledged { demand: write.demand(), receipt: receipt.clone() });
         }
         let to = operation.to;
-        self.operations.end(&id);
+        self.requests.operations.end(&id);
         self.reply(to, Reply::Written(receipt), Position(0), outbox);
+    }
+
+    /// Reads the local state of the key for a write that this peer coordinates, and passes it to [`Peer::on_view`].
+    pub(super) fn view_for(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
+        let Some(pending) = self.pending(id) else { return };
+        let (partition, key) = (pending.partition, pending.key.clone());
+        self.run_in_order(now, partition, Task::View(key, id), outbox);
+    }
+
+    pub(in crate::peer) fn try_view(
+        &mut self,
+        now: Now,
+        partition: PartitionId,
+        key: &Bytes,
+        id: OperationId,
+        outbox: &mut Vec<Output>,
+    ) -> Result<(), StoreError> {
+        let entry = match (self.cluster.is_owner(partition), self.pending_needs_values(id)) {
+            (true, true) => self.replica.store_mut().read(partition, key)?.0,
+            (true, false) => self.replica.store_mut().read_dots(partition, key)?.0,
+            // A fallback node has only its hint for the key.
+            (false, _) => self.replica.store_mut().read_hint(partition, key)?.map(|held| held.0).unwrap_or_default(),
+        };
+        self.on_view(now, id, Ok(entry), outbox);
+        Ok(())
     }
 }
 

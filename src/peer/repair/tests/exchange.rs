@@ -102,7 +102,7 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
     for at in 0..3 {
         assert_eq!(cluster.peer(at).store().keys(), 70, "the deleted ones are gone, and did not come back");
         assert_eq!(cluster.peer(at).stats.read_repairs(), 0, "no read has repaired anything");
-        let (partitions, in_step) = cluster.peer(at).rounds.in_step();
+        let (partitions, in_step) = cluster.peer(at).repair.rounds.in_step();
         assert_eq!((partitions, in_step), (8, 8), "and all know that they agree");
     }
 }
@@ -129,21 +129,21 @@ fn pull_request_is_satisfied_only_by_a_pull_that_starts_later() {
     cluster.wait(1_000);
     let (partition, partner) = (PartitionId(3), cluster.id(1));
     let peer = cluster.machines[0].peer.as_mut().expect("it is up");
-    let first = peer.rounds.want(partition, partner);
-    assert!(peer.rounds.finished(partition, partner) < first);
+    let first = peer.repair.rounds.want(partition, partner);
+    assert!(peer.repair.rounds.finished(partition, partner) < first);
     cluster.wait(2_000);
     let peer = cluster.machines[0].peer.as_mut().expect("it is up");
-    assert!(peer.rounds.finished(partition, partner) >= first);
-    let second = peer.rounds.want(partition, partner);
-    assert!(second > first && peer.rounds.finished(partition, partner) < second);
+    assert!(peer.repair.rounds.finished(partition, partner) >= first);
+    let second = peer.repair.rounds.want(partition, partner);
+    assert!(second > first && peer.repair.rounds.finished(partition, partner) < second);
     cluster.kill(1);
     cluster.wait(3_000);
     let peer = cluster.machines[0].peer.as_mut().expect("it is up");
-    assert!(peer.rounds.finished(partition, partner) < second, "the partner is away");
+    assert!(peer.repair.rounds.finished(partition, partner) < second, "the partner is away");
     cluster.start(1);
     cluster.connect(1);
     cluster.wait(2_000);
-    assert!(cluster.peer(0).rounds.finished(partition, partner) >= second);
+    assert!(cluster.peer(0).repair.rounds.finished(partition, partner) >= second);
 }
 
 /// A key is written and deleted at `b` without reaching `a`. A delayed copy of the write arrives at `a` while it pulls from `b`.
@@ -171,13 +171,13 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
     cluster.filter =
         Box::new(move |to, message| !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, Comparing::Walked(_)))));
     let peer = cluster.machines[a].peer.as_mut().expect("it is up");
-    let wanted = peer.rounds.want(partition, from);
+    let wanted = peer.repair.rounds.want(partition, from);
     cluster.wait(1_200);
     cluster.step(a, Input::Message { from, start, message: late });
     assert!(cluster.entry_at(a, "{g}k").versions().len() == 1, "it has come");
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(4_000);
-    assert!(cluster.peer(a).rounds.finished(partition, from) >= wanted);
+    assert!(cluster.peer(a).repair.rounds.finished(partition, from) >= wanted);
     assert_eq!(cluster.entry_at(a, "{g}k").versions(), [], "and is gone again");
 }
 
@@ -192,7 +192,11 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
     cluster.wait(62_000);
     let partition = cluster.peer(a).cluster.partition_of(b"{g}");
     let all = cluster.peer(b).store().keys();
-    assert_eq!((cluster.peer(a).rounds.in_step(), cluster.peer(a).store().keys()), ((8, 8), all), "else this test shows nothing");
+    assert_eq!(
+        (cluster.peer(a).repair.rounds.in_step(), cluster.peer(a).store().keys()),
+        ((8, 8), all),
+        "else this test shows nothing"
+    );
     cluster.filter = Box::new(move |to, message| !(to == a && matches!(message, Message::Apply(_))));
     cluster.put(b, "{g}different", "1", &NONE);
     // The pulls from both partners find the difference, but do not receive the entries.
@@ -200,7 +204,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
         Box::new(move |to, message| !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, Comparing::Entries(_)))));
     for partner in [b, 2] {
         let partner = cluster.id(partner);
-        cluster.machines[a].peer.as_mut().expect("it is up").rounds.want(partition, partner);
+        cluster.machines[a].peer.as_mut().expect("it is up").repair.rounds.want(partition, partner);
     }
     cluster.wait(1_200);
     cluster.machines[a].peer.as_mut().expect("it is up").begin_anew(partition);
@@ -211,7 +215,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
     }
     assert_eq!(cluster.peer(a).store().keys(), all + 1);
     cluster.wait(5_000);
-    assert_eq!((cluster.differences(), cluster.peer(a).rounds.in_step()), (vec![], (8, 8)));
+    assert_eq!((cluster.differences(), cluster.peer(a).repair.rounds.in_step()), (vec![], (8, 8)));
 }
 
 #[test]
@@ -238,9 +242,9 @@ fn contexts_that_exceed_one_response_are_paged() {
         true
     });
     let from = cluster.id(b);
-    let wanted = cluster.machines[a].peer.as_mut().expect("it is up").rounds.want(partition, from);
+    let wanted = cluster.machines[a].peer.as_mut().expect("it is up").repair.rounds.want(partition, from);
     cluster.wait(2_000);
-    assert!(cluster.peer(a).rounds.finished(partition, from) >= wanted);
+    assert!(cluster.peer(a).repair.rounds.finished(partition, from) >= wanted);
     assert_eq!(cluster.peer(a).store().contexts(), 9_000);
     let pages = tapped.take().into_iter().filter(|(_, message)| {
         matches!(message, Message::Comparing(c) if matches!(&**c, Comparing::Compared(compared) if !compared.contexts.is_empty()))
@@ -327,7 +331,7 @@ fn storm(seed: u64) {
                 let (at, partner) = (rng.random_range(0..3), rng.random_range(0..3));
                 let (key, partner) = (&keys[rng.random_range(0..2)], cluster.id(partner));
                 let partition = cluster.peer(at).cluster.partition_of(key.as_bytes());
-                cluster.machines[at].peer.as_mut().expect("it is up").rounds.want(partition, partner);
+                cluster.machines[at].peer.as_mut().expect("it is up").repair.rounds.want(partition, partner);
             }
             _ => {
                 cluster.now.monotonic_ms += rng.random_range(1..400);

@@ -266,7 +266,7 @@ fn idle_counters_are_not_tracked_forever() {
     for n in 0..1_000 {
         written(cluster.ask(0, increment(&format!("k{}", n / 2), "", 1)));
     }
-    assert!(cluster.peer(0).counter_compaction.tracked_keys() < 200);
+    assert!(cluster.peer(0).requests.counter_compaction.tracked_keys() < 200);
 }
 
 #[test]
