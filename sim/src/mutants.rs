@@ -86,7 +86,8 @@ mod here {
     const WORDS_MAX: usize = 110;
 
     /// The gate's subset, chosen because the first ten seeds detected them.
-    const QUICK: [&str; 40] = [
+    const QUICK: [&str; 43] = [
+        "absolute_expiry_late",
         "ack_early",
         "add_context",
         "clock_unreplayed",
@@ -95,11 +96,13 @@ mod here {
         "cover_half",
         "covers_unseen",
         "dir_unsynced",
+        "dots_wrap",
         "early_takeover",
         "expire_all",
         "expired_early",
         "expiry_unpacked",
         "filled_patch",
+        "forward_twice",
         "gone_unreplayed",
         "identity_unsynced",
         "incarnation_unsent",
