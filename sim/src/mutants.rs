@@ -85,7 +85,7 @@ mod here {
     /// Violation messages are truncated to this many characters.
     const WORDS_MAX: usize = 110;
 
-    /// The gate's subset, chosen because the first ten seeds detected them.
+    /// The gate's subset, chosen because the first few dozen seeds detect them.
     const QUICK: [&str; 43] = [
         "absolute_expiry_late",
         "ack_early",

@@ -1,4 +1,4 @@
-//! Defers scans and anti-entropy messages while a partition's index is reloaded from its checkpoint file (`storage::unloading`).
+//! Defers scans and anti-entropy messages while a partition's index is reloaded from its checkpoint file (`maintenance::unload`).
 //! Single-key tasks wait in the per-key queues of `replica` instead.
 
 use super::{Now, Output, Peer};
