@@ -30,7 +30,7 @@ pub(super) async fn dial(address: &str, options: &Options) -> Result<Dialed, Cli
         let attempt = dialing.greet(options.secret.as_ref()).await?;
         Ok(Dialed { stream: dialing.stream, inbox: dialing.inbox, attempt })
     });
-    opened.await.unwrap_or_else(|_| Err(unreachable(format!("no answer within {} ms", options.connect_timeout.as_millis()))))
+    opened.await.unwrap_or_else(|_| Err(unreachable(format!("no response within {} ms", options.connect_timeout.as_millis()))))
 }
 
 struct Dialing<'a> {

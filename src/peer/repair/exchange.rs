@@ -19,7 +19,7 @@ pub(in crate::peer) struct Pulls {
     /// Round-robin queue of pulls that may have a request to send.
     ready: VecDeque<OperationId>,
     /// Finished pulls whose results are not yet durable.
-    awaiting_sync: VecDeque<FinishedPull>,
+    pending_sync: VecDeque<FinishedPull>,
     throttle: Throttle,
     serving: Serving,
 }
@@ -47,7 +47,7 @@ impl Pulls {
 
     /// The number of finished pulls whose results are not yet durable.
     pub fn settling(&self) -> usize {
-        self.awaiting_sync.len()
+        self.pending_sync.len()
     }
 
     /// The next timeout or end of throttling (monotonic milliseconds).
@@ -296,7 +296,7 @@ impl Peer {
             }
         }
         let partner_is_complete = pull.partner_is_complete();
-        self.repair.pulls.awaiting_sync.push_back(FinishedPull { after, partition, partner, began, partner_is_complete });
+        self.repair.pulls.pending_sync.push_back(FinishedPull { after, partition, partner, began, partner_is_complete });
     }
 
     fn abandon(&mut self, now: Now, id: OperationId, reason: &str) {
@@ -311,7 +311,7 @@ impl Peer {
     pub(super) fn begin_pulls(&mut self, now: Now) {
         let unfinished = self.repair.pulls.in_flight.len();
         let room =
-            PULLS_MAX.min(PULLS_SETTLING_MAX.saturating_sub(self.repair.pulls.awaiting_sync.len())).saturating_sub(unfinished);
+            PULLS_MAX.min(PULLS_SETTLING_MAX.saturating_sub(self.repair.pulls.pending_sync.len())).saturating_sub(unfinished);
         let live: BTreeSet<MemberId> =
             self.cluster.links().keys().copied().filter(|member| self.cluster.is_live(*member)).collect();
         let begun = self.repair.rounds.begin(now.monotonic_ms, room, |member| live.contains(&member));
@@ -343,8 +343,8 @@ impl Peer {
     /// Completes the pulls whose results have become durable.
     pub(in crate::peer) fn settle_pulls(&mut self, now: Now) {
         let durable = self.released();
-        while let Some(at) = self.repair.pulls.awaiting_sync.iter().position(|pull| pull.after <= durable) {
-            let Some(pull) = self.repair.pulls.awaiting_sync.remove(at) else { break };
+        while let Some(at) = self.repair.pulls.pending_sync.iter().position(|pull| pull.after <= durable) {
+            let Some(pull) = self.repair.pulls.pending_sync.remove(at) else { break };
             self.repair.rounds.settle(now.monotonic_ms, pull.partition, pull.partner, pull.began);
             self.on_pull_finished(now, pull.partition, pull.partner, pull.partner_is_complete);
         }
@@ -368,7 +368,7 @@ impl Peer {
     /// Discards the anti-entropy progress of a partition whose local copy is dropped: data that matched earlier is now missing.
     pub(super) fn stop_exchanges_of(&mut self, partition: PartitionId) {
         self.abandon_all(self.now, |pull| pull.partition() == partition, "the local replica was dropped");
-        self.repair.pulls.awaiting_sync.retain(|pull| pull.partition != partition);
+        self.repair.pulls.pending_sync.retain(|pull| pull.partition != partition);
         self.repair.rounds.forget(partition);
     }
 
