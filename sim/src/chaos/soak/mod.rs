@@ -29,8 +29,8 @@ pub struct Options {
     /// Writes per second
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: u32,
-    /// Number of peers
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(3..=16))]
+    /// Number of peers; from 4 up, forwarding and hinted handoff take part
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=16))]
     pub peers: u8,
     /// Graceful restarts, spread over the run; the first peer is never restarted, so that its leaks show
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(0..i64::from(SAMPLES)))]
