@@ -316,6 +316,17 @@ impl Rule {
     ];
 }
 
+/// A mutation hook: runs the action if the named mutant is enabled. Always a statement of its own, so that the production code is
+/// what remains when the line is ignored.
+macro_rules! mutant {
+    ($rule:ident, $action:expr) => {
+        if $crate::broken::is_broken($crate::broken::Rule::$rule) {
+            $action;
+        }
+    };
+}
+pub(crate) use mutant;
+
 /// True if this mutant is enabled.
 #[cfg(not(henge_broken))]
 #[inline(always)]

@@ -14,7 +14,7 @@
 //! One request is in flight at a time and is resent on timeout. Responses to any other request are ignored.
 
 use super::walk::{self, Found};
-use crate::broken::{Rule, is_broken};
+use crate::broken::{Rule, is_broken, mutant};
 use crate::limits::{FETCH_KEYS_MAX, PULL_ANSWER_MS, PULL_TRIES_MAX, WALK_PREFIXES_MAX, WALK_PREFIXES_OPEN_MAX};
 use crate::message::{Compare, Compared, Comparing, Entries, FetchEntries, KeyContext, OperationId, Position, Walk, Walked};
 use crate::ring::{MemberId, PartitionId};
@@ -300,9 +300,7 @@ impl Pull {
             let was_equal = is_equal && clock_digest(store.clock(self.partition)) == digest;
             if let Some(clock) = &clock {
                 store.watch(self.id.0, self.partition, clock);
-                if is_broken(Rule::EarlyTakeover) {
-                    store.take_clock(self.partition, clock);
-                }
+                mutant!(EarlyTakeover, store.take_clock(self.partition, clock));
             }
             if !is_equal {
                 self.open.push(Nibbles::default());

@@ -1,7 +1,7 @@
 //! Prepares a write: the leaves it creates, the dots it supersedes, and the scope in which replicas report siblings.
 
 use super::write::{Plan, Shown};
-use crate::broken::{Rule, is_broken};
+use crate::broken::{Rule, is_broken, mutant};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX, VALUE_BYTES_MAX};
 use crate::message::{Body, Naming, PatchBody, Scope, Uncovered};
 use crate::vclock::{
@@ -237,9 +237,7 @@ fn draw_up_patch(changes: &[Change], view: View<'_>, sealed: Option<&Sealed>) ->
     let allowed = |dot: &Dot| sealed.is_none_or(|sealed| sealed.context.contains(*dot) || sealed.live.contains(*dot));
     let covered: Dots = drawn.covers.into_iter().filter(allowed).collect();
     let mut context: Seen = covered.iter().copied().collect();
-    if is_broken(Rule::FilledPatch) {
-        context.union_with(view.clock);
-    }
+    mutant!(FilledPatch, context.union_with(view.clock));
     let scope = Scope { set: drawn.paths.into(), removed: drawn.removed, objects: drawn.objects };
     let mut receipt = context.clone();
     if let Some(sealed) = sealed {

@@ -12,7 +12,7 @@
 use super::stand_ins::{StandIns, Walk};
 use super::tally::Tally;
 use super::{Effects, Outcome};
-use crate::broken::{Rule, is_broken};
+use crate::broken::{Rule, is_broken, mutant};
 use crate::fetch::fetch;
 use crate::message::{Ack, Acks, Applied, Apply, Message, Naming, OperationId, Recipients, StoodIn, SyncMode};
 use crate::ring::MemberId;
@@ -187,9 +187,7 @@ impl Write {
             return Outcome::Pending;
         }
         for dot in applied.uncovered.iter().copied() {
-            if is_broken(Rule::BlindDelete) {
-                break;
-            }
+            mutant!(BlindDelete, break);
             let named = &mut self.trouble.get_or_insert_default().named;
             if !named.contains(&dot) && !self.plan.dots.contains(&dot) {
                 named.push(dot);
@@ -257,9 +255,7 @@ impl Write {
             shown.context.union_with(&named);
         }
         self.covering = true;
-        if is_broken(Rule::CoverHalf) {
-            return;
-        }
+        mutant!(CoverHalf, return);
         self.tally.clear();
         self.complete = 0;
         if let Some(trouble) = &mut self.trouble {

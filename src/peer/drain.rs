@@ -7,7 +7,7 @@
 //! The notice is a forwarded `Ring` request with operation id 0. A peer that predates draining answers it like any other request.
 
 use super::{Output, Peer};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::{Forward, Message, OperationId, Request};
 use crate::ring::MemberId;
 use crate::vclock::Start;
@@ -55,9 +55,7 @@ impl Peer {
 
     /// True after [`Peer::begin_drain`] once closing the links would fail no request.
     pub fn is_ready_to_stop(&self) -> bool {
-        if is_broken(Rule::DrainSkipped) {
-            return true;
-        }
+        mutant!(DrainSkipped, return true);
         self.drain.round.as_ref().is_some_and(|round| self.is_finished(round) && !round.had_work)
     }
 

@@ -9,7 +9,7 @@
 //! link may not have been detected yet.
 
 use crate::anti_entropy::Gap;
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, Message, Position};
 use crate::peer::{Now, Output, Peer};
 use crate::ring::{MemberId, PartitionId};
@@ -27,9 +27,7 @@ const CONTEXTS_SCANNED_MAX: usize = 256;
 impl Peer {
     /// Whether a message comes from a fenced generation.
     pub(in crate::peer) fn is_fenced(&self, from: MemberId, start: Start) -> bool {
-        if is_broken(Rule::NoFence) {
-            return false;
-        }
+        mutant!(NoFence, return false);
         let store = self.replica.store();
         match self.cluster.links().get(&from) {
             Some(linked) if linked.start == start => store.fence(linked.actor).is_some_and(|below| start < below),

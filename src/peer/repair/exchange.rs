@@ -1,7 +1,7 @@
 //! Anti-entropy: connects outgoing and incoming pulls to messages, the store and timers.
 
 use crate::anti_entropy::{Ended, Next, Pull, Serving, Taking, Throttle};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{CLOCK_AHEAD_MS_MAX, PULL_QUESTIONS_MAX, PULL_YIELDS_FROM_OPERATIONS, PULLS_MAX, PULLS_SETTLING_MAX};
 use crate::message::{Comparing, Declined, Message, OperationId, Position, SyncMode};
 use crate::peer::replica::Task;
@@ -179,9 +179,7 @@ impl Peer {
         let id = answer.pull();
         let Some(pull) = self.repair.pulls.in_flight.get_mut(&id) else { return };
         let mut is_stale = pull.start() != start;
-        if is_broken(Rule::StaleTakeover) {
-            is_stale = false;
-        }
+        mutant!(StaleTakeover, is_stale = false);
         if pull.partner() != from || is_stale {
             return;
         }
@@ -373,9 +371,7 @@ impl Peer {
     }
 
     fn abandon_all(&mut self, now: Now, is_meant: impl Fn(&&Pull) -> bool, reason: &str) {
-        if is_broken(Rule::StaleTakeover) {
-            return;
-        }
+        mutant!(StaleTakeover, return);
         let stale: Vec<OperationId> =
             self.repair.pulls.in_flight.iter().filter(|(_, pull)| is_meant(pull)).map(|(id, _)| *id).collect();
         stale.into_iter().for_each(|id| self.abandon(now, id, reason));

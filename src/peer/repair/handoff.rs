@@ -1,6 +1,6 @@
 //! Hinted handoff: selects fallback nodes, accepts hints for owners that are down, and delivers them.
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::hinted_handoff::without_expired;
 use crate::message::{Applied, Apply, DebtStatus, Message, Naming, OperationId, Position};
 use crate::peer::replica::Task;
@@ -66,9 +66,7 @@ impl Peer {
                     relief: true,
                 };
                 outbox.push(Output::Send { to: smallvec![payment.member], message: Message::Apply(apply), after: Position(0) });
-                if is_broken(Rule::HintDropped) {
-                    self.on_hint_delivered(payment.member, id);
-                }
+                mutant!(HintDropped, self.on_hint_delivered(payment.member, id));
             }
             // The hint has been updated and will be sent from its new LSN, or it is no longer needed.
             _ => self.repair.handoff.cancel(id),

@@ -8,7 +8,7 @@
 //! with the load and writes cannot outrun it.
 
 use super::Task;
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_PER_TURN};
 use crate::peer::{Now, Output, Peer};
 use crate::ring::PartitionId;
@@ -50,9 +50,7 @@ impl Peer {
             return;
         }
         let mut cutoff_ms = now.wall_ms.saturating_sub(EXPIRED_KEPT_MS);
-        if is_broken(Rule::ExpiredEarly) {
-            cutoff_ms = now.wall_ms;
-        }
+        mutant!(ExpiredEarly, cutoff_ms = now.wall_ms);
         self.expiry.reading.retain(|place| self.replica.is_held(place));
         for _ in self.expiry.reading.len()..EXPIRED_PER_TURN {
             let store = self.replica.store();

@@ -7,7 +7,7 @@ mod fetch;
 mod tests;
 
 use crate::anti_entropy::Taking;
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::{Apply, Fetch, OperationId, Position};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskJob, Location, Store, Taken};
@@ -118,17 +118,13 @@ impl Replica {
 
     /// The LSN that must be durable before a read of the record at `position` is answered.
     pub fn read_barrier(&self, position: Position) -> Position {
-        if is_broken(Rule::ReadEarly) {
-            return Position(0);
-        }
+        mutant!(ReadEarly, return Position(0));
         self.store.promise(position)
     }
 
     /// Whether this peer's responses for a partition count as those of a complete replica, one that has lost no data.
     pub fn counts_as_complete(&self, partition: PartitionId) -> bool {
-        if is_broken(Rule::IncompleteCounts) {
-            return true;
-        }
+        mutant!(IncompleteCounts, return true);
         self.store.is_complete(partition)
     }
 

@@ -1,7 +1,7 @@
 //! Validates, routes and starts requests.
 
 use super::operation::{Machine, Operation, PendingWrite, ReadParams, ReplyTo};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::coordinator::{Demand, DraftError, Intent, Remembered, Scan, quorum_size};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_STAND_INS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
@@ -514,9 +514,7 @@ impl Peer {
 
 /// The expiry time (Unix milliseconds) encoded in a TTL above `TTL_ABSOLUTE`.
 fn absolute_expiry(ttl_ms: u64) -> u64 {
-    if is_broken(Rule::AbsoluteExpiryLate) {
-        return ttl_ms - TTL_ABSOLUTE + 1;
-    }
+    mutant!(AbsoluteExpiryLate, return ttl_ms - TTL_ABSOLUTE + 1);
     ttl_ms - TTL_ABSOLUTE
 }
 

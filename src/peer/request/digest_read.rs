@@ -10,7 +10,7 @@
 
 use super::hedge::HEDGE_RETRY_MS;
 use super::operation::ReadParams;
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::coordinator::{Merged, Pace, found_or_missing, plain_found};
 use crate::limits::REST_MS;
 use crate::message::{Confirm, Confirmed, Message, OperationId, Position, Quorum};
@@ -209,9 +209,7 @@ impl Peer {
         }
         let cached = self.cached_hash(partition);
         let mut is_equal = cached.hash == hash;
-        if is_broken(Rule::SumsUnread) {
-            is_equal = true;
-        }
+        mutant!(SumsUnread, is_equal = true);
         is_equal && self.replica.read_barrier(cached.changed_at) <= self.released()
     }
 

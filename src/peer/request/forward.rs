@@ -7,7 +7,7 @@
 
 use super::admit::{Rejection, WriteRequest, deadline, deadline_of};
 use super::operation::{Machine, Operation, ReplyTo};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::coordinator::Pace;
 use crate::limits::RETRY_HINT_MS;
 use crate::message::{Attempt, FailureKind, Forward, Forwarded, Message, OperationId, Position, Reply, Request, Retry};
@@ -79,9 +79,7 @@ impl Peer {
         let owners = self.cluster.owners_of(partition);
         let was_forwarded = matches!(to, ReplyTo::Peer(..));
         let mut first = retry.and_then(|retry| self.first_coordinator(&retry));
-        if is_broken(Rule::RetryElsewhere) {
-            first = None;
-        }
+        mutant!(RetryElsewhere, first = None);
         if let Some(first) = first
             && first.member != self.cluster.me()
             && (!was_forwarded || retry.and_then(|retry| retry.first) != Some(first))
@@ -333,9 +331,7 @@ impl Peer {
         }
         // The member may have applied a write before it went down.
         let mut may_repeat = !forwarding.is_write();
-        if is_broken(Rule::ForwardTwice) {
-            may_repeat = true;
-        }
+        mutant!(ForwardTwice, may_repeat = true);
         if !(may_repeat && self.forward_to_next(self.now, id, outbox)) {
             self.end_without_quorum(id, outbox);
         }

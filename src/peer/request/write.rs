@@ -1,7 +1,7 @@
 //! Write coordination: read the local state, prepare the write, assign dots, replicate and count acks.
 
 use super::operation::{Machine, ReadParams, ReplyTo};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::coordinator::{
     Acknowledged, Draft, DraftError, FirstTry, Intent, Outcome, Plan, PrepareError, Question, Remembered, Shown, View, Write,
     Written, receipt,
@@ -37,9 +37,7 @@ impl Peer {
         }
         let is_increment = matches!(pending.intent, Intent::Increment { .. });
         let mut is_repeated = pending.repeated_delete().is_some();
-        if is_broken(Rule::IncrementAgain) {
-            is_repeated |= is_increment;
-        }
+        mutant!(IncrementAgain, is_repeated |= is_increment);
         if let Some(again) = pending.again.clone().filter(|_| !is_repeated) {
             return self.replicate_retry(id, &entry, &again, outbox);
         }
@@ -51,9 +49,7 @@ impl Peer {
         let may_read = is_owner && !pending.has_caught_up;
         if pending.intent.may_index() && !is_repeated {
             let mut must_read = may_read;
-            if is_broken(Rule::StaleArrayEdit) {
-                must_read = false;
-            }
+            mutant!(StaleArrayEdit, must_read = false);
             if must_read {
                 return self.read_first(now, id, self.live_majority(partition), outbox);
             }
@@ -259,9 +255,7 @@ impl Peer {
         let place = (partition, key);
         let is_lost = |dot: Dot| !entry.is_live(dot) && self.repair.losses().may_hold(&place, dot);
         let mut has_lost_dot = again.dots().into_iter().any(is_lost);
-        if is_broken(Rule::LossesForgotten) {
-            has_lost_dot = false;
-        }
+        mutant!(LossesForgotten, has_lost_dot = false);
         if has_lost_dot {
             // The version is missing without having been superseded.
             let message = format!(

@@ -2,7 +2,7 @@
 
 use super::manifest::{image_path, spare_path};
 use super::{CHECKPOINT_DIR, MANIFEST_PATHS};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::storage::io::disk::{Disk, DiskError, Mode, Reason};
 use crate::storage::log::segment::TMP_DIR;
 use bytes::Bytes;
@@ -54,18 +54,14 @@ pub(in crate::storage) fn store_image<D: Disk>(disk: &D, job: &StoreImage) -> Re
         store(disk, (&temporary(&path), &path), spare, true)?;
     }
     let written = temporary(&image_path(job.over.unwrap_or(job.number)));
-    if is_broken(Rule::ImageUnsynced) {
-        return store(disk, (&written, &image_path(job.number)), &job.bytes, false);
-    }
+    mutant!(ImageUnsynced, return store(disk, (&written, &image_path(job.number)), &job.bytes, false));
     store(disk, (&written, &image_path(job.number)), &job.bytes, true)
 }
 
 /// Writes both copies of the manifest in sequence, then sets obsolete files aside. At every point, one copy is intact and all the
 /// files it lists exist.
 pub(in crate::storage) fn store_manifest<D: Disk>(disk: &D, job: &StoreManifest) -> Result<(), DiskError> {
-    if is_broken(Rule::ImagesRemovedEarly) {
-        set_aside(disk, &job.needless)?;
-    }
+    mutant!(ImagesRemovedEarly, set_aside(disk, &job.needless)?);
     // Make the new files' directory entries durable before listing them.
     disk.sync_dir(CHECKPOINT_DIR)?;
     for path in MANIFEST_PATHS {

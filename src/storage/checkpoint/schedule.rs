@@ -7,7 +7,7 @@ use super::global::{TablesView, encode_tables};
 use super::job::{StoreImage, StoreManifest};
 use super::manifest::{Manifest, ManifestEntry, Part, image_path, spare_path};
 use super::partition::encode_partition;
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{
     CHECKPOINT_BATCH_BYTES, CHECKPOINT_BATCH_IMAGES, CHECKPOINT_BYTES_MIN, CHECKPOINT_LOG_PER_IMAGE, CHECKPOINT_RECORDS_MAX,
 };
@@ -331,9 +331,7 @@ impl Checkpoints {
     /// The manifest job, once the WAL is durable up to the LSN that the new files reflect.
     pub fn take_manifest(&mut self, log: &Log, writer: (Actor, Start), parts: usize) -> Option<StoreManifest> {
         let Stage::Waiting { mut until } = self.stage else { return None };
-        if is_broken(Rule::ManifestAhead) {
-            until = Position(0);
-        }
+        mutant!(ManifestAhead, until = Position(0));
         (until <= log.progress().durable).then(|| self.make_manifest(log, writer, parts))
     }
 
@@ -367,9 +365,7 @@ impl Checkpoints {
 
     fn make_manifest(&mut self, log: &Log, writer: (Actor, Start), parts: usize) -> StoreManifest {
         let mut durable = log.progress().durable;
-        if is_broken(Rule::ManifestAhead) {
-            durable = log.last();
-        }
+        mutant!(ManifestAhead, durable = log.last());
         let header = self.header(FileKind::Manifest, writer, durable);
         let images = (0..parts).map(|part| {
             let (named, dirty_from) = match self.pending.get(&part) {
@@ -377,9 +373,7 @@ impl Checkpoints {
                 None => (self.named(part), self.lags.of(part)),
             };
             let mut reflects = dirty_from.map_or(durable, |dirty_from| Position(dirty_from.0 - 1).min(durable));
-            if is_broken(Rule::ReflectsMore) {
-                reflects = dirty_from.unwrap_or(durable).min(durable);
-            }
+            mutant!(ReflectsMore, reflects = dirty_from.unwrap_or(durable).min(durable));
             let name = part.checked_sub(1).map_or(Part::Tables, |partition| Part::Partition(partition as u16));
             (name, ManifestEntry { reflects, ..named })
         });
@@ -426,9 +420,7 @@ impl Checkpoints {
             let old = std::mem::replace(&mut self.named[part], pending.named);
             self.image_bytes = self.image_bytes - old.bytes + pending.named.bytes;
             self.lags.set(part, pending.dirty_from);
-            if is_broken(Rule::LagForgotten) {
-                self.lags.set(part, None);
-            }
+            mutant!(LagForgotten, self.lags.set(part, None));
         }
         self.update_round(index);
         Ok(())

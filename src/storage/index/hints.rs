@@ -1,7 +1,7 @@
 //! The hint index: each hinted key's targets and record location.
 
 use super::usage::Usage;
-use crate::broken::{Rule, is_broken};
+use crate::broken::{Rule, is_broken, mutant};
 use crate::limits::{HINT_BYTES_MAX, HINTS_MAX};
 use crate::message::Position;
 use crate::ring::{MemberId, PartitionId};
@@ -170,9 +170,7 @@ impl Hints {
         self.usage.remove(hint.location);
         self.memory_bytes -= place.1.len() + hint.dots.len();
         for author in &hint.authors {
-            if is_broken(Rule::AuthorsStay) {
-                break;
-            }
+            mutant!(AuthorsStay, break);
             if let Slot::Occupied(mut partitions) = self.authors.entry(*author) {
                 if let Slot::Occupied(mut count) = partitions.get_mut().entry(place.0) {
                     *count.get_mut() -= 1;
@@ -264,9 +262,7 @@ impl Hints {
 
     /// The clock from which the mutant `standin_clock` fills hint contexts.
     pub fn ghost(&self, partition: PartitionId) -> Option<&Seen> {
-        if is_broken(Rule::StandInClock) {
-            return self.ghosts.get(&partition);
-        }
+        mutant!(StandInClock, return self.ghosts.get(&partition));
         None
     }
 }

@@ -6,7 +6,7 @@ pub(super) mod hints;
 pub(super) mod partition;
 pub(super) mod usage;
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::{Rule, is_broken, mutant};
 use crate::message::Position;
 use crate::ring::{Change, MemberId, PartitionId};
 use crate::storage::log::fields::decode_targets;
@@ -287,9 +287,7 @@ impl Index {
         (since_ms, owed, packed): (u64, &[u8], &[u8]),
         (location, position): (Location, Position),
     ) -> Result<(), String> {
-        if is_broken(Rule::HintUnreplayed) {
-            return Ok(());
-        }
+        mutant!(HintUnreplayed, return Ok(()));
         let owed = decode_targets(owed).ok_or("its members are not in order")?;
         let entry = unpack(&Bytes::copy_from_slice(packed)).map_err(|error| error.to_string())?;
         let hint = Hint::new(&place.1, &entry, packed, owed, since_ms);

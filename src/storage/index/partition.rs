@@ -1,7 +1,7 @@
 //! A partition's in-memory state: its trie, its clock, and the few explicit contexts that the clock does not yet subsume.
 
 use super::expiry::Expiry;
-use crate::broken::{Rule, is_broken};
+use crate::broken::{Rule, is_broken, mutant};
 use crate::message::Position;
 use crate::storage::meta::completeness::Standing;
 use crate::storage::trie::{Summary, Trie};
@@ -136,9 +136,7 @@ impl Partition {
     /// Resets everything except the dot counter: issued dots may survive elsewhere, and a dot must identify one value.
     pub fn clear(&mut self) {
         let mut issued = self.issued;
-        if is_broken(Rule::DropCounter) {
-            issued = 0;
-        }
+        mutant!(DropCounter, issued = 0);
         let mut trie = Trie::new();
         trie.succeed(&self.trie);
         *self = Partition { trie, issued, issued_before: issued, ..Partition::default() };

@@ -2,7 +2,7 @@
 
 use super::job::LogWrite;
 use super::writer::Log;
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{IDLE_MARK_MS, LAZY_BATCH_BYTES, LAZY_BATCH_MS};
 use crate::message::{Position, SyncMode};
 
@@ -82,9 +82,7 @@ impl FlushPolicy {
     /// The next timer deadline for a log write. A write blocked on disk space needs none; it resumes when a segment is ready.
     pub fn next_write(&self, log: &Log) -> Option<u64> {
         let mut is_blocked = log.waits_for_segment();
-        if is_broken(Rule::FullSpins) {
-            is_blocked = false;
-        }
+        mutant!(FullSpins, is_blocked = false);
         if log.is_writing() || is_blocked {
             return None;
         }

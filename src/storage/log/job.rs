@@ -3,7 +3,7 @@
 use super::frame::{self, FRAME_BYTES};
 use super::location::Location;
 use super::segment::{HEADER_BYTES, LOG_DIR, SegmentInfo, TMP_DIR, encode_header, segment_path, temporary_path};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::SEGMENT_FILES_OPEN_MAX;
 use crate::message::Position;
 use crate::storage::io::disk::{Call, Disk, DiskError, Mode, Reason};
@@ -159,9 +159,7 @@ pub(in crate::storage) fn prepare_segment<D: Disk>(disk: &D, prepare: &PrepareSe
     }
     written?;
     disk.rename(&temporary, &segment_path(id))?;
-    if is_broken(Rule::DirUnsynced) {
-        return Ok(());
-    }
+    mutant!(DirUnsynced, return Ok(()));
     disk.sync_dir(LOG_DIR)
 }
 

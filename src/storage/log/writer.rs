@@ -12,7 +12,7 @@ use super::pool::SegmentPool;
 use super::record::Record;
 use super::segment::{HEADER_BYTES, SegmentInfo};
 use super::tail::TailCache;
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{RECORD_BYTES_MAX, SURVEY_BYTES};
 use crate::message::Position;
 use crate::storage::io::disk::DiskError;
@@ -242,9 +242,7 @@ impl Log {
         let flight = self.in_flight.take().expect("a batch is in flight");
         assert!(flight.last == done.last && flight.sync == done.sync, "the completed batch must be the one in flight");
         let mut result = done.result;
-        if is_broken(Rule::FailureIgnored) {
-            result = Ok(());
-        }
+        mutant!(FailureIgnored, result = Ok(()));
         if let Err(error) = result {
             self.failed = true;
             self.in_flight = Some(flight);

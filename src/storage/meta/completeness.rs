@@ -3,7 +3,7 @@
 //! A replica that has lost an unknown set of data is *incomplete*. It does not count towards reads, deletes without a context, or
 //! another replica's completeness. Anti-entropy exchanges make it complete again (see `docs/consistency.md`).
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::Position;
 use crate::ring::MemberId;
 use crate::storage::log::record::COMPARED_BYTES;
@@ -98,9 +98,7 @@ impl Standing {
 /// The number of complete owners to pull from: any N − W + 1 of N owners intersect every write quorum of W, where W is a majority.
 fn needed(owners: usize) -> usize {
     let majority = owners / 2 + 1;
-    if is_broken(Rule::WholeAfterOne) {
-        return 1;
-    }
+    mutant!(WholeAfterOne, return 1);
     owners - majority + 1
 }
 

@@ -7,7 +7,7 @@ use super::load_checkpoint::{Corruption, Loaded, load};
 use super::partial::PartialPartition;
 use super::repair_marker::digest;
 use super::scan::{Recovered, ScanBounds, read_log};
-use crate::broken::{Rule, is_broken};
+use crate::broken::{Rule, is_broken, mutant};
 use crate::message::Position;
 use crate::ring::{self, PartitionId};
 use crate::storage::checkpoint::Manifest;
@@ -295,9 +295,7 @@ impl Replay {
                 Ok(())
             }
             Record::Clock { partition, clock, .. } => {
-                if is_broken(Rule::ClockUnreplayed) {
-                    return Ok(());
-                }
+                mutant!(ClockUnreplayed, return Ok(()));
                 let clock = decode_dots(clock).map_err(|error| error.to_string())?;
                 self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).clock.union_with(&clock);
                 Ok(())
@@ -328,9 +326,7 @@ impl Replay {
                 Ok(())
             }
             Record::Standing { partition, incomplete, compared, .. } => {
-                if is_broken(Rule::StandingUnreplayed) {
-                    return Ok(());
-                }
+                mutant!(StandingUnreplayed, return Ok(()));
                 let standing = Standing::decoded(*incomplete, compared);
                 self.index(PartitionId(*partition))?.partition_mut(PartitionId(*partition)).standing = standing;
                 Ok(())
@@ -354,9 +350,7 @@ impl Replay {
                 Ok(())
             }
             Record::Moved { from, to, moves } => {
-                if is_broken(Rule::MovedUnreplayed) {
-                    return Ok(());
-                }
+                mutant!(MovedUnreplayed, return Ok(()));
                 moves.iter().try_for_each(|moved| {
                     if lacks(&self.reflects, usize::from(moved.partition.0) + 1, position) {
                         let to = Location { segment: *to, offset: moved.to, class: moved.class };

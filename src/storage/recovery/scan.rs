@@ -15,7 +15,7 @@
 
 use super::repair_marker::{RepairMarkers, find_markers};
 use super::torn_write::{Evidence, search};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::Position;
 use crate::storage::io::disk::{Disk, DiskError, Mode};
 use crate::storage::io::window::Window;
@@ -141,9 +141,7 @@ impl ScannedLog {
             return Err(RecoveryError::Rot(Box::new(rot.clone())));
         }
         self.found.gaps = self.skipped.iter().map(|(gap, _)| *gap).collect();
-        if is_broken(Rule::TailUnsynced) {
-            self.tail = None;
-        }
+        mutant!(TailUnsynced, self.tail = None);
         if let Some(tail) = self.tail {
             tail.rewrite(disk)?;
         }

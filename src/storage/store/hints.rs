@@ -4,7 +4,7 @@
 //! deleted that are still live elsewhere (mutant `standin_clock`).
 
 use super::{Held, Store, StoreError, Taken};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::message::Position;
 use crate::ring::{MemberId, PartitionId};
@@ -78,9 +78,7 @@ impl Store {
             Some(hint) => {
                 let held = self.entry_at(hint.location)?;
                 let mut merged = held.clone();
-                if is_broken(Rule::HintOverwritten) {
-                    merged = Entry::default();
-                }
+                mutant!(HintOverwritten, merged = Entry::default());
                 merged.merge(arrived);
                 let is_new = merged.versions() != held.versions() || merged.context() != held.context();
                 if !is_new && owed.iter().all(|member| hint.owed.contains(member)) {

@@ -1,7 +1,7 @@
 //! Scheduling disk jobs, handling their completions, and tracking durability.
 
 use super::Store;
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::{Position, SyncMode};
 use crate::ring::PartitionId;
 use crate::storage::job::{DiskDone, DiskJob};
@@ -219,9 +219,7 @@ impl Store {
 
     /// The LSN that an ack depending on `position` must wait for: `position` in mode `always`, otherwise 0.
     pub fn promise(&self, position: Position) -> Position {
-        if is_broken(Rule::AckEarly) {
-            return Position(0);
-        }
+        mutant!(AckEarly, return Position(0));
         if self.flush.mode() == SyncMode::Always { position } else { Position(0) }
     }
 

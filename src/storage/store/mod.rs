@@ -13,7 +13,7 @@ mod repair;
 mod space;
 mod unload;
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::message::{Position, SyncMode};
 use crate::ring::{Change, MemberId, PartitionId};
@@ -246,9 +246,7 @@ impl Store {
     /// True if this generation can issue `count` more dots in the partition.
     #[inline]
     pub fn can_mint(&self, partition: PartitionId, count: u32) -> bool {
-        if is_broken(Rule::DotsWrap) {
-            return true;
-        }
+        mutant!(DotsWrap, return true);
         count <= self.index.partition(partition).dots_left()
     }
 
@@ -302,17 +300,13 @@ impl Store {
         let held = self.plain_held(partition, key, found)?;
         let clock = self.clock(partition);
         let (mut is_known, mut is_covered) = (true, held.dot.is_none());
-        if is_broken(Rule::PlainOverwrites) {
-            is_covered = true;
-        }
+        mutant!(PlainOverwrites, is_covered = true);
         let plain = plain_with_context(incoming, |interval| {
             is_known &= clock.covers(&interval);
             is_covered |= held.dot.is_some_and(|dot| interval.contains(dot));
         })?;
         let mut is_new = !clock.contains(plain.dot);
-        if is_broken(Rule::PlainAgain) {
-            is_new = true;
-        }
+        mutant!(PlainAgain, is_new = true);
         if !(is_new && is_known && is_covered && self.index.can_alias(plain.dot)) {
             return None;
         }
@@ -417,9 +411,7 @@ impl Store {
         }
         let mut entry = before.clone();
         let mut claimed = None;
-        if is_broken(Rule::AddContext) {
-            claimed = Some(incoming.context().clone());
-        }
+        mutant!(AddContext, claimed = Some(incoming.context().clone()));
         let clock = &mut self.index.partition_mut(partition).clock;
         let gone: Seen = entry.take(incoming, clock).into_iter().collect();
         claimed.into_iter().for_each(|claimed| clock.union_with(&claimed));
@@ -455,9 +447,7 @@ impl Store {
         let is_plain = matches!(self.index.locate_with_dot(partition, key), Some((_, Some(_))));
         let is_gone = |version: &&Version| is_plain || has_expired(&entry, version, by_ms);
         let mut gone: Seen = entry.versions().iter().filter(is_gone).map(|version| version.dot).collect();
-        if is_broken(Rule::ExpireAll) {
-            gone = entry.versions().iter().map(|version| version.dot).collect();
-        }
+        mutant!(ExpireAll, gone = entry.versions().iter().map(|version| version.dot).collect());
         let (mut kept, context) = entry.into_parts();
         kept.retain(|version| !gone.contains(version.dot));
         self.put(partition, key, &Entry::new(kept, context), &gone, None);

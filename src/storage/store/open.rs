@@ -1,7 +1,7 @@
 //! Opening a store: the log is replayed into tries and clocks.
 
 use super::Store;
-use crate::broken::{Rule, is_broken};
+use crate::broken::{Rule, is_broken, mutant};
 use crate::limits::{
     CHECKPOINT_BYTES_MIN, COMPACTION_BYTES_MIN, COMPACTION_PIECE_BYTES, HINT_BYTES_MAX, HINTS_MAX, LOG_PENDING_BYTES_FULL,
     RETRY_MEMORY_MS, SCRUB_PAUSE_MS_MAX, UNLOAD_AFTER_MS, UNLOAD_BYTES_MIN,
@@ -155,9 +155,10 @@ impl Store {
             store.skip_seen();
         }
         store.strip_contexts();
-        if is_broken(Rule::NoStart) {
-            store.index.partitions.iter_mut().for_each(|partition| partition.resume_counter(identity.actor, identity.start));
-        }
+        mutant!(
+            NoStart,
+            store.index.partitions.iter_mut().for_each(|partition| partition.resume_counter(identity.actor, identity.start))
+        );
         if corruption.tables {
             store.checkpoints.rewrite(0, Position(store.appended().0 + 1));
         }

@@ -1,7 +1,7 @@
 //! The store's read path: entries, dots and key listings, and the LSNs that reads depend on.
 
 use super::{Listed, Store, StoreError};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::fetch::{fetch, fetch_bytes};
 use crate::limits::{INPUTS_PER_TURN_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::{Position, ScanAsk};
@@ -189,9 +189,7 @@ impl Store {
 
     fn absent(&self, partition: PartitionId, key: &[u8]) -> (Entry, Position) {
         let mut position = self.unsynced.removal_of(partition, key);
-        if is_broken(Rule::AbsentEarly) {
-            position = None;
-        }
+        mutant!(AbsentEarly, position = None);
         let position = position.unwrap_or_default().max(self.index.partition(partition).clock_at);
         (Entry::new(Vec::new(), self.index.context(partition, key)), position)
     }

@@ -37,7 +37,7 @@ pub use job::{Copied, CopyRecords, DropSegments, GatherRecords, Gathered, Piece}
 pub(in crate::storage) use job::{copy, drop_segments, gather};
 
 use super::context::Cx;
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{COMPACTION_BYTES_MIN, COMPACTION_PIECE_BYTES};
 use crate::message::Position;
 use crate::ring::PartitionId;
@@ -321,9 +321,7 @@ impl Compaction {
             return None;
         }
         let mut durable = cx.log.progress().durable;
-        if is_broken(Rule::FreedEarly) {
-            durable = cx.log.last();
-        }
+        mutant!(FreedEarly, durable = cx.log.last());
         let ready: Vec<u32> = self.empty.iter().filter(|(_, last)| **last <= durable).map(|(id, _)| *id).collect();
         let mut job = DropSegments { segments: Vec::new(), aside: None };
         for id in ready {
@@ -432,9 +430,7 @@ impl Compaction {
                 cx.cache.rename(*from, to);
             }
         }
-        if is_broken(Rule::MovedUntold) {
-            moves.clear();
-        }
+        mutant!(MovedUntold, moves.clear());
         Ok(Some(Relocated { from: places.first().map_or(0, |place| place.segment), to: target, moves }))
     }
 

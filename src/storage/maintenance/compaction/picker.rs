@@ -1,7 +1,7 @@
 //! Compaction policy: the garbage threshold and victim selection.
 
 use super::{Compaction, LiveRecords, Rate, Victim, job};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{COMPACTION_GARBAGE_SHARE, COMPACTION_GARBAGE_SHARE_AT_REST, TIDYING_PERCENT};
 use crate::message::Position;
 use crate::storage::checkpoint::schedule::Checkpoints;
@@ -156,9 +156,7 @@ impl Cx<'_> {
 
     /// True if startup no longer needs the WAL up to `last`.
     fn is_reflected(&self, last: Position) -> bool {
-        if is_broken(Rule::FreedEarly) {
-            return true;
-        }
+        mutant!(FreedEarly, return true);
         let reflected = self.checkpoints.reflected();
         last <= reflected && self.repair.is_settled(reflected)
     }
