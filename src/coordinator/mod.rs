@@ -8,6 +8,7 @@
 mod answer;
 mod draft;
 mod folding;
+mod plain;
 mod prepare;
 mod read;
 mod retry;
@@ -30,7 +31,7 @@ pub use why::{Finding, Inquiry};
 pub use write::{Demand, Plan, Shown, Write, Written};
 
 use crate::limits::INPUTS_PER_TURN_MAX;
-use crate::message::{Apply, Message, Recipients};
+use crate::message::{Apply, Fetch, Message, Recipients};
 use crate::ring::MemberId;
 use smallvec::smallvec;
 
@@ -47,22 +48,22 @@ impl Effects {
         self.send_to_all(smallvec![to], message);
     }
 
-    /// Replicates an entry. It is batched with the previous message if the recipients match and both carry small entries that
-    /// satisfy `Apply::is_usual`.
+    /// Replicates an entry. A small entry that satisfies `Apply::is_usual` joins a recent batch for the same recipients, but never
+    /// overtakes another message about its key.
     pub fn send_entry(&mut self, to: Recipients, apply: Apply) {
-        let joins = |apply: &Apply| apply.is_usual() && apply.entry.len() <= JOINED_ENTRY_BYTES_MAX;
-        if let Some((last_to, last)) = self.sends.last_mut()
-            && *last_to == to
-            && joins(&apply)
-        {
-            match last {
-                Message::ApplyAll(all) if all.len() < JOINED_ENTRIES_MAX => return all.push(apply),
-                Message::Apply(first) if joins(first) => {
-                    let mut all = Vec::with_capacity(JOINED_ENTRIES_MAX / 4);
+        let can_batch = |apply: &Apply| apply.is_usual() && apply.entry.len() <= BATCHED_ENTRY_BYTES_MAX;
+        let lookback = if can_batch(&apply) { LOOKBACK_MAX } else { 0 };
+        for (earlier_to, earlier) in self.sends.iter_mut().rev().take(lookback) {
+            match earlier {
+                Message::ApplyAll(all) if *earlier_to == to && all.len() < BATCH_ENTRIES_MAX => return all.push(apply),
+                Message::Apply(first) if *earlier_to == to && can_batch(first) => {
+                    let mut all = Vec::with_capacity(BATCH_ENTRIES_MAX / 4);
                     all.extend([first.clone(), apply]);
-                    *last = Message::ApplyAll(all);
+                    *earlier = Message::ApplyAll(all);
                     return;
                 }
+                Message::ApplyAll(_) if *earlier_to == to => break,
+                Message::Apply(Apply { key, .. }) | Message::Fetch(Fetch { key, .. }) if *key == apply.key => break,
                 _ => {}
             }
         }
@@ -76,9 +77,11 @@ impl Effects {
 }
 
 /// Maximum entries per `ApplyAll`: one input batch at the receiver.
-const JOINED_ENTRIES_MAX: usize = INPUTS_PER_TURN_MAX;
+const BATCH_ENTRIES_MAX: usize = INPUTS_PER_TURN_MAX;
 /// Larger entries (bytes) are not batched, to keep messages small.
-const JOINED_ENTRY_BYTES_MAX: usize = 4 << 10;
+const BATCHED_ENTRY_BYTES_MAX: usize = 4 << 10;
+/// How many queued messages are searched for a batch to join.
+const LOOKBACK_MAX: usize = 32;
 
 /// The result of advancing a state machine.
 #[derive(Debug, PartialEq, Eq)]

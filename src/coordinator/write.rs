@@ -128,36 +128,53 @@ impl Write {
         fetch(&self.acks);
     }
 
-    /// Sends the entry to all owners and fallback nodes that have not acknowledged it. Also used to resend after a timeout.
-    pub fn send(&mut self, id: OperationId, walk: &Walk, effects: &mut Effects) {
-        let missing: Recipients = self.tally.missing().collect();
-        if !missing.is_empty() {
-            effects.send_to_all(missing, Message::Apply(self.apply(id, &[])));
-        }
-        self.send_to_stand_ins(id, walk, false, effects);
+    /// Starts a round: sends the entry to the owners and fallback nodes. If `me` is one of them, its copy is returned instead, for
+    /// the coordinator to apply before it prepares another write.
+    #[inline]
+    pub(crate) fn start(&mut self, me: MemberId, id: OperationId, walk: &Walk, effects: &mut Effects) -> Option<Apply> {
+        self.send_to_others(me, id, effects);
+        let mut local = self.tally.missing().any(|owner| owner == me).then(|| self.apply(id, &[]));
+        self.assign_fallbacks(id, walk, false, |member, apply| match member == me {
+            true => local = Some(apply),
+            false => effects.send(member, Message::Apply(apply)),
+        });
+        local
     }
 
-    /// Sends the entry to every owner except `me`, which has already applied it. All owners must be reachable.
+    /// Resends the entry to all owners and fallback nodes that have not acknowledged it.
+    pub fn send(&mut self, id: OperationId, walk: &Walk, effects: &mut Effects) {
+        self.send_to_owners(self.tally.missing().collect(), id, effects);
+        self.assign_fallbacks(id, walk, false, |member, apply| effects.send(member, Message::Apply(apply)));
+    }
+
+    /// Sends the entry to the owners that have not acknowledged it, except `me`.
     pub fn send_to_others(&self, me: MemberId, id: OperationId, effects: &mut Effects) {
-        let mut others: Recipients = self.tally.group().iter().copied().filter(|owner| *owner != me).collect();
+        self.send_to_owners(self.tally.missing().filter(|owner| *owner != me).collect(), id, effects);
+    }
+
+    #[inline]
+    fn send_to_owners(&self, mut owners: Recipients, id: OperationId, effects: &mut Effects) {
         // Sorted, so that writes to different partitions with the same owners can be batched.
-        others.sort_unstable();
-        effects.send_entry(others, self.apply(id, &[]));
+        owners.sort_unstable();
+        if !owners.is_empty() {
+            effects.send_entry(owners, self.apply(id, &[]));
+        }
     }
 
     /// Sends the entry to newly assigned fallback nodes, after an owner went down or a fallback node rejected it.
     pub fn send_to_new(&mut self, id: OperationId, walk: &Walk, effects: &mut Effects) {
-        self.send_to_stand_ins(id, walk, true, effects);
+        self.assign_fallbacks(id, walk, true, |member, apply| effects.send(member, Message::Apply(apply)));
     }
 
-    fn send_to_stand_ins(&mut self, id: OperationId, walk: &Walk, only_new: bool, effects: &mut Effects) {
+    #[inline]
+    fn assign_fallbacks(&mut self, id: OperationId, walk: &Walk, only_new: bool, mut send: impl FnMut(MemberId, Apply)) {
         if self.demand.strict || (walk.down.is_empty() && self.trouble.is_none()) {
             return;
         }
         let mut trouble = self.trouble.take().unwrap_or_default();
         trouble.stand_ins.arrange(walk, |owner| self.tally.has_answered(owner));
         for (member, owed) in trouble.stand_ins.due(only_new) {
-            effects.send(member, Message::Apply(self.apply(id, owed)));
+            send(member, self.apply(id, owed));
         }
         self.trouble = Some(trouble);
     }

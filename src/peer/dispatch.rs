@@ -1,36 +1,45 @@
 //! Connects the subsystems: runs per-key tasks in order, and routes outgoing and loopback messages.
 
-use super::replica::Task;
+use super::replica::{Blocked, Task};
 use super::{Now, Output, Peer};
-use crate::message::{Fetched, Message, Position};
+use crate::message::{FailureKind, Fetched, Message, Position};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{StoreError, Unread};
+use crate::storage::{StoreError, Unread, Whereabouts};
 use bytes::Bytes;
 use smallvec::smallvec;
 
 impl Peer {
     pub(super) fn run_in_order(&mut self, now: Now, partition: PartitionId, task: Task, outbox: &mut Vec<Output>) {
-        if let Some(tasks) = self.replica.queue_of(partition, task.key()) {
-            tasks.push_back(task);
-            return;
-        }
-        if !self.replica.store_mut().ensure_loaded(partition) {
-            return self.replica.wait_for_index(partition, task);
+        if let Err(blocked) = self.replica.check_ready(partition, task.key()) {
+            return self.on_blocked(now, partition, task, blocked, outbox);
         }
         let done = match &task {
-            Task::Apply(from, apply) => self.try_apply(now, partition, *from, apply),
+            Task::Apply(from, apply, dedup_entry) => {
+                let ack = self.try_apply(now, *from, (partition, Whereabouts::default()), apply, dedup_entry.as_deref());
+                ack.map(|ack| self.acknowledge(*from, apply, ack))
+            }
             Task::Fetch(from, fetch) => self.try_fetch(partition, *from, fetch, outbox),
-            Task::View(key, id) => self.try_view(now, partition, key, *id, outbox),
+            Task::Prepare(_, id) => self.try_resume_write(now, *id, outbox),
             Task::DeliverHint(_, id) => self.try_deliver_hint(now, *id, outbox),
             Task::Expire(key, by_ms) => self.replica.store_mut().expire(partition, key, *by_ms),
             Task::ApplyPulled(pull, taking) => self.try_apply_pulled(now, partition, *pull, taking),
             Task::Serve(key, answer, place) => self.try_serve(partition, key, *answer, *place, outbox),
         };
-        match done {
-            Ok(()) => {}
-            Err(StoreError::Cold(location)) => outbox.push(Output::Disk(self.replica.wait_for_record(partition, task, location))),
-            Err(StoreError::Unreadable(reason)) => self.reject_task(now, task, &reason, outbox),
-            Err(StoreError::HintsFull) => {
+        if let Err(error) = done {
+            self.on_blocked(now, partition, task, error.into(), outbox);
+        }
+    }
+
+    /// Queues or rejects a task that cannot run now.
+    #[cold]
+    pub(super) fn on_blocked(&mut self, now: Now, partition: PartitionId, task: Task, blocked: Blocked, outbox: &mut Vec<Output>) {
+        match blocked {
+            Blocked::NotReady => self.replica.enqueue(partition, task),
+            Blocked::Store(StoreError::Cold(location)) => {
+                outbox.push(Output::Disk(self.replica.wait_for_record(partition, task, location)))
+            }
+            Blocked::Store(StoreError::Unreadable(reason)) => self.reject_task(now, task, &reason, outbox),
+            Blocked::Store(StoreError::HintsFull) => {
                 let name = &self.cluster.config().name;
                 let reason = format!("hint storage on {name} is full; rejecting new hints");
                 self.reject_task(now, task, &reason, outbox);
@@ -50,7 +59,7 @@ impl Peer {
 
     pub(super) fn reject_task(&mut self, now: Now, task: Task, reason: &str, outbox: &mut Vec<Output>) {
         match task {
-            Task::Apply(from, apply) => {
+            Task::Apply(from, apply, _) => {
                 self.reject_write(from, apply.operation, reason.to_string());
             }
             Task::Fetch(from, fetch) => {
@@ -59,7 +68,7 @@ impl Peer {
                     Fetched { operation: fetch.operation, entry: Bytes::new(), mode: fetch.mode, complete: false, holding: None };
                 self.respond(from, Message::Fetched(fetched), Default::default(), outbox);
             }
-            Task::View(_, id) => self.on_view(now, id, Err(reason.to_string()), outbox),
+            Task::Prepare(_, id) => self.fail(id, FailureKind::Storage, reason.to_string(), 0, outbox),
             Task::DeliverHint(_, id) => self.on_hint_unreadable(now, id, reason),
             // The expired version stays hidden, and a later sweep retries.
             Task::Expire(..) => {}
@@ -84,12 +93,19 @@ impl Peer {
         }
     }
 
-    /// Handles loopback messages until none is ready.
-    pub(super) fn drain_loopback(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    /// Sends the batch's queued messages, and handles those addressed to this peer, until none is left. Coordinators only queue their
+    /// messages, so that the writes of a batch are replicated together.
+    pub(super) fn flush_messages(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let durable = self.released();
         self.outgoing.loopback_mut().release(durable);
-        while let Some(message) = self.outgoing.loopback_mut().pop() {
-            self.on_message(now, self.cluster.me(), message, outbox);
+        loop {
+            self.flush_effects(outbox);
+            if self.outgoing.loopback().is_idle() {
+                return;
+            }
+            while let Some(message) = self.outgoing.loopback_mut().pop() {
+                self.on_message(now, self.cluster.me(), message, outbox);
+            }
         }
     }
 

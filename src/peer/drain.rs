@@ -86,7 +86,9 @@ impl Peer {
         self.flush_effects(outbox);
     }
 
-    pub(super) fn on_drain_notice(&mut self, from: MemberId) {
+    pub(super) fn on_drain_notice(&mut self, from: MemberId, outbox: &mut Vec<Output>) {
+        // The acknowledgement must follow the forwards of this batch.
+        self.flush_effects(outbox);
         if let Some(link) = self.cluster.links().get(&from) {
             self.drain.others.insert(from, link.start);
         }

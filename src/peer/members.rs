@@ -112,7 +112,7 @@ impl Peer {
     pub(super) fn on_link_up(&mut self, now: Now, member: MemberId, linked: Link, outbox: &mut Vec<Output>) {
         self.cluster.add_link(member, linked);
         self.gossip_link_up(now, member, linked, outbox);
-        self.on_new_link(now, outbox);
+        self.on_new_link(now);
     }
 
     pub(super) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {

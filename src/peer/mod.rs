@@ -39,7 +39,7 @@ pub use prefetch::Found;
 pub use status::Load;
 
 use crate::gossip::View;
-use crate::message::{MemberRecord, Message, Position, Request, SyncMode};
+use crate::message::{MemberRecord, Message, Position, SyncMode};
 use crate::ring::MemberId;
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store, Whereabouts};
 use crate::vclock::{HybridClock, Start};
@@ -156,34 +156,28 @@ impl Peer {
             return self.step_stopping(now, std::mem::replace(input, Input::Wake), outbox);
         }
         self.discards_batch |= self.detect_pause(now, outbox);
-        // The fast paths borrow the input to avoid moving it.
-        let first = || found.first().copied().unwrap_or_default();
-        let is_done = !self.discards_batch
-            && match input {
-                Input::Message { from, start, message: Message::Apply(apply) } => {
-                    self.accepts_from(*from, *start) && self.try_fast_apply(now, *from, apply, first())
+        // Requests and replicated writes are large and frequent, so they are borrowed instead of moved.
+        match input {
+            // Discard what was queued during a very long process pause.
+            Input::Message { .. } | Input::Request { .. } if self.discards_batch => {}
+            Input::Request { from, request } => {
+                self.on_request(now, ReplyTo::Client(*from), request, found.first().copied().unwrap_or_default(), outbox);
+            }
+            Input::Message { from, start, message: message @ (Message::Apply(_) | Message::ApplyAll(_)) } => {
+                if self.accepts_from(*from, *start) {
+                    self.apply_all(now, *from, (message.applies(), found), outbox);
                 }
-                Input::Message { from, start, message: Message::ApplyAll(all) } if self.accepts_from(*from, *start) => {
-                    self.apply_all(now, *from, (all, found), outbox);
-                    true
-                }
-                Input::Request { from, request: Request::Get(get) } => self.try_fast_get(now, *from, get, first(), outbox),
-                Input::Request { from, request } => self.try_fast_put(now, *from, request, first()),
-                _ => false,
-            };
-        if !is_done {
-            self.handle_input(now, std::mem::replace(input, Input::Wake), outbox);
+            }
+            _ => self.handle_input(now, std::mem::replace(input, Input::Wake), outbox),
         }
     }
 
     fn handle_input(&mut self, now: Now, input: Input, outbox: &mut Vec<Output>) {
         match input {
-            // Discard what was queued during a very long process pause.
-            Input::Message { .. } | Input::Request { .. } if self.discards_batch => {}
             Input::LinkUp { member, actor, start } => self.on_link_up(now, member, Link { actor, start }, outbox),
             Input::LinkDown { member } => self.on_link_down(now, member, outbox),
             Input::Message { from, start, message } => self.handle_message(now, from, start, message, outbox),
-            Input::Request { from, request } => self.on_request(now, ReplyTo::Client(from), request, outbox),
+            Input::Request { .. } => unreachable!("requests are handled in place"),
             Input::Disk(done) => self.on_disk(now, done, outbox),
             Input::Wake => self.on_wake(now, outbox),
         }
@@ -207,8 +201,8 @@ impl Peer {
         if self.stopping {
             return;
         }
-        self.drain_loopback(now, outbox);
-        self.send_digest_requests(now, outbox);
+        self.send_digest_requests(now);
+        self.flush_messages(now, outbox);
         self.reclaim_expired(now, outbox);
         if self.replica.store().is_to_be_weighed() {
             self.account_memory();
@@ -334,7 +328,7 @@ impl Peer {
         self.wake_gossip(now, outbox);
         self.check_operations(now, outbox);
         self.wake_pulls(now, outbox);
-        self.hedge(now, outbox);
+        self.hedge(now);
         self.wake_digest_reads(now, outbox);
         self.wake_gap_sealing(now, outbox);
         self.wake_record_repairs(now, outbox);
@@ -354,8 +348,7 @@ impl Peer {
 
     fn on_message(&mut self, now: Now, from: MemberId, message: Message, outbox: &mut Vec<Output>) {
         match message {
-            Message::Apply(apply) => self.on_apply(now, from, apply, outbox),
-            Message::ApplyAll(all) => self.apply_all(now, from, (&all, &[]), outbox),
+            Message::Apply(_) | Message::ApplyAll(_) => self.apply_all(now, from, (message.applies(), &[]), outbox),
             Message::Fetch(fetch) => self.on_fetch(now, from, fetch, outbox),
             Message::ScanAsk(ask) => self.on_scan_ask(from, &ask, outbox),
             Message::Forward(forward) => self.on_forward(now, from, *forward, outbox),

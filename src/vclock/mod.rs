@@ -31,6 +31,7 @@ pub use dot::{Actor, Dot, Dots, Start};
 pub use element::{element_member, element_name};
 pub use entry::{Entry, Kind, Version, Versions, expiry_among, term_of};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};
+pub(crate) use packed::pack_single;
 pub use packed::{
     PackError, Plain, WithoutContext, pack, pack_bare, pack_plain, plain, plain_with_context, select, unpack, without_context,
 };

@@ -22,15 +22,6 @@ impl Owners {
     }
 }
 
-/// The role in which a peer stores an entry.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::peer) enum Role {
-    /// It owns the key.
-    Owner,
-    /// It is a fallback node and stores a hint for owners that are down.
-    Fallback,
-}
-
 impl Cluster {
     pub fn set_placement(&mut self, placement: Placement) {
         self.owners = Owners::new(&placement, self.me);
@@ -71,6 +62,7 @@ impl Cluster {
     }
 
     /// The down owners and live fallback nodes in a partition's preference list. Both are empty while all owners are live.
+    #[inline]
     pub fn preference_list(&self, partition: PartitionId) -> Walk {
         if self.are_all_live() {
             return Walk::default();
@@ -89,23 +81,15 @@ impl Cluster {
         all.filter(|member| self.is_live(*member))
     }
 
-    /// The role in which this peer would store an entry, or a human-readable reason to reject it. `owed` lists the hint targets.
-    pub fn role_for(&self, key: &[u8], owed: &[MemberId]) -> Result<(PartitionId, Role), String> {
-        let Some(placement) = &self.placement else {
-            return Err(format!("{} belongs to no cluster yet", self.config.name));
-        };
-        if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            return Err(format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len()));
-        }
-        let partition = placement.partition(key);
-        if self.is_owner(partition) {
-            return Ok((partition, Role::Owner));
-        }
+    /// Succeeds if this peer may store a key, as an owner or as a fallback node for the hint targets `owed`.
+    #[inline]
+    pub fn check_may_store(&self, partition: PartitionId, key: &[u8], owed: &[MemberId]) -> Result<(), String> {
         // A hint for a non-owner could never be delivered.
-        if !owed.is_empty() && owed.iter().all(|member| self.owners_of(partition).contains(member)) {
-            return Ok((partition, Role::Fallback));
+        let is_fallback = || !owed.is_empty() && owed.iter().all(|member| self.owners_of(partition).contains(member));
+        match (1..=KEY_BYTES_MAX).contains(&key.len()) && (self.is_owner(partition) || is_fallback()) {
+            true => Ok(()),
+            false => self.serves(key).map(drop),
         }
-        Err(format!("{} does not own partition {}", self.config.name, partition.0))
     }
 
     /// The key's partition, or an error if the key is invalid or this peer does not own it.

@@ -1,12 +1,11 @@
 //! Applies replicated writes to the store and acknowledges them.
 
 use super::Task;
-use crate::limits::{CLOCK_AHEAD_MS_MAX, KEY_BYTES_MAX};
+use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::{Applied, Apply, Message, Naming, OperationId, Position, Scope, Uncovered};
-use crate::peer::cluster::ownership::Role;
 use crate::peer::{Now, Output, Peer};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{Held, StoreError, Taken, Whereabouts};
+use crate::storage::{Held, RetryNote, StoreError, Taken, Whereabouts};
 use crate::vclock::{Dots, Entry, Kind, Path, Seen, Version, unpack};
 use bytes::Bytes;
 use smallvec::smallvec;
@@ -14,21 +13,15 @@ use smallvec::smallvec;
 /// A skewed clock affects every write, so the warning about it is rate-limited.
 const CLOCK_WARNING_INTERVAL_MS: u64 = 60_000;
 
-impl Peer {
-    pub(in crate::peer) fn on_apply(&mut self, now: Now, from: MemberId, apply: Apply, outbox: &mut Vec<Output>) {
-        let role = self.cluster.role_for(&apply.key, &apply.owed).and_then(|(partition, _)| match from == self.cluster.me() {
-            true => Ok(partition),
-            false => self.check_space(partition, &apply.key, &apply.entry).map(|()| partition),
-        });
-        match role {
-            Ok(partition) => self.run_in_order(now, partition, Task::Apply(from, apply), outbox),
-            Err(reason) => {
-                self.reject_write(from, apply.operation, reason);
-            }
-        }
-    }
+/// The acknowledgement of an applied write.
+pub(in crate::peer) struct WriteAck {
+    pub applied: Applied,
+    /// The LSN that must be durable before it is delivered.
+    pub after: Position,
+}
 
-    /// Applies a batch of replicated writes in order. `found` holds the prefetched lookups, if any.
+impl Peer {
+    /// Validates and applies replicated writes in order. `found` holds the prefetched lookups, if any.
     pub(in crate::peer) fn apply_all(
         &mut self,
         now: Now,
@@ -38,32 +31,48 @@ impl Peer {
     ) {
         let mut found = found.iter().copied();
         for apply in all {
-            if !self.try_fast_apply(now, from, apply, found.next().unwrap_or_default()) {
-                self.on_apply(now, from, apply.clone(), outbox);
+            let found = found.next().unwrap_or_default();
+            let partition = found.partition.unwrap_or_else(|| self.cluster.partition_of(&apply.key));
+            if let Err(reason) = self.validate_apply(from, partition, apply) {
+                self.reject_write(from, apply.operation, reason);
+            } else if let Some(ack) = self.apply_in_order(now, from, (partition, found), apply, None, outbox) {
+                self.acknowledge(from, apply, ack);
             }
         }
     }
 
-    /// Fast path for a replicated write: a plain value that supersedes everything stored for the key. Returns false, with no
-    /// effect, if the write needs the general path. `found` is the prefetched lookup, if any.
-    pub(in crate::peer) fn try_fast_apply(&mut self, now: Now, from: MemberId, apply: &Apply, found: Whereabouts) -> bool {
-        let partition = found.partition.unwrap_or_else(|| self.cluster.partition_of(&apply.key));
-        let is_usual =
-            from != self.cluster.me() && apply.owed.is_empty() && !apply.relief && (1..=KEY_BYTES_MAX).contains(&apply.key.len());
-        if !is_usual
-            || !self.replica.has_no_backpressure()
-            || !self.cluster.is_owner(partition)
-            || !self.replica.store.ensure_loaded(partition)
-        {
-            return false;
+    #[inline]
+    fn validate_apply(&self, from: MemberId, partition: PartitionId, apply: &Apply) -> Result<(), String> {
+        self.cluster.check_may_store(partition, &apply.key, &apply.owed)?;
+        // This peer's own writes were checked for space on admission.
+        if from == self.cluster.me() { Ok(()) } else { self.check_space(partition, &apply.key, &apply.entry) }
+    }
+
+    /// Applies a valid write and returns its ack. If it has to wait or fails, the response is sent to `from` later instead.
+    #[inline]
+    pub(in crate::peer) fn apply_in_order(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        (partition, found): (PartitionId, Whereabouts),
+        apply: &Apply,
+        dedup_entry: Option<&RetryNote>,
+        outbox: &mut Vec<Output>,
+    ) -> Option<WriteAck> {
+        let ready = self.replica.check_ready(partition, &apply.key);
+        match ready.and_then(|()| Ok(self.try_apply(now, from, (partition, found), apply, dedup_entry)?)) {
+            Ok(ack) => Some(ack),
+            Err(blocked) => {
+                let task = Task::Apply(from, apply.clone(), dedup_entry.cloned().map(Box::new));
+                self.on_blocked(now, partition, task, blocked, outbox);
+                None
+            }
         }
-        let Some(taken) = self.replica.store.take_plain(partition, (&apply.key, found), &apply.entry, None) else { return false };
-        self.finish_apply(now, from, (apply, &taken), self.replica.counts_as_complete(partition));
-        true
     }
 
     /// Rejects an entry from another peer if the disk is full, or if the key is new and memory is exhausted. Deletes free space, so
     /// they are accepted as long as they can be logged.
+    #[inline]
     pub(in crate::peer) fn check_space(&self, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), String> {
         let store = self.replica.store();
         let brings_something = || unpack(packed).is_ok_and(|entry| !entry.versions().is_empty());
@@ -76,57 +85,46 @@ impl Peer {
         Ok(())
     }
 
+    /// Stores an entry as an owner, or as a hint, and advances the hybrid clock past it.
+    #[inline]
     pub(in crate::peer) fn try_apply(
         &mut self,
         now: Now,
-        partition: PartitionId,
         from: MemberId,
+        (partition, found): (PartitionId, Whereabouts),
         apply: &Apply,
-    ) -> Result<(), StoreError> {
-        // For a non-owner, `on_apply` has already validated the hint targets.
-        let role = if self.cluster.is_owner(partition) { Role::Owner } else { Role::Fallback };
-        let retry = match from == self.cluster.me() && role == Role::Owner {
-            true => self.requests.unlogged_dedup_entry(apply.operation),
-            false => None,
+        dedup_entry: Option<&RetryNote>,
+    ) -> Result<WriteAck, StoreError> {
+        let (store, is_owner) = (&mut self.replica.store, self.cluster.is_owner(partition));
+        let taken = match is_owner {
+            true => store.apply_at(partition, (&apply.key, found), &apply.entry, dedup_entry)?,
+            false => store.take_hint(partition, &apply.key, &apply.entry, &apply.owed, now.wall_ms)?,
         };
-        let store = &mut self.replica.store;
-        let taken = match role {
-            Role::Owner => store.take(partition, &apply.key, &apply.entry, retry.as_deref())?,
-            Role::Fallback => store.take_hint(partition, &apply.key, &apply.entry, &apply.owed, now.wall_ms)?,
-        };
-        if retry.is_some() {
-            self.requests.on_dedup_entry_logged(apply.operation);
-        }
-        self.finish_apply(now, from, (apply, &taken), role == Role::Owner && self.replica.counts_as_complete(partition));
-        Ok(())
-    }
-
-    /// Advances the hybrid clock and acknowledges an applied entry. `complete` means that this peer is an owner that has lost no
-    /// data.
-    fn finish_apply(&mut self, now: Now, from: MemberId, (apply, taken): (&Apply, &Taken), complete: bool) {
         if !self.clock.follow(taken.newest, now.wall_ms, CLOCK_AHEAD_MS_MAX) && now.monotonic_ms >= self.replica.next_warning_ms {
             self.replica.next_warning_ms = now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
-            tracing::warn!(from = ?from, ahead_ms = taken.newest.wall_ms() - now.wall_ms, "a write has a timestamp in the future; check the clocks");
+            let ahead_ms = taken.newest.wall_ms() - now.wall_ms;
+            tracing::warn!(?from, ahead_ms, "a write has a timestamp in the future; check the clocks");
         }
-        if apply.operation != OperationId(0) {
-            let after = self.replica.ack_barrier(apply, taken);
-            self.acknowledge(from, apply.operation, (uncovered(apply, taken), complete), (after, apply.relief));
-        }
+        let applied = Applied {
+            operations: smallvec![apply.operation],
+            sync: self.sync_mode(),
+            uncovered: uncovered(apply, &taken),
+            refused: None,
+            complete: is_owner && self.replica.counts_as_complete(partition),
+        };
+        Ok(WriteAck { applied, after: self.replica.ack_barrier(apply, &taken) })
     }
 
-    /// Queues the ack of an applied write. `relief` means that the sender will drop its copy on receiving the ack.
-    pub(in crate::peer) fn acknowledge(
-        &mut self,
-        to: MemberId,
-        operation: OperationId,
-        (uncovered, complete): (Dots, bool),
-        (after, relief): (Position, bool),
-    ) {
-        let can_coalesce = uncovered.is_empty() && !relief;
-        let applied = Applied { operations: smallvec![operation], sync: self.sync_mode(), uncovered, refused: None, complete };
+    /// Queues the ack of a write. A read repair, which belongs to no operation, gets none.
+    #[inline]
+    pub(in crate::peer) fn acknowledge(&mut self, to: MemberId, apply: &Apply, WriteAck { applied, after }: WriteAck) {
+        if apply.operation == OperationId(0) {
+            return;
+        }
         if to == self.cluster.me() {
             return self.send_loopback(Message::Applied(applied), after);
         }
+        let can_coalesce = applied.uncovered.is_empty() && !apply.relief;
         self.outgoing.queue_ack(to, applied, after, can_coalesce);
     }
 

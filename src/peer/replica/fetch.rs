@@ -17,13 +17,9 @@ impl Peer {
         }
     }
 
-    /// True if this peer owns the key and can read it immediately, with no queued task or pending loopback write.
+    /// True if this peer owns the key and can read it immediately.
     fn can_read_locally(&mut self, partition: PartitionId, key: &Bytes) -> bool {
-        let is_held = self.replica.has_waiting() && self.replica.is_held(&(partition, key.clone()));
-        !is_held
-            && self.cluster.is_owner(partition)
-            && !self.outgoing.loopback().has_write_of(partition, key)
-            && self.replica.store.ensure_loaded(partition)
+        self.cluster.is_owner(partition) && self.replica.check_ready(partition, key).is_ok()
     }
 
     /// Reads a key locally, if it holds a plain value that is available immediately. `found` is the prefetched lookup.

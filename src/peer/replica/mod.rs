@@ -10,7 +10,7 @@ use crate::anti_entropy::Taking;
 use crate::broken::mutant;
 use crate::message::{Apply, Fetch, OperationId, Position};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{DiskJob, Location, Store, Taken};
+use crate::storage::{DiskJob, Location, RetryNote, Store, StoreError, Taken};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,9 +32,11 @@ const LOADING: u64 = u64::MAX;
 /// A unit of work on one key.
 #[derive(Debug)]
 pub(super) enum Task {
-    Apply(MemberId, Apply),
+    /// Apply a write from this member. A local write brings the dedup entry to log with it.
+    Apply(MemberId, Apply, Option<Box<RetryNote>>),
     Fetch(MemberId, Fetch),
-    View(Bytes, OperationId),
+    /// Resume a write that this peer coordinates.
+    Prepare(Bytes, OperationId),
     /// Deliver a hint under this operation id.
     DeliverHint(Bytes, OperationId),
     /// Drop the versions that expired by this time (Unix milliseconds).
@@ -45,11 +47,25 @@ pub(super) enum Task {
     Serve(Bytes, u64, u16),
 }
 
+/// Why work on a key cannot run now.
+#[derive(Debug)]
+pub(super) enum Blocked {
+    /// Earlier tasks for the key are queued, or the partition's index is being loaded.
+    NotReady,
+    Store(StoreError),
+}
+
+impl From<StoreError> for Blocked {
+    fn from(error: StoreError) -> Blocked {
+        Blocked::Store(error)
+    }
+}
+
 impl Task {
     pub fn key(&self) -> &Bytes {
         match self {
-            Task::Apply(_, Apply { key, .. }) | Task::Fetch(_, Fetch { key, .. }) => key,
-            Task::View(key, _) | Task::DeliverHint(key, _) | Task::Expire(key, _) | Task::Serve(key, ..) => key,
+            Task::Apply(_, Apply { key, .. }, _) | Task::Fetch(_, Fetch { key, .. }) => key,
+            Task::Prepare(key, _) | Task::DeliverHint(key, _) | Task::Expire(key, _) | Task::Serve(key, ..) => key,
             Task::ApplyPulled(_, taking) => taking.key(),
         }
     }
@@ -62,7 +78,7 @@ impl Replica {
 
     /// True if a write from `member` is queued on disk I/O. Member 0 matches any sender.
     pub fn has_queued_write_from(&self, member: MemberId) -> bool {
-        let is_of = |task: &Task| matches!(task, Task::Apply(from, _) if *from == member || member == MemberId(0));
+        let is_of = |task: &Task| matches!(task, Task::Apply(from, ..) if *from == member || member == MemberId(0));
         self.waiting.values().any(|(_, tasks)| tasks.iter().any(is_of))
     }
 
@@ -110,12 +126,6 @@ impl Replica {
         }
     }
 
-    /// True if no key is waiting for the disk, and neither disk space nor memory is low.
-    pub fn has_no_backpressure(&self) -> bool {
-        let store = &self.store;
-        !self.has_waiting() && !store.is_full() && !store.is_short_of_memory() && !store.is_out_of_memory()
-    }
-
     /// The LSN that must be durable before a read of the record at `position` is answered.
     pub fn read_barrier(&self, position: Position) -> Position {
         mutant!(ReadEarly, return Position(0));
@@ -139,17 +149,15 @@ impl Replica {
         store.appended()
     }
 
-    /// The queue of a key, if its tasks are waiting.
+    /// Succeeds if work on a key may run now. Starts loading the partition's index if necessary.
     #[inline]
-    pub fn queue_of(&mut self, partition: PartitionId, key: &Bytes) -> Option<&mut VecDeque<Task>> {
-        if self.waiting.is_empty() {
-            return None;
-        }
-        self.waiting.get_mut(&(partition, key.clone())).map(|(_, tasks)| tasks)
+    pub fn check_ready(&mut self, partition: PartitionId, key: &Bytes) -> Result<(), Blocked> {
+        let has_queue = self.has_waiting() && self.is_held(&(partition, key.clone()));
+        if !has_queue && self.store.ensure_loaded(partition) { Ok(()) } else { Err(Blocked::NotReady) }
     }
 
-    /// Queues a task until its partition's index is loaded.
-    pub fn wait_for_index(&mut self, partition: PartitionId, task: Task) {
+    /// Queues a task behind the earlier ones for its key or, if there are none, until its partition's index is loaded.
+    pub fn enqueue(&mut self, partition: PartitionId, task: Task) {
         self.hold((partition, task.key().clone()), LOADING, VecDeque::from([task]));
     }
 

@@ -1,125 +1,19 @@
 //! Validates, routes and starts requests.
 
-use super::operation::{Machine, Operation, PendingWrite, ReadParams, ReplyTo};
-use crate::broken::mutant;
-use crate::coordinator::{Demand, DraftError, Intent, Remembered, Scan, quorum_size};
+use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo};
+use super::prepare::rejection;
+use super::retry::WriteId;
+use super::write_request::WriteRequest;
+use crate::coordinator::{Demand, Intent, Scan, quorum_size};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_STAND_INS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     RETRY_HINT_MS, SCAN_PAGE_KEYS_MAX, TTL_MS_MAX,
 };
-use crate::message::{
-    Body, Expire, Failure, FailureKind, Get, List, OperationId, PatchBody, Position, Put, Quorum, Remove, Reply, Request, Retry,
-    TTL_ABSOLUTE, Update,
-};
+use crate::message::{Failure, FailureKind, Get, List, Position, Quorum, Reply, Request};
 use crate::peer::{Now, Output, Peer};
 use crate::ring::{PartitionId, group};
-use crate::storage::{RetryNote, Whereabouts};
-use crate::vclock::{Dot, Path, Sealed, Seen};
-use bytes::Bytes;
-use std::hash::Hasher;
-
-/// The routing and quorum fields common to all write requests.
-pub(in crate::peer) struct WriteRequest<'a> {
-    pub key: &'a Bytes,
-    context: &'a Bytes,
-    w: Quorum,
-    deadline_ms: u32,
-    pub retry: Option<Retry>,
-    pub strict: bool,
-    ttl_ms: u64,
-    /// The absolute expiry time, if the request sets one (Unix milliseconds; 0 means never).
-    expiry_ms: Option<u64>,
-    /// True for a delete.
-    pub is_removal: bool,
-    wants_context: bool,
-}
-
-impl WriteRequest<'_> {
-    /// Returns `None` if the request is not a write.
-    pub fn of(request: &Request) -> Option<WriteRequest<'_>> {
-        let ttl_ms = match request {
-            Request::Put(put) => put.ttl_ms,
-            Request::Update(update) => update.ttl_ms,
-            _ => 0,
-        };
-        match request {
-            Request::Put(Put { key, context, w, deadline_ms, retry, strict, .. })
-            | Request::Remove(Remove { key, context, w, deadline_ms, retry, strict, .. })
-            | Request::Update(Update { key, context, w, deadline_ms, retry, strict, .. })
-            | Request::Expire(Expire { key, context, w, deadline_ms, retry, strict, .. }) => {
-                let (w, deadline_ms, retry, strict) = (*w, *deadline_ms, *retry, *strict);
-                let expiry_ms = match request {
-                    Request::Expire(expire) => Some(expire.expiry_ms),
-                    // A counter's TTL hides only earlier amounts, so an increment would outlive a time in the past.
-                    Request::Update(Update { patch: PatchBody::Increment { .. }, .. }) => None,
-                    _ if ttl_ms <= TTL_ABSOLUTE => None,
-                    _ => Some(absolute_expiry(ttl_ms)),
-                };
-                let is_removal = matches!(request, Request::Remove(_));
-                let wants_context = if let Request::Put(put) = request { put.wants_context } else { true };
-                Some(WriteRequest { key, context, w, deadline_ms, retry, strict, ttl_ms, expiry_ms, is_removal, wants_context })
-            }
-            _ => None,
-        }
-    }
-
-    /// Hashes the request's contents. Requests with the same session, sequence number and digest are treated as the same write.
-    fn digest(&self, request: &Request) -> u64 {
-        let kind = match request {
-            Request::Put(Put { body: Body::Typed(_), .. }) => 7,
-            Request::Put(_) => 1,
-            Request::Remove(_) => 2,
-            Request::Expire(_) => 4,
-            Request::Update(Update { patch: PatchBody::Increment { .. }, .. }) => 5,
-            Request::Update(Update { patch: PatchBody::Elements { .. }, .. }) => 6,
-            _ => 3,
-        };
-        let mut hasher = twox_hash::XxHash3_64::with_seed(kind);
-        for part in [self.key, self.context] {
-            hasher.write_u64(part.len() as u64);
-            hasher.write(part);
-        }
-        match request {
-            Request::Remove(remove) => hasher.write(remove.path.as_bytes()),
-            _ => hasher.write_u64(self.ttl_ms),
-        }
-        match request {
-            Request::Put(Put { body: Body::Bytes(bytes) | Body::Json(bytes), .. }) => hasher.write(bytes),
-            Request::Put(Put { body: Body::Typed(typed), .. }) => hasher.write(typed.as_packed()),
-            Request::Update(Update { patch: PatchBody::Set { path, json }, .. }) => {
-                hasher.write(path.as_bytes());
-                hasher.write(json);
-            }
-            Request::Update(Update { patch: PatchBody::Merge { json }, .. }) => hasher.write(json),
-            Request::Update(Update { patch: PatchBody::Increment { path, amount }, .. }) => {
-                hasher.write(path.as_bytes());
-                hasher.write_i64(*amount);
-            }
-            Request::Update(Update { patch: PatchBody::Elements { path, add, remove }, .. }) => {
-                hasher.write_u64(path.len() as u64);
-                hasher.write(path.as_bytes());
-                for members in [add, remove] {
-                    hasher.write_u64(members.len() as u64);
-                    members.iter().for_each(|member| {
-                        hasher.write_u64(member.len() as u64);
-                        hasher.write(member);
-                    });
-                }
-            }
-            Request::Expire(expire) => hasher.write_u64(expire.expiry_ms),
-            _ => {}
-        }
-        hasher.finish()
-    }
-}
-
-/// The digest that detects a session's sequence number being reused for a different write.
-pub(in crate::peer) fn digest(request: &Request) -> u64 {
-    WriteRequest::of(request).map_or(0, |write| write.digest(request))
-}
-
-/// The dedup entry of a write's first attempt, and the entry to record for this attempt.
-type DedupEntries = (Option<Box<Remembered>>, Option<Box<RetryNote>>);
+use crate::storage::Whereabouts;
+use crate::vclock::{Path, Sealed};
 
 /// A rejection before the request had any effect: the kind, the message and the retry delay in milliseconds.
 pub(in crate::peer) struct Rejection(pub FailureKind, pub String, pub u32);
@@ -131,14 +25,33 @@ impl From<Rejection> for Reply {
 }
 
 impl Peer {
-    /// Handles a request from a client or a forwarding peer.
-    pub(in crate::peer) fn on_request(&mut self, now: Now, to: ReplyTo, request: Request, outbox: &mut Vec<Output>) {
-        if let Err(refusal) = self.try_request(now, to, request, outbox) {
-            self.reply(to, refusal.into(), Position(0), outbox);
+    /// Handles a request from a client or a forwarding peer, and may move out of it. `found` is the prefetched lookup of its key.
+    #[inline]
+    pub(in crate::peer) fn on_request(
+        &mut self,
+        now: Now,
+        to: ReplyTo,
+        request: &mut Request,
+        found: Whereabouts,
+        outbox: &mut Vec<Output>,
+    ) {
+        let admitted = match request {
+            Request::Get(get) => self.admit_get(now, to, get, found, outbox),
+            Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) => {
+                self.admit_write(now, to, request, found, outbox)
+            }
+            Request::List(list) => self.check_serving().and_then(|()| self.start_scan(now, to, list)),
+            Request::Why(why) => self.check_serving().and_then(|()| self.start_why(now, to, why, outbox)),
+            Request::Describe | Request::Status | Request::Form(_) | Request::Ring => {
+                self.on_admin_request(now, to, request, outbox)
+            }
+        };
+        if let Err(rejection) = admitted {
+            self.reply(to, rejection.into(), Position(0), outbox);
         }
     }
 
-    fn try_request(&mut self, now: Now, to: ReplyTo, request: Request, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
+    fn on_admin_request(&mut self, now: Now, to: ReplyTo, request: &Request, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
         match request {
             Request::Describe => self.reply(to, Reply::Description(self.description()), Position(0), outbox),
             Request::Status => {
@@ -146,7 +59,8 @@ impl Peer {
                 self.reply(to, Reply::Status(Box::new(status)), Position(0), outbox);
             }
             Request::Form(form) => {
-                let after = self.form(now, form.change, outbox).map_err(|reason| Rejection(FailureKind::BadRequest, reason, 0))?;
+                let after =
+                    self.form(now, form.change.clone(), outbox).map_err(|reason| Rejection(FailureKind::BadRequest, reason, 0))?;
                 self.reply(to, Reply::Formed, after, outbox);
             }
             Request::Ring => {
@@ -154,73 +68,64 @@ impl Peer {
                 let reply = self.ring_table().map_or_else(|| self.not_formed().into(), Reply::Ring);
                 self.send_reply(to, reply, Position(0), outbox);
             }
-            work => self.start(now, to, work, outbox)?,
+            _ => unreachable!("data requests are admitted separately"),
         }
         Ok(())
     }
 
-    fn start(&mut self, now: Now, to: ReplyTo, request: Request, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
-        if self.cluster.placement().is_none() {
-            return Err(self.not_formed());
-        }
-        if self.is_overloaded() {
-            let message = format!(
-                "{} is overloaded, with {} requests in flight (limit {REQUESTS_IN_FLIGHT_MAX}) or a write backlog: try again \
-                 shortly",
-                self.cluster.config().name,
-                self.requests.in_flight()
-            );
-            return Err(Rejection(FailureKind::Overloaded, message, RETRY_HINT_MS));
-        }
-        let write = WriteRequest::of(&request);
-        let key = match (&request, &write) {
-            (_, Some(write)) => write.key,
-            (Request::Get(get), _) => &get.key,
-            (Request::List(list), _) => return self.start_scan(now, to, list, outbox),
-            (Request::Why(why), _) => return self.start_why(now, to, why, outbox),
-            _ => return Ok(()),
-        };
-        if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            let message = format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len());
-            return Err(Rejection(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message, 0));
-        }
-        let partition = self.cluster.partition_of(key);
-        if let Some(target) = self.forward_to(to, partition, write.as_ref())? {
-            return self.forward(now, to, target, request, outbox);
-        }
-        let (count, intent) = match &request {
-            Request::Put(put) => (&mut self.stats.counts_mut().puts, Intent::put(&put.body)),
-            Request::Remove(remove) => (&mut self.stats.counts_mut().removes, Intent::remove(&remove.path)),
-            Request::Update(update) => (&mut self.stats.counts_mut().updates, Intent::update(&update.patch, update.ttl_ms > 0)),
-            Request::Expire(expire) => (&mut self.stats.counts_mut().updates, Ok(Intent::Expire { never: expire.expiry_ms == 0 })),
-            _ => {
-                let Request::Get(get) = request else { return Ok(()) };
-                return self.start_get(now, to, (get, partition), outbox);
-            }
-        };
-        *count += 1;
-        match write {
-            Some(write) => {
-                // Only retryable writes need a digest.
-                let digest = if write.retry.is_some() { digest(&request) } else { 0 };
-                self.start_write(now, to, (&write, partition, digest), intent.map_err(refused)?, outbox)
-            }
-            None => Ok(()),
+    /// Rejects data requests before the cluster is formed, and under overload.
+    #[inline]
+    fn check_serving(&self) -> Result<(), Rejection> {
+        match self.cluster.placement() {
+            None => Err(self.not_formed()),
+            Some(_) if self.is_overloaded() => Err(self.overloaded()),
+            Some(_) => Ok(()),
         }
     }
 
-    fn start_write(
+    #[cold]
+    fn overloaded(&self) -> Rejection {
+        let message = format!(
+            "{} is overloaded, with {} requests in flight (limit {REQUESTS_IN_FLIGHT_MAX}) or a write backlog: try again shortly",
+            self.cluster.config().name,
+            self.requests.in_flight()
+        );
+        Rejection(FailureKind::Overloaded, message, RETRY_HINT_MS)
+    }
+
+    /// The checks common to reads and writes. Returns the key's partition.
+    #[inline]
+    fn admit_key(&self, key: &[u8], found: Whereabouts) -> Result<PartitionId, Rejection> {
+        self.check_serving()?;
+        if key.is_empty() || key.len() > KEY_BYTES_MAX {
+            return Err(bad_key_length(key));
+        }
+        Ok(found.partition.unwrap_or_else(|| self.cluster.partition_of(key)))
+    }
+
+    fn admit_write(
         &mut self,
         now: Now,
         to: ReplyTo,
-        (write, partition, digest): (&WriteRequest<'_>, PartitionId, u64),
-        intent: Intent,
+        request: &Request,
+        found: Whereabouts,
         outbox: &mut Vec<Output>,
     ) -> Result<(), Rejection> {
-        if self.outgoing.loopback().has_write_of(partition, write.key) {
-            // Apply the earlier write to this key first, so that this one sees it.
-            self.drain_loopback(now, outbox);
+        let write = &WriteRequest::of(request).expect("the request is a write");
+        let partition = self.admit_key(write.key, found)?;
+        if let Some(target) = self.forward_to(to, partition, Some(write))? {
+            self.forward(now, to, target, request.clone());
+            return Ok(());
         }
+        let counts = self.stats.counts_mut();
+        let (count, intent) = match request {
+            Request::Put(put) => (&mut counts.puts, Intent::put(&put.body)),
+            Request::Remove(remove) => (&mut counts.removes, Intent::remove(&remove.path)),
+            Request::Update(update) => (&mut counts.updates, Intent::update(&update.patch, update.ttl_ms > 0)),
+            _ => (&mut counts.updates, Ok(Intent::Expire { never: write.expiry_ms == Some(0) })),
+        };
+        *count += 1;
+        let intent = intent.map_err(|error| rejection(&error.into()))?;
         let w = self.quorum(write.w, partition, "W")?;
         let needs_owners = write.context.is_empty() && intent.removes();
         let demand = Demand { w, strict: write.strict, needs_owners };
@@ -231,34 +136,21 @@ impl Peer {
                  current value: try again when an owner is up, or write the whole key";
             return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_HINT_MS));
         }
-        let sealed = self.open_context(write.key, write.context)?.map(Box::new);
-        let (again, retry) = self.dedup_lookup(write.retry, digest)?;
+        let sealed = self.open_context(write.key, write.context)?;
+        let id = write.retry.map(|retry| WriteId { session: retry.session, number: retry.number, digest: write.digest(request) });
+        let again = match write.retry.zip(id) {
+            Some((retry, id)) => self.dedup_lookup(retry, id.digest)?,
+            None => None,
+        };
         if again.is_none() {
             self.check_memory(partition, write, &intent)?;
         }
         self.check_ttl(write.ttl_ms, write.expiry_ms.is_some())?;
         let expiry_ms = self.expiry_of(now, write)?;
-        // Setting an expiry starts with a quorum read, except for a retry, which replicates the current state.
-        let catches_up = is_expiry && again.is_none();
-        let pending = PendingWrite {
-            partition,
-            key: write.key.clone(),
-            intent,
-            sealed,
-            demand,
-            expiry_ms,
-            retry,
-            has_caught_up: false,
-            again,
-        };
-        let id = self.next_operation_id();
-        let deadline_ms = deadline(now, write.deadline_ms);
-        let machine = Machine::PendingWrite(Box::new(pending));
-        self.begin(now, id, Operation { to, deadline_ms, machine, retry: None, wants_context: write.wants_context });
-        match catches_up {
-            true => self.catch_up(now, id, outbox),
-            false => self.view_for(now, id, outbox),
-        }
+        let caller = Caller { to, deadline_ms: deadline(now, write.deadline_ms), wants_context: write.wants_context };
+        let key = write.key.clone();
+        let pending = PendingWrite { partition, key, intent, sealed, demand, expiry_ms, id, has_caught_up: false, again };
+        self.start_write(now, caller, pending, found, outbox);
         Ok(())
     }
 
@@ -316,77 +208,44 @@ impl Peer {
         }
     }
 
-    /// Looks up a write in the dedup table. Fails if its sequence number was reused or the first attempt's entry may be lost.
-    fn dedup_lookup(&self, retry: Option<Retry>, digest: u64) -> Result<DedupEntries, Rejection> {
-        let Some(retry) = retry else { return Ok((None, None)) };
-        match self.requests.retries.get(retry.session, retry.number) {
-            Some(first) if first.digest != digest => {
-                let message = format!(
-                    "write number {} of this session was already used for a different request: give each write a unique number",
-                    retry.number
-                );
-                return Err(Rejection(FailureKind::BadRequest, message, 0));
-            }
-            _ => {}
-        }
-        let again = self.requests.retries.get(retry.session, retry.number).cloned().map(Box::new);
-        let start = self.replica.store().start();
-        if again.is_none() && retry.first.is_some_and(|first| first.member == self.cluster.me() && first.start != start) {
-            let message = format!(
-                "{} has restarted since the first attempt and has no record of it: read the key to see whether it took effect",
-                self.cluster.config().name
-            );
-            return Err(Rejection(FailureKind::Unknown, message, 0));
-        }
-        let is_retry_here = retry.first.is_some_and(|first| first.member == self.cluster.me());
-        if again.is_none()
-            && is_retry_here
-            && self.requests.retries.may_have_evicted(self.now.monotonic_ms, retry.session, retry.number)
-        {
-            let message = format!(
-                "{} has handled too many writes since the first attempt to recognize it: read the key to see whether it took effect",
-                self.cluster.config().name
-            );
-            return Err(Rejection(FailureKind::Unknown, message, 0));
-        }
-        Ok((again, Some(Box::new(self.new_dedup_entry(retry, digest)))))
-    }
-
-    /// A new dedup entry, to be completed once the write is prepared.
-    pub(in crate::peer) fn new_dedup_entry(&self, retry: Retry, digest: u64) -> RetryNote {
-        let first = Dot { actor: self.replica.store().actor(), counter: 0 };
-        RetryNote { session: retry.session, number: retry.number, digest, wall_ms: 0, first, count: 0, covered: Seen::new() }
-    }
-
-    fn start_get(
+    #[inline]
+    fn admit_get(
         &mut self,
         now: Now,
         to: ReplyTo,
-        (get, partition): (Get, PartitionId),
+        get: &mut Get,
+        found: Whereabouts,
         outbox: &mut Vec<Output>,
     ) -> Result<(), Rejection> {
+        let partition = self.admit_key(&get.key, found)?;
+        if !self.cluster.is_owner(partition)
+            && let Some(target) = self.forward_to(to, partition, None)?
+        {
+            self.forward(now, to, target, Request::Get(get.clone()));
+            return Ok(());
+        }
         self.stats.counts_mut().gets += 1;
         let r = self.quorum(get.r, partition, "R")?;
         self.check_read_quorum(partition, r)?;
         let path = Path::parse(&get.path).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
-        let must_see = self.open_context(&get.key, &get.session)?.map(|sealed| sealed.live).filter(|live| !live.is_empty());
+        let must_see = self.open_context(&get.key, &get.session)?.filter(|sealed| !sealed.live.is_empty());
         let params = ReadParams {
             id: self.next_operation_id(),
             to,
             deadline_ms: deadline(now, get.deadline_ms),
             partition,
-            key: get.key,
+            key: std::mem::take(&mut get.key),
             r,
-            must_see: must_see.map(Box::new),
+            must_see: must_see.map(|sealed| Box::new(sealed.live)),
             path,
             last_writer_wins: get.last_writer_wins,
             wants_context: get.wants_context,
         };
-        self.read(now, params, Whereabouts::default(), outbox);
+        self.read(now, params, found, outbox);
         Ok(())
     }
 
-    fn start_scan(&mut self, now: Now, to: ReplyTo, list: &List, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
+    fn start_scan(&mut self, now: Now, to: ReplyTo, list: &List) -> Result<(), Rejection> {
         self.stats.counts_mut().lists += 1;
         let Some(placement) = self.cluster.placement() else { return Err(self.not_formed()) };
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
@@ -416,11 +275,9 @@ impl Peer {
             to,
             deadline_ms: deadline(now, list.deadline_ms),
             machine: Machine::Scan(Box::new(scan)),
-            retry: None,
             wants_context: false,
         };
         self.begin(now, id, operation);
-        self.flush_effects(outbox);
         Ok(())
     }
 
@@ -479,16 +336,18 @@ impl Peer {
         Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS)
     }
 
-    fn open_context(&self, key: &[u8], context: &[u8]) -> Result<Option<Sealed>, Rejection> {
-        if context.is_empty() {
-            return Ok(None);
-        }
+    #[inline]
+    fn open_context(&self, key: &[u8], context: &[u8]) -> Result<Option<Box<Sealed>>, Rejection> {
+        if context.is_empty() { Ok(None) } else { self.verify_context(key, context).map(Some) }
+    }
+
+    fn verify_context(&self, key: &[u8], context: &[u8]) -> Result<Box<Sealed>, Rejection> {
         if context.len() > CONTEXT_BYTES_MAX {
             let message = format!("a context must be at most {CONTEXT_BYTES_MAX} bytes, got {}", context.len());
             return Err(Rejection(FailureKind::TooLarge, message, 0));
         }
         match Sealed::open(context, &self.cluster.seal_keys(), key) {
-            Ok(sealed) => Ok(Some(sealed)),
+            Ok(sealed) => Ok(Box::new(sealed)),
             Err(error) => Err(Rejection(FailureKind::BadContext, error.to_string(), 0)),
         }
     }
@@ -497,38 +356,18 @@ impl Peer {
         let message = format!("{} belongs to no cluster yet: form one with `henge form ADDR…`", self.cluster.config().name);
         Rejection(FailureKind::NotFormed, message, 0)
     }
-
-    pub(super) fn pending(&self, id: OperationId) -> Option<&PendingWrite> {
-        match &self.requests.operations.get(&id)?.machine {
-            Machine::PendingWrite(pending) => Some(pending),
-            _ => None,
-        }
-    }
-
-    /// Whether a write needs the key's values as well as its dots. A patch needs the document's paths; a retry replicates the
-    /// current state.
-    pub(super) fn pending_needs_values(&self, id: OperationId) -> bool {
-        self.pending(id).is_some_and(|pending| pending.again.is_some() || pending.intent.needs_values())
-    }
 }
 
-/// The expiry time (Unix milliseconds) encoded in a TTL above `TTL_ABSOLUTE`.
-fn absolute_expiry(ttl_ms: u64) -> u64 {
-    mutant!(AbsoluteExpiryLate, return ttl_ms - TTL_ABSOLUTE + 1);
-    ttl_ms - TTL_ABSOLUTE
+#[cold]
+fn bad_key_length(key: &[u8]) -> Rejection {
+    let message = format!("a key must be 1 to {KEY_BYTES_MAX} bytes, got {}", key.len());
+    Rejection(if key.is_empty() { FailureKind::BadRequest } else { FailureKind::TooLarge }, message, 0)
 }
 
 fn ttl_too_long() -> Rejection {
     let message =
         format!("a TTL must be at most {} days; omit it for a value that never expires", TTL_MS_MAX / (24 * 3_600 * 1_000));
     Rejection(FailureKind::BadRequest, message, 0)
-}
-
-fn refused(error: DraftError) -> Rejection {
-    match error {
-        DraftError::ValueTooLarge(_) | DraftError::TooManyMembers(_) => Rejection(FailureKind::TooLarge, error.to_string(), 0),
-        _ => Rejection(FailureKind::BadRequest, error.to_string(), 0),
-    }
 }
 
 /// The request's timeout in milliseconds, or 0 if it sets none.

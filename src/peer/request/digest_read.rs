@@ -177,7 +177,7 @@ impl Peer {
     }
 
     /// Sends the digest requests of this batch.
-    pub(in crate::peer) fn send_digest_requests(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    pub(in crate::peer) fn send_digest_requests(&mut self, now: Now) {
         for mut round in std::mem::take(&mut self.requests.digest_reads.unsent) {
             let sums = round.reads.iter().map(|read| (read.params.partition, read.hash)).collect();
             let confirm = Message::Confirm(Confirm { operation: round.id(), sums });
@@ -186,7 +186,6 @@ impl Peer {
             round.due_ms = self.latency.plan_shared_hedge(&round.waits_for, now.monotonic_ms);
             self.requests.digest_reads.sent.push_back(round);
         }
-        self.flush_effects(outbox);
     }
 
     /// Responds to a digest request with the indexes of the hashes that this peer cannot confirm.

@@ -5,8 +5,9 @@
 //! tables, so two would apply it twice. The next owner is tried only after an `Unavailable` response, which means that nothing was
 //! written.
 
-use super::admit::{Rejection, WriteRequest, deadline, deadline_of};
+use super::admit::{Rejection, deadline, deadline_of};
 use super::operation::{Machine, Operation, ReplyTo};
+use super::write_request::WriteRequest;
 use crate::broken::mutant;
 use crate::coordinator::Pace;
 use crate::limits::RETRY_HINT_MS;
@@ -76,7 +77,6 @@ impl Peer {
     ) -> Result<Option<MemberId>, Rejection> {
         let (retry, strict) = write.map_or((None, false), |write| (write.retry, write.strict));
         let is_write = write.is_some();
-        let owners = self.cluster.owners_of(partition);
         let was_forwarded = matches!(to, ReplyTo::Peer(..));
         let mut first = retry.and_then(|retry| self.first_coordinator(&retry));
         mutant!(RetryElsewhere, first = None);
@@ -106,7 +106,7 @@ impl Peer {
             // it. This also applies to a first attempt that arrives after its retry.
             return Ok(None);
         }
-        if owners.contains(&self.cluster.me()) {
+        if self.cluster.is_owner(partition) {
             let was_tried = retry.is_some_and(|retry| retry.first.is_some());
             return match self.has_space_for(write) {
                 true => Ok(None),
@@ -219,14 +219,7 @@ impl Peer {
         Rejection(FailureKind::Storage, message, RETRY_HINT_MS)
     }
 
-    pub(in crate::peer) fn forward(
-        &mut self,
-        now: Now,
-        to: ReplyTo,
-        target: MemberId,
-        mut request: Request,
-        outbox: &mut Vec<Output>,
-    ) -> Result<(), Rejection> {
+    pub(in crate::peer) fn forward(&mut self, now: Now, to: ReplyTo, target: MemberId, mut request: Request) {
         let id = self.next_operation_id();
         let first_try = self.track_forwarded_write(now, target, &mut request);
         let deadline_ms = deadline(now, deadline_of(&request));
@@ -241,21 +234,15 @@ impl Peer {
         }
         let forwarding = Forwarding { asked: vec![(target, Some(now.monotonic_ms))], request: kept, first_try };
         let is_read = !forwarding.is_write();
-        self.begin(
-            now,
-            id,
-            Operation { to, deadline_ms, machine: Machine::Forward(forwarding), retry: None, wants_context: false },
-        );
+        self.begin(now, id, Operation { to, deadline_ms, machine: Machine::Forward(forwarding), wants_context: false });
         self.outgoing.effects().send(target, Message::Forward(Box::new(Forward { operation: id, request })));
         if is_read {
             self.plan_hedge(now, id);
         }
-        self.flush_effects(outbox);
-        Ok(())
     }
 
     /// Forwards a request to one more owner, if there is one. True if it did.
-    pub(super) fn forward_to_next(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) -> bool {
+    pub(super) fn forward_to_next(&mut self, now: Now, id: OperationId) -> bool {
         let Some(Machine::Forward(forwarding)) = self.requests.operations.get(&id).map(|operation| &operation.machine) else {
             return false;
         };
@@ -267,17 +254,16 @@ impl Peer {
         let Some(request) = forwarding.request.as_deref().cloned() else { return false };
         forwarding.asked.push((another, Some(now.monotonic_ms)));
         self.outgoing.effects().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
-        self.flush_effects(outbox);
         true
     }
 
     /// Coordinates a request that another peer has forwarded.
-    pub(in crate::peer) fn on_forward(&mut self, now: Now, from: MemberId, forward: Forward, outbox: &mut Vec<Output>) {
+    pub(in crate::peer) fn on_forward(&mut self, now: Now, from: MemberId, mut forward: Forward, outbox: &mut Vec<Output>) {
         match forward.operation {
-            DRAIN_NOTICE => self.on_drain_notice(from),
+            DRAIN_NOTICE => self.on_drain_notice(from, outbox),
             _ => self.drain.note_work(),
         }
-        self.on_request(now, ReplyTo::Peer(from, forward.operation), forward.request, outbox);
+        self.on_request(now, ReplyTo::Peer(from, forward.operation), &mut forward.request, Default::default(), outbox);
     }
 
     /// Handles the response to a forwarded request. A failure is held back while another owner may still succeed.
@@ -299,7 +285,7 @@ impl Peer {
         // An owner that has just restarted may be linked to this peer before it reaches a quorum.
         let is_unavailable = matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == FailureKind::Unavailable);
         let has_time = self.requests.operations.get(&id).is_some_and(|operation| now.monotonic_ms < operation.deadline_ms);
-        if is_last && is_unavailable && has_time && self.forward_to_next(now, id, outbox) {
+        if is_last && is_unavailable && has_time && self.forward_to_next(now, id) {
             return;
         }
         if (is_last || !matches!(forwarded.reply, Reply::Failed(_)))
@@ -332,7 +318,7 @@ impl Peer {
         // The member may have applied a write before it went down.
         let mut may_repeat = !forwarding.is_write();
         mutant!(ForwardTwice, may_repeat = true);
-        if !(may_repeat && self.forward_to_next(self.now, id, outbox)) {
+        if !(may_repeat && self.forward_to_next(self.now, id)) {
             self.end_without_quorum(id, outbox);
         }
     }

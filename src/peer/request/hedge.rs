@@ -8,7 +8,7 @@ use super::operation::Machine;
 use crate::coordinator::{OwnerPaces, Pace, Reach};
 use crate::limits::READ_STAND_INS_MAX;
 use crate::message::{Fetch, FetchMode, Message, OperationId};
-use crate::peer::{Now, Output, Peer};
+use crate::peer::{Now, Peer};
 use crate::ring::{MemberId, PartitionId};
 use bytes::Bytes;
 
@@ -77,7 +77,7 @@ impl Peer {
     }
 
     /// Hedges the reads whose timers have fired.
-    pub(in crate::peer) fn hedge(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    pub(in crate::peer) fn hedge(&mut self, now: Now) {
         while let Some(id) = self.latency.pop_timer_if(|due_ms, _| due_ms <= now.monotonic_ms) {
             if self.hedge_due(id).is_none() {
                 continue;
@@ -89,9 +89,8 @@ impl Peer {
                     self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine)
                 {
                     read.ask_another(id, now.monotonic_ms, self.outgoing.effects());
-                    self.flush_effects(outbox);
                 } else {
-                    self.forward_to_next(now, id, outbox);
+                    self.forward_to_next(now, id);
                 }
             }
             self.plan_next_hedge(now, id);

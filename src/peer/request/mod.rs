@@ -1,18 +1,22 @@
 //! The coordinator role: admits and routes client requests, and drives their quorum state machines.
+//!
+//! Every write passes through `admit`, `forward` (routing), `prepare` and `write` (local apply, replication and reply). Every read
+//! passes through `admit`, `forward`, `digest_read` and, unless digests settle it, `read`.
 
 mod admit;
 mod digest_read;
-mod fast_get;
-mod fast_put;
 mod forward;
 mod hedge;
 pub(super) mod operation;
+mod prepare;
 mod read;
+mod retry;
 mod table;
 #[cfg(test)]
 mod tests;
 mod why;
 mod write;
+mod write_request;
 
 use super::Now;
 use crate::coordinator::{Folding, RetryMemory};
@@ -23,9 +27,9 @@ use crate::message::OperationId;
 use crate::storage::RetryNote;
 use digest_read::DigestReads;
 use operation::Machine;
+use retry::remembered;
 use std::collections::VecDeque;
 use table::OperationTable;
-use write::remembered;
 
 /// The requests that this peer coordinates or has forwarded.
 #[derive(Debug)]
@@ -89,17 +93,5 @@ impl Requests {
 
     pub fn dedup_table(&self) -> &RetryMemory {
         &self.retries
-    }
-
-    /// The dedup entry that the local replica must log with a write.
-    pub fn unlogged_dedup_entry(&self, id: OperationId) -> Option<Box<RetryNote>> {
-        self.operations.get(&id).and_then(|operation| operation.retry.clone())
-    }
-
-    /// Records that a write's dedup entry is logged, so that a retransmission does not log it again.
-    pub fn on_dedup_entry_logged(&mut self, id: OperationId) {
-        if let Some(operation) = self.operations.get_mut(&id) {
-            operation.retry = None;
-        }
     }
 }

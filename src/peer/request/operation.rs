@@ -3,12 +3,12 @@
 
 use super::forward::Forwarding;
 use super::read::read_failure;
+use super::retry::WriteId;
 use crate::coordinator::{Demand, Inquiry, Intent, Read, Remembered, Scan, Walk, Write};
 use crate::limits::RETRY_HINT_MS;
 use crate::message::{Failure, FailureKind, Forwarded, Message, OperationId, Position, Reply};
 use crate::peer::{CHECK_MS, Now, Origin, Output, Peer};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::RetryNote;
 use crate::vclock::{Path, Sealed, Seen};
 use bytes::Bytes;
 
@@ -31,16 +31,35 @@ pub(in crate::peer) struct Operation {
     pub to: ReplyTo,
     pub deadline_ms: u64,
     pub machine: Machine,
-    /// The dedup entry that the local replica persists with the record.
-    pub retry: Option<Box<RetryNote>>,
     /// True if the response should include a causal context.
     pub wants_context: bool,
+}
+
+/// The client's side of a write that is not in the operation table.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::peer) struct Caller {
+    pub to: ReplyTo,
+    pub deadline_ms: u64,
+    pub wants_context: bool,
+}
+
+impl Caller {
+    #[inline]
+    pub fn operation(self, machine: Machine) -> Operation {
+        Operation { to: self.to, deadline_ms: self.deadline_ms, machine, wants_context: self.wants_context }
+    }
+}
+
+impl Operation {
+    pub fn caller(&self) -> Caller {
+        Caller { to: self.to, deadline_ms: self.deadline_ms, wants_context: self.wants_context }
+    }
 }
 
 /// The state machine of an operation.
 #[derive(Debug)]
 pub(in crate::peer) enum Machine {
-    /// A write that waits for this peer's own view of the key.
+    /// A write that waits for the disk, for a read from other owners, or for its first attempt.
     PendingWrite(Box<PendingWrite>),
     /// A write being replicated. `removal` is the session and sequence number of a delete whose result is kept for retries.
     Write { write: Write, removal: Option<(u64, u64)> },
@@ -65,8 +84,8 @@ pub(in crate::peer) struct PendingWrite {
     pub demand: Demand,
     /// The expiry time (Unix milliseconds), or 0 for none.
     pub expiry_ms: u64,
-    /// The dedup entry to record, if the write has a session and sequence number.
-    pub retry: Option<Box<RetryNote>>,
+    /// Present if the client may retry the write.
+    pub id: Option<WriteId>,
     /// True once the key has been read from other owners to bring the local replica up to date.
     pub has_caught_up: bool,
     /// For a retry, the dedup entry of the first attempt. The key's current state is replicated again, unless
@@ -139,7 +158,6 @@ impl Peer {
         let next = (now.monotonic_ms + CHECK_MS).min(operation.deadline_ms);
         let at = self.requests.checks.partition_point(|check| check.0 <= next);
         self.requests.checks.insert(at, (next, id));
-        self.flush_effects(outbox);
         // Reachability may have changed without any response arriving: a link came up, or a member was marked dead.
         self.refresh_read_targets(now, id, outbox);
     }
@@ -161,10 +179,9 @@ impl Peer {
 
     /// Resends unanswered requests when a link comes up. They may have been lost with the old link, or started while there was
     /// none.
-    pub(in crate::peer) fn on_new_link(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    pub(in crate::peer) fn on_new_link(&mut self, now: Now) {
         let ids: Vec<OperationId> = self.requests.operations.iter().map(|(id, _)| id).collect();
         ids.into_iter().for_each(|id| self.resend(now, id));
-        self.flush_effects(outbox);
     }
 
     /// Updates all operations after a member has become unreachable.
@@ -178,7 +195,7 @@ impl Peer {
                 Machine::Scan(scan) if scan.waits_for(member) => self.fail_over_scan(id, outbox),
                 Machine::Why { .. } => self.fail_over_why(id, member, outbox),
                 Machine::Forward(_) => self.fail_over_forward(id, member, outbox),
-                Machine::Write { .. } => self.replicate_to_fallbacks(id, outbox),
+                Machine::Write { .. } => self.replicate_to_fallbacks(id),
                 _ => {}
             }
         }
@@ -233,7 +250,7 @@ impl Peer {
     }
 
     /// Ends an operation with a failure.
-    pub(super) fn fail(
+    pub(in crate::peer) fn fail(
         &mut self,
         id: OperationId,
         kind: FailureKind,

@@ -3,6 +3,7 @@
 use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo};
 use crate::coordinator::{Merged, Outcome, Question, Read, ReadFailure, ScanStep, found_or_missing, repair};
 use crate::message::{Agreed, Apply, Fetched, Listed, Naming, OperationId, Position, Reply, ScanPage};
+use crate::peer::replica::Task;
 use crate::peer::{Now, Output, Peer};
 use crate::ring::MemberId;
 use crate::vclock::{Path, pack};
@@ -21,12 +22,11 @@ impl Peer {
         let outcome = read.begin(id, now.monotonic_ms, own, self.outgoing.effects());
         let answer = ReplyOptions { path, last_writer_wins };
         let machine = Machine::Read { read, answer };
-        self.begin(now, id, Operation { to, deadline_ms, machine, retry: None, wants_context });
+        self.begin(now, id, Operation { to, deadline_ms, machine, wants_context });
         if let Outcome::Done(merged) = outcome {
             return self.finish_read(now, id, &merged, outbox);
         }
         self.plan_hedge(now, id);
-        self.flush_effects(outbox);
     }
 
     /// Handles a replica's read response.
@@ -74,7 +74,6 @@ impl Peer {
     }
 
     fn advance_read(&mut self, now: Now, id: OperationId, outcome: Outcome<Merged>, outbox: &mut Vec<Output>) {
-        self.flush_effects(outbox);
         match outcome {
             Outcome::Done(merged) => self.finish_read(now, id, &merged, outbox),
             Outcome::Pending | Outcome::Again => self.end_if_exhausted(id, outbox),
@@ -87,7 +86,6 @@ impl Peer {
         self.stats.record_read(merged.behind.len(), merged.stood_in > 0);
         self.note_unanswered(now, read);
         repair(read.key(), merged, OperationId(0), self.outgoing.effects());
-        self.flush_effects(outbox);
         match operation.to {
             ReplyTo::Scan(scan) => {
                 let everything = Question { path: Path::ROOT, wall_ms: now.wall_ms };
@@ -105,8 +103,8 @@ impl Peer {
                     owed: Vec::new(),
                     relief: false,
                 };
-                self.on_apply(now, self.cluster.me(), apply, outbox);
-                self.view_for(now, write, outbox);
+                self.apply_all(now, self.cluster.me(), (&[apply], &[]), outbox);
+                self.run_in_order(now, self.cluster.partition_of(read.key()), Task::Prepare(read.key().clone(), write), outbox);
             }
             to => {
                 let lww = answer.last_writer_wins;
@@ -157,7 +155,6 @@ impl Peer {
                     scan.send(new_id, self.outgoing.effects());
                 }
                 self.begin(now, new_id, operation);
-                self.flush_effects(outbox);
             }
             Outcome::Done(ScanStep::Page { keys, resume_after }) => self.finish_scan(id, keys, resume_after, outbox),
             Outcome::Done(ScanStep::Read(keys)) => {

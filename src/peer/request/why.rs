@@ -30,12 +30,7 @@ impl Peer {
         inquiry.send(id, self.outgoing.effects());
         let nobody = inquiry.is_done();
         let machine = Machine::Why { inquiry, path: why.path.clone() };
-        self.begin(
-            now,
-            id,
-            Operation { to, deadline_ms: deadline(now, why.deadline_ms), machine, retry: None, wants_context: false },
-        );
-        self.flush_effects(outbox);
+        self.begin(now, id, Operation { to, deadline_ms: deadline(now, why.deadline_ms), machine, wants_context: false });
         if nobody {
             self.finish_why(id, outbox);
         }

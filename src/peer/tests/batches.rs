@@ -57,7 +57,7 @@ fn replica_choice_is_shared_within_a_batch_and_varies_between_batches() {
     assert!(asked[1] >= 4 && asked[2] >= 4, "{asked:?}");
 }
 
-/// A put of raw bytes that requests no context, and so qualifies for the fast path.
+/// A put of raw bytes that requests no context.
 fn put_bytes(key: &str, value: &str) -> Request {
     let Request::Put(usual) = put(key, value, &NONE) else { unreachable!("it is a put") };
     Request::Put(Put { body: Body::Bytes(bytes(value)), wants_context: false, ..usual })
@@ -135,4 +135,26 @@ fn read_finds_its_key_after_inserts_invalidate_the_prefetched_lookup() {
         let Some(Reply::Found(found)) = cluster.replies.get(&id) else { panic!("{number} is there") };
         assert_eq!((&found.value, found.answered), (&Some(Value::Bytes(bytes(&format!("{}", number - 1)))), 1), "{number}");
     }
+}
+
+#[test]
+fn documents_ttls_and_single_ack_writes_are_batched_while_a_member_is_down() {
+    let mut cluster = TestCluster::new(3);
+    cluster.kill(2);
+    cluster.offered = Some(Vec::new());
+    let Request::Put(plain) = put_bytes("one", "1") else { unreachable!("it is a put") };
+    let single_ack = Request::Put(Put { w: Quorum::Exactly(1), ..plain });
+    let requests = [put("document", r#"{"a":1,"b":2}"#, &NONE), get("other", ""), put_for("ttl", "1", 9_000), single_ack];
+    let [document, _, ttl, single_ack] = submit_batch(&mut cluster, 0, requests);
+    assert!([document, ttl, single_ack].iter().all(|id| matches!(cluster.replies[id], Reply::Written(_))));
+    let sizes: Vec<usize> = cluster.take_offered().iter().map(|(_, message)| message.applies().len()).filter(|n| *n > 0).collect();
+    assert_eq!(sizes, [3]);
+}
+
+#[test]
+fn batching_does_not_move_a_put_ahead_of_a_delete_of_its_key() {
+    let mut cluster = TestCluster::new(3);
+    cluster.put(0, "k", "0", &NONE);
+    submit_batch(&mut cluster, 0, [put("other", "1", &NONE), remove("k", "", &NONE), put("k", "2", &NONE)]);
+    assert_eq!(cluster.found(1, "k").value, json("2"));
 }

@@ -283,7 +283,19 @@ impl Store {
         incoming: &Bytes,
         retry: Option<&RetryNote>,
     ) -> Result<Taken, StoreError> {
-        match self.take_plain(partition, (key, Whereabouts::default()), incoming, retry) {
+        self.apply_at(partition, (key, Whereabouts::default()), incoming, retry)
+    }
+
+    /// Applies an entry, using a lookup hint for its key.
+    #[inline]
+    pub(crate) fn apply_at(
+        &mut self,
+        partition: PartitionId,
+        (key, found): (&Bytes, Whereabouts),
+        incoming: &Bytes,
+        retry: Option<&RetryNote>,
+    ) -> Result<Taken, StoreError> {
+        match self.take_plain(partition, (key, found), incoming, retry) {
             Some(taken) => Ok(taken),
             None => self.take_entry(partition, key, incoming, retry),
         }

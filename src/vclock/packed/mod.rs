@@ -100,6 +100,11 @@ pub fn pack_bare(entry: &Entry) -> Bytes {
     pack_as(entry, true)
 }
 
+/// Encodes an entry of one version, which must be at the root path, without copying its context.
+pub(crate) fn pack_single(version: &super::Version, context: &super::Seen) -> Bytes {
+    short::pack_short(version, context, false)
+}
+
 fn pack_as(entry: &Entry, bare: bool) -> Bytes {
     match entry.versions() {
         [version] if version.path.is_root() => short::pack_short(version, entry.context(), bare),

@@ -1,0 +1,108 @@
+//! A uniform view of puts, deletes, updates and expiry changes.
+
+use crate::broken::mutant;
+use crate::message::{Body, Expire, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, Update};
+use bytes::Bytes;
+use std::hash::Hasher;
+
+/// The routing and quorum fields common to all write requests.
+pub(in crate::peer) struct WriteRequest<'a> {
+    pub key: &'a Bytes,
+    pub context: &'a Bytes,
+    pub w: Quorum,
+    pub deadline_ms: u32,
+    pub retry: Option<Retry>,
+    pub strict: bool,
+    pub ttl_ms: u64,
+    /// The absolute expiry time, if the request sets one (Unix milliseconds; 0 means never).
+    pub expiry_ms: Option<u64>,
+    /// True for a delete.
+    pub is_removal: bool,
+    pub wants_context: bool,
+}
+
+impl WriteRequest<'_> {
+    /// Returns `None` if the request is not a write.
+    #[inline]
+    pub fn of(request: &Request) -> Option<WriteRequest<'_>> {
+        let ttl_ms = match request {
+            Request::Put(put) => put.ttl_ms,
+            Request::Update(update) => update.ttl_ms,
+            _ => 0,
+        };
+        match request {
+            Request::Put(Put { key, context, w, deadline_ms, retry, strict, .. })
+            | Request::Remove(Remove { key, context, w, deadline_ms, retry, strict, .. })
+            | Request::Update(Update { key, context, w, deadline_ms, retry, strict, .. })
+            | Request::Expire(Expire { key, context, w, deadline_ms, retry, strict, .. }) => {
+                let (w, deadline_ms, retry, strict) = (*w, *deadline_ms, *retry, *strict);
+                let expiry_ms = match request {
+                    Request::Expire(expire) => Some(expire.expiry_ms),
+                    // A counter's TTL hides only earlier amounts, so an increment would outlive a time in the past.
+                    Request::Update(Update { patch: PatchBody::Increment { .. }, .. }) => None,
+                    _ if ttl_ms <= TTL_ABSOLUTE => None,
+                    _ => Some(absolute_expiry(ttl_ms)),
+                };
+                let is_removal = matches!(request, Request::Remove(_));
+                let wants_context = if let Request::Put(put) = request { put.wants_context } else { true };
+                Some(WriteRequest { key, context, w, deadline_ms, retry, strict, ttl_ms, expiry_ms, is_removal, wants_context })
+            }
+            _ => None,
+        }
+    }
+
+    /// Hashes the request's contents. Requests with the same session, sequence number and digest are treated as the same write.
+    pub fn digest(&self, request: &Request) -> u64 {
+        let kind = match request {
+            Request::Put(Put { body: Body::Typed(_), .. }) => 7,
+            Request::Put(_) => 1,
+            Request::Remove(_) => 2,
+            Request::Expire(_) => 4,
+            Request::Update(Update { patch: PatchBody::Increment { .. }, .. }) => 5,
+            Request::Update(Update { patch: PatchBody::Elements { .. }, .. }) => 6,
+            _ => 3,
+        };
+        let mut hasher = twox_hash::XxHash3_64::with_seed(kind);
+        for part in [self.key, self.context] {
+            hasher.write_u64(part.len() as u64);
+            hasher.write(part);
+        }
+        match request {
+            Request::Remove(remove) => hasher.write(remove.path.as_bytes()),
+            _ => hasher.write_u64(self.ttl_ms),
+        }
+        match request {
+            Request::Put(Put { body: Body::Bytes(bytes) | Body::Json(bytes), .. }) => hasher.write(bytes),
+            Request::Put(Put { body: Body::Typed(typed), .. }) => hasher.write(typed.as_packed()),
+            Request::Update(Update { patch: PatchBody::Set { path, json }, .. }) => {
+                hasher.write(path.as_bytes());
+                hasher.write(json);
+            }
+            Request::Update(Update { patch: PatchBody::Merge { json }, .. }) => hasher.write(json),
+            Request::Update(Update { patch: PatchBody::Increment { path, amount }, .. }) => {
+                hasher.write(path.as_bytes());
+                hasher.write_i64(*amount);
+            }
+            Request::Update(Update { patch: PatchBody::Elements { path, add, remove }, .. }) => {
+                hasher.write_u64(path.len() as u64);
+                hasher.write(path.as_bytes());
+                for members in [add, remove] {
+                    hasher.write_u64(members.len() as u64);
+                    members.iter().for_each(|member| {
+                        hasher.write_u64(member.len() as u64);
+                        hasher.write(member);
+                    });
+                }
+            }
+            Request::Expire(expire) => hasher.write_u64(expire.expiry_ms),
+            _ => {}
+        }
+        hasher.finish()
+    }
+}
+
+/// The expiry time (Unix milliseconds) encoded in a TTL above `TTL_ABSOLUTE`.
+fn absolute_expiry(ttl_ms: u64) -> u64 {
+    mutant!(AbsoluteExpiryLate, return ttl_ms - TTL_ABSOLUTE + 1);
+    ttl_ms - TTL_ABSOLUTE
+}
