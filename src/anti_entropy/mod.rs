@@ -30,3 +30,8 @@ pub use rounds::{Ended, Pairing, Rounds};
 pub use serve::Serving;
 pub use strangers::Strangers;
 pub(crate) use throttle::Throttle;
+
+mod gap_detection;
+mod pull_table;
+pub(crate) use gap_detection::find_open_gaps;
+pub(crate) use pull_table::Pulls;

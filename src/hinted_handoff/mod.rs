@@ -13,3 +13,6 @@ mod tests;
 
 pub use expired::without_expired;
 pub use paying::{Handoff, Payment};
+
+mod delivery_message;
+pub(crate) use delivery_message::delivery_message;

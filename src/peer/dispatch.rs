@@ -1,49 +1,107 @@
-//! Connects the subsystems: runs per-key tasks in order, and routes outgoing and loopback messages.
+//! Routes requests, messages and resumed per-key tasks to the components.
 
-use super::replica::{Blocked, Task};
+use super::repair::clock_gaps::{on_actor_ask, on_fence_ask};
+use super::repair::corruption::REPAIR_TICKET;
+use super::replica::Task;
+use super::request::operation::ReplyTo;
 use super::{Now, Output, Peer};
-use crate::message::{FailureKind, Fetched, Message, Position};
+use crate::message::{FailureKind, Message, Request};
 use crate::ring::{MemberId, PartitionId};
-use crate::storage::{StoreError, Unread, Whereabouts};
+use crate::storage::{Unread, Whereabouts};
+use crate::vclock::Start;
 use bytes::Bytes;
-use smallvec::smallvec;
+use std::collections::VecDeque;
 
 impl Peer {
-    pub(super) fn run_in_order(&mut self, now: Now, partition: PartitionId, task: Task, outbox: &mut Vec<Output>) {
-        if let Err(blocked) = self.replica.check_ready(partition, task.key()) {
-            return self.on_blocked(now, partition, task, blocked, outbox);
-        }
-        let done = match &task {
-            Task::Apply(from, apply, dedup_entry) => {
-                let ack = self.try_apply(now, *from, (partition, Whereabouts::default()), apply, dedup_entry.as_deref());
-                ack.map(|ack| self.acknowledge(*from, apply, ack))
+    /// Handles a message unless the sender's generation is outdated or fenced.
+    pub(super) fn handle_message(&mut self, now: Now, from: MemberId, start: Start, message: Message, outbox: &mut Vec<Output>) {
+        if self.accepts_from(from, start) {
+            match message {
+                Message::Comparing(comparing) => {
+                    self.repair.anti_entropy.on_exchange(&mut self.env.cx(now, outbox), &mut self.replica, from, start, *comparing)
+                }
+                message => self.on_message(now, from, message, outbox),
             }
-            Task::Fetch(from, fetch) => self.try_fetch(partition, *from, fetch, outbox),
-            Task::Prepare(_, id) => self.try_resume_write(now, *id, outbox),
-            Task::DeliverHint(_, id) => self.try_deliver_hint(now, *id, outbox),
-            Task::Expire(key, by_ms) => self.replica.store_mut().expire(partition, key, *by_ms),
-            Task::ApplyPulled(pull, taking) => self.try_apply_pulled(now, partition, *pull, taking),
-            Task::Serve(key, answer, place) => self.try_serve(partition, key, *answer, *place, outbox),
-        };
-        if let Err(error) = done {
-            self.on_blocked(now, partition, task, error.into(), outbox);
         }
     }
 
-    /// Queues or rejects a task that cannot run now.
-    #[cold]
-    pub(super) fn on_blocked(&mut self, now: Now, partition: PartitionId, task: Task, blocked: Blocked, outbox: &mut Vec<Output>) {
-        match blocked {
-            Blocked::NotReady => self.replica.enqueue(partition, task),
-            Blocked::Store(StoreError::Cold(location)) => {
-                outbox.push(Output::Disk(self.replica.wait_for_record(partition, task, location)))
+    fn on_message(&mut self, now: Now, from: MemberId, message: Message, outbox: &mut Vec<Output>) {
+        let cx = &mut self.env.cx(now, outbox);
+        match message {
+            Message::Apply(_) | Message::ApplyAll(_) => self.replica.apply_all(cx, from, (message.applies(), &[])),
+            Message::Fetch(fetch) => self.replica.on_fetch(cx, from, fetch),
+            Message::ScanAsk(ask) => self.replica.on_scan_ask(cx, from, &ask),
+            Message::Forward(mut forward) => {
+                self.requests.on_forward(cx, from, forward.operation);
+                self.on_request(now, ReplyTo::Peer(from, forward.operation), &mut forward.request, Whereabouts::default(), outbox);
             }
-            Blocked::Store(StoreError::Unreadable(reason)) => self.reject_task(now, task, &reason, outbox),
-            Blocked::Store(StoreError::HintsFull) => {
-                let name = &self.cluster.config().name;
-                let reason = format!("hint storage on {name} is full; rejecting new hints");
-                self.reject_task(now, task, &reason, outbox);
+            Message::Applied(applied) => {
+                cx.latency.on_applied(from);
+                for id in &applied.operations {
+                    if !self.repair.hints.on_hint_applied(now, &mut self.replica, from, *id, &applied) {
+                        self.requests.on_write_applied(cx, &mut self.replica, from, *id, &applied);
+                    }
+                }
             }
+            Message::Fetched(fetched) => match self.repair.records.key_of(fetched.operation) {
+                Some(place) => {
+                    if self.repair.records.on_response(&place, from, &fetched) {
+                        self.try_finish_repair(now, &place, outbox);
+                    }
+                }
+                None => self.requests.on_fetched(cx, &mut self.replica, from, &fetched),
+            },
+            Message::Agreed(agreed) => self.requests.on_agreed(cx, &mut self.replica, from, agreed),
+            Message::Confirm(confirm) => self.requests.on_digest_request(cx, &self.replica, from, &confirm),
+            Message::Confirmed(confirmed) => self.requests.on_digest_response(cx, &mut self.replica, from, &confirmed),
+            Message::ScanPage(page) => self.requests.on_scan_page(cx, &mut self.replica, from, page),
+            Message::Forwarded(forwarded) => self.requests.on_forwarded(cx, from, *forwarded),
+            Message::FenceAsk(ask) => on_fence_ask(cx, &mut self.replica, from, &ask),
+            Message::FencePromise(promise) => self.repair.anti_entropy.on_fence_promise(cx, &mut self.replica, from, &promise),
+            Message::ActorAsk(ask) => on_actor_ask(cx, &self.replica, from, ask),
+            Message::ActorDenial(denial) => self.repair.anti_entropy.on_actor_denial(now, from, denial),
+            // Only loopback messages could get here, and a peer never pulls from itself.
+            Message::Comparing(_) => {}
+            Message::Gossip(said) => self.on_gossip(now, from, *said, outbox),
+        }
+    }
+
+    /// Handles a request from a client or a forwarding peer, and may move out of it. `found` is the prefetched lookup of its key.
+    #[inline]
+    pub(super) fn on_request(
+        &mut self,
+        now: Now,
+        to: ReplyTo,
+        request: &mut Request,
+        found: Whereabouts,
+        outbox: &mut Vec<Output>,
+    ) {
+        match request {
+            Request::Describe | Request::Status | Request::Form(_) | Request::Ring => {
+                self.on_admin_request(now, to, request, outbox)
+            }
+            _ => self.requests.admit(&mut self.env.cx(now, outbox), &mut self.replica, to, request, found),
+        }
+    }
+
+    /// Returns a dequeued task to its component, which may queue it again.
+    fn resume_task(&mut self, now: Now, partition: PartitionId, task: Task, outbox: &mut Vec<Output>) {
+        let cx = &mut self.env.cx(now, outbox);
+        match task {
+            Task::Apply(from, apply, dedup_entry) => {
+                let lookup = (partition, Whereabouts::default());
+                if let Some(ack) = self.replica.apply_in_order(cx, from, lookup, &apply, dedup_entry.as_deref()) {
+                    self.replica.acknowledge(cx, from, &apply, ack);
+                }
+            }
+            Task::Fetch(from, fetch) => self.replica.fetch_in_order(cx, partition, from, fetch),
+            Task::Prepare(key, id) => self.requests.resume_write(cx, &mut self.replica, partition, key, id),
+            Task::DeliverHint(key, id) => self.repair.hints.deliver_hint(cx, &mut self.replica, partition, key, id),
+            Task::Expire(key, by_ms) => self.replica.expire(cx, partition, key, by_ms),
+            Task::ApplyPulled(pull, taking) => {
+                self.repair.anti_entropy.apply_pulled(cx, &mut self.replica, partition, pull, taking)
+            }
+            Task::Serve(key, answer, slot) => self.repair.anti_entropy.serve(cx, &mut self.replica, partition, key, answer, slot),
         }
     }
 
@@ -51,45 +109,25 @@ impl Peer {
     pub(super) fn on_record(&mut self, now: Now, ticket: u64, record: Result<(), Unread>, outbox: &mut Vec<Output>) {
         let Some(((partition, key), tasks)) = self.replica.release_read(ticket) else { return };
         match record {
-            Ok(()) => tasks.into_iter().for_each(|task| self.run_in_order(now, partition, task, outbox)),
+            Ok(()) => tasks.into_iter().for_each(|task| self.resume_task(now, partition, task, outbox)),
             Err(unread) if unread.is_damaged => self.repair_record(now, (partition, key), tasks, &unread.reason, outbox),
             Err(unread) => tasks.into_iter().for_each(|task| self.reject_task(now, task, &unread.reason, outbox)),
         }
     }
 
-    pub(super) fn reject_task(&mut self, now: Now, task: Task, reason: &str, outbox: &mut Vec<Output>) {
+    fn reject_task(&mut self, now: Now, task: Task, reason: &str, outbox: &mut Vec<Output>) {
+        let cx = &mut self.env.cx(now, outbox);
         match task {
             Task::Apply(from, apply, _) => {
-                self.reject_write(from, apply.operation, reason.to_string());
+                self.replica.reject_write(cx, from, apply.operation, reason.to_string());
             }
-            Task::Fetch(from, fetch) => {
-                // Empty bytes mean that the key exists but is unreadable.
-                let fetched =
-                    Fetched { operation: fetch.operation, entry: Bytes::new(), mode: fetch.mode, complete: false, holding: None };
-                self.respond(from, Message::Fetched(fetched), Default::default(), outbox);
-            }
-            Task::Prepare(_, id) => self.fail(id, FailureKind::Storage, reason.to_string(), 0, outbox),
-            Task::DeliverHint(_, id) => self.on_hint_unreadable(now, id, reason),
+            Task::Fetch(from, fetch) => self.replica.reject_fetch(cx, from, fetch.operation, fetch.mode),
+            Task::Prepare(_, id) => self.requests.fail(cx, &mut self.replica, id, FailureKind::Storage, reason.to_string(), 0),
+            Task::DeliverHint(_, id) => self.repair.hints.on_hint_unreadable(now, id, reason),
             // The expired version stays hidden, and a later sweep retries.
             Task::Expire(..) => {}
-            Task::ApplyPulled(pull, _) => self.reject_pulled(pull, reason.to_string()),
-            Task::Serve(_, answer, place) => self.reject_serve(answer, place, outbox),
-        }
-    }
-
-    /// Responds to a coordinator, possibly this peer, once the WAL is durable up to `after`.
-    pub(super) fn respond(&mut self, to: MemberId, message: Message, after: Position, outbox: &mut Vec<Output>) {
-        match to == self.cluster.me() {
-            true => self.send_loopback(message, after),
-            false => outbox.push(Output::Send { to: smallvec![to], message, after }),
-        }
-    }
-
-    /// Queues a loopback message for delivery once the WAL is durable up to `after`.
-    pub(super) fn send_loopback(&mut self, message: Message, after: Position) {
-        match after <= self.released() {
-            true => self.outgoing.loopback_mut().push(message),
-            false => self.outgoing.loopback_mut().hold(message, after),
+            Task::ApplyPulled(pull, _) => self.repair.anti_entropy.reject_pulled(pull, reason.to_string()),
+            Task::Serve(_, answer, place) => self.repair.anti_entropy.reject_serve(cx, &self.replica, answer, place),
         }
     }
 
@@ -97,21 +135,72 @@ impl Peer {
     /// messages, so that the writes of a batch are replicated together.
     pub(super) fn flush_messages(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let durable = self.released();
-        self.outgoing.loopback_mut().release(durable);
+        self.env.outgoing.loopback_mut().release(durable);
         loop {
-            self.flush_effects(outbox);
-            if self.outgoing.loopback().is_idle() {
+            self.env.cx(now, outbox).flush_effects();
+            if self.env.outgoing.loopback().is_idle() {
                 return;
             }
-            while let Some(message) = self.outgoing.loopback_mut().pop() {
-                self.on_message(now, self.cluster.me(), message, outbox);
+            while let Some(message) = self.env.outgoing.loopback_mut().pop() {
+                self.on_message(now, self.env.cluster.me(), message, outbox);
             }
         }
     }
 
-    /// Sends the messages queued by the state machines.
-    #[inline]
-    pub(super) fn flush_effects(&mut self, outbox: &mut Vec<Output>) {
-        self.outgoing.flush(&self.cluster, &mut self.latency, self.now.monotonic_ms, outbox);
+    /// Resumes the work that was waiting for a partition to load.
+    pub(super) fn on_loaded(&mut self, now: Now, partition: PartitionId, outbox: &mut Vec<Output>) {
+        for task in self.replica.release_loaded(partition) {
+            self.resume_task(now, partition, task, outbox);
+        }
+        for (from, ask) in self.replica.take_deferred_scans() {
+            self.replica.on_scan_ask(&mut self.env.cx(now, outbox), from, &ask);
+        }
+        for (from, start, message) in self.repair.anti_entropy.take_deferred() {
+            self.handle_message(now, from, start, Message::Comparing(Box::new(message)), outbox);
+        }
+    }
+
+    /// Holds a key's tasks while its corrupt record is repaired, or rejects them.
+    fn repair_record(
+        &mut self,
+        now: Now,
+        place: (PartitionId, Bytes),
+        tasks: VecDeque<Task>,
+        reason: &str,
+        outbox: &mut Vec<Output>,
+    ) {
+        match self.repair.records.start_or_join(&mut self.env.cx(now, outbox), &mut self.replica, place, tasks, reason) {
+            Ok(true) => self.wake_record_repairs(now, outbox),
+            Ok(false) => {}
+            Err(tasks) => tasks.into_iter().for_each(|task| self.reject_task(now, task, reason, outbox)),
+        }
+    }
+
+    pub(super) fn start_queued_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        while let Some(place) = self.repair.records.next_queued(&self.replica) {
+            self.repair_record(now, place, VecDeque::new(), "found next to another corrupt record", outbox);
+        }
+        self.replica.store_mut().close_gaps();
+    }
+
+    /// Queries all members again, rejects timed-out tasks, and gives up on versions that no member has.
+    pub(super) fn wake_record_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
+        let reason = "the key's record is corrupt and has not been repaired from the other owners yet";
+        for place in self.repair.records.send_queries(&mut self.env.cx(now, outbox)) {
+            for task in self.replica.release(&place, REPAIR_TICKET) {
+                self.reject_task(now, task, reason, outbox);
+            }
+            self.try_finish_repair(now, &place, outbox);
+        }
+    }
+
+    /// If a repair can finish, resumes the key's tasks and starts queued repairs.
+    fn try_finish_repair(&mut self, now: Now, place: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
+        if self.repair.records.try_finish(&mut self.env.cx(now, outbox), &mut self.replica, place) {
+            for task in self.replica.release(place, REPAIR_TICKET) {
+                self.resume_task(now, place.0, task, outbox);
+            }
+            self.start_queued_repairs(now, outbox);
+        }
     }
 }

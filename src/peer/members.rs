@@ -1,22 +1,24 @@
 //! The driver's interface to membership, and the dispatch of link and gossip events to the other subsystems.
 
 use super::cluster::{Cluster, Link};
+use super::repair::clock_gaps::is_fenced;
+use super::repair::completeness::incomplete;
 use super::{Introduction, Now, Output, Peer, Verdict};
 use crate::gossip::{Event, Moment, Outcome, Swim};
-use crate::message::{Gossip, Position};
-use crate::ring::{Change, Founder, MemberId, Placement};
+use crate::message::Gossip;
+use crate::ring::{Founder, MemberId};
 use crate::vclock::Start;
 
 impl Peer {
     /// This peer's handshake identity.
     pub fn introduction(&self) -> Introduction {
-        self.cluster.introduction(self.replica.store())
+        self.env.cluster.introduction(self.replica.store())
     }
 
     /// Validates a handshake against the member list, the generations seen on links, the gossip records and the locally stored
     /// writes.
     pub fn judge(&self, other: &Introduction) -> Verdict {
-        self.cluster.judge(self.replica.store(), other)
+        self.env.cluster.judge(self.replica.store(), other)
     }
 
     /// Like [`Peer::judge`], but returns any rejection as a human-readable error that names both sides.
@@ -37,102 +39,70 @@ impl Peer {
 
     /// The newest known generation of a member.
     pub fn newest_start(&self, member: MemberId) -> Option<Start> {
-        self.cluster.newest_start(member)
+        self.env.cluster.newest_start(member)
     }
 
     /// Records an accepted handshake. Call this just before the link comes up.
     pub fn welcome(&mut self, other: &Introduction) {
-        self.cluster.welcome(other);
+        self.env.cluster.welcome(other);
     }
 
     /// All members, including this one. Empty until the cluster is formed.
     pub fn founders(&self) -> &[Founder] {
-        self.cluster.founders()
+        self.env.cluster.founders()
     }
 
     /// A member's gossiped address or, until that is known, its address at cluster bootstrap.
     pub fn address_of(&self, member: MemberId) -> Option<&str> {
-        self.cluster.address_of(member)
+        self.env.cluster.address_of(member)
     }
 
     /// Addresses to dial for a member, likeliest first: its gossiped address, then its bootstrap address, to which it may have
     /// moved back since.
     pub fn places_of(&self, member: MemberId) -> Vec<&str> {
-        self.cluster.places_of(member)
+        self.env.cluster.places_of(member)
     }
 
     /// All known current and former member addresses, including this peer's former one. Any member found at one of them can supply
     /// the addresses of others.
     pub fn places(&self) -> Vec<&str> {
-        self.cluster.places()
+        self.env.cluster.places()
     }
 
     /// A human-readable warning if the wall clock is more than a minute off the median of the other peers' clocks.
     pub fn clock_trouble(&self) -> Option<String> {
-        self.cluster.clock_trouble(self.now)
-    }
-
-    /// Applies the bootstrap membership change (change 0), idempotently. Returns the LSN that must be durable before it is
-    /// acknowledged, or a human-readable error.
-    pub(super) fn form(&mut self, now: Now, change: Change, outbox: &mut Vec<Output>) -> Result<Position, String> {
-        let placement = Placement::from_changes(std::slice::from_ref(&change)).map_err(|error| error.to_string())?;
-        if let Some(mine) = self.cluster.placement() {
-            if self.replica.store().membership() == std::slice::from_ref(&change) {
-                return Ok(self.replica.store().appended());
-            }
-            return Err(format!(
-                "{} (member {:?}) belongs to cluster {:?} already and cannot be formed into cluster {:?}",
-                self.cluster.config().name,
-                self.cluster.me(),
-                mine.cluster(),
-                placement.cluster()
-            ));
-        }
-        if !placement.members().iter().any(|founder| founder.member == self.cluster.me()) {
-            return Err(format!(
-                "{} (member {:?}) is not a founding member of cluster {:?}",
-                self.cluster.config().name,
-                self.cluster.me(),
-                placement.cluster()
-            ));
-        }
-        let position = self.replica.store_mut().append_membership(&change);
-        self.cluster.set_placement(placement);
-        self.set_pairs(now.monotonic_ms);
-        self.cluster.init_gossip(now, self.replica.store());
-        outbox.push(Output::Members);
-        Ok(position)
+        self.env.cluster.clock_trouble(self.env.now)
     }
 
     /// Whether messages from this generation of a member are accepted.
     pub(super) fn accepts_from(&self, from: MemberId, start: Start) -> bool {
-        self.cluster.is_current(from, start) && !self.is_fenced(from, start)
+        self.env.cluster.is_current(from, start) && !is_fenced(&self.env.cluster, &self.replica, from, start)
     }
 
     pub(super) fn on_link_up(&mut self, now: Now, member: MemberId, linked: Link, outbox: &mut Vec<Output>) {
-        self.cluster.add_link(member, linked);
+        self.env.cluster.add_link(member, linked);
         self.gossip_link_up(now, member, linked, outbox);
-        self.on_new_link(now);
+        self.requests.on_new_link(&mut self.env.cx(now, outbox));
     }
 
     pub(super) fn on_link_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        if self.cluster.remove_link(member) {
-            self.latency.on_link_down(member);
+        if self.env.cluster.remove_link(member) {
+            self.env.latency.on_link_down(member);
             self.gossip_link_down(now, member, outbox);
         }
     }
 
     /// Called when a member becomes reachable.
-    fn on_member_up(&mut self, now: Now, member: MemberId, _outbox: &mut Vec<Output>) {
-        self.start_exchanges_with(now, member);
-        self.repair.on_member_up(now);
+    fn on_member_up(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
+        self.repair.anti_entropy.start_exchanges_with(&mut self.env.cx(now, outbox), &mut self.replica, member);
+        self.repair.anti_entropy.on_member_up(now);
     }
 
     /// Called when a member becomes unreachable. Work that was waiting for it continues without it.
     fn on_member_down(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        self.stop_exchanges_with(now, member);
-        self.on_link_lost(member, outbox);
-        self.repair.on_member_down(now, member);
+        self.repair.anti_entropy.stop_exchanges_with(now, &mut self.replica, member);
+        self.requests.on_link_lost(&mut self.env.cx(now, outbox), &mut self.replica, member);
+        self.repair.anti_entropy.on_member_down(now, member);
     }
 
     pub(super) fn on_gossip(&mut self, now: Now, from: MemberId, message: Gossip, outbox: &mut Vec<Output>) {
@@ -140,7 +110,7 @@ impl Peer {
     }
 
     pub(super) fn wake_gossip(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        let incomplete = self.incomplete().partitions;
+        let incomplete = incomplete(&self.env.cluster, &self.replica).partitions;
         self.with_gossip(now, outbox, |swim, now, out| {
             swim.set_incomplete(now, incomplete);
             swim.on_wake(now, out);
@@ -158,7 +128,7 @@ impl Peer {
     }
 
     fn with_gossip(&mut self, now: Now, outbox: &mut Vec<Output>, input: impl FnOnce(&mut Swim, Moment, &mut Outcome)) {
-        for event in self.cluster.step_gossip(now, self.replica.store_mut(), outbox, input) {
+        for event in self.env.cluster.step_gossip(now, self.replica.store_mut(), outbox, input) {
             match event {
                 Event::Died(member) => {
                     tracing::warn!(%member, "member marked dead");
@@ -175,7 +145,7 @@ impl Peer {
 
     /// Notifies the rest of the peer if a member's reachability has changed.
     fn refresh_reachability(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        match self.cluster.update_reachability(member) {
+        match self.env.cluster.update_reachability(member) {
             Some(true) => self.on_member_up(now, member, outbox),
             Some(false) => self.on_member_down(now, member, outbox),
             None => {}

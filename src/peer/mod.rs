@@ -8,15 +8,16 @@
 //! it. Replication and read requests are sent immediately.
 //!
 //! Each folder owns the state of one subsystem and imports only folders earlier in this list: `cluster`, `outgoing`, `replica`,
-//! `repair`, `request`. `dispatch` and `members` pass tasks and events between them.
+//! `repair`, `request`. Their handlers borrow the shared services through a `Cx` (see `env`). `Peer` only routes: `dispatch` routes
+//! messages and resumed tasks, and `members` routes link and gossip events.
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod admin;
 mod cluster;
 mod dispatch;
-mod drain;
+mod env;
 mod interface;
-mod loading;
 mod members;
 mod outgoing;
 mod pause;
@@ -39,24 +40,15 @@ pub use prefetch::Found;
 pub use status::Load;
 
 use crate::gossip::View;
-use crate::message::{MemberRecord, Message, Position, SyncMode};
-use crate::ring::MemberId;
+use crate::message::{MemberRecord, Message, OperationId, Position};
+use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskDone, DiskEvent, DiskJob, Store, Whereabouts};
-use crate::vclock::{HybridClock, Start};
-use cluster::latency::LatencyTracker;
-use cluster::{Cluster, Link};
-use drain::Drain;
-use loading::DeferredMessages;
-use outgoing::Outgoing;
-use rand::rngs::ChaCha8Rng;
-use rand::{RngExt, SeedableRng};
+use cluster::Link;
+use env::Env;
 use repair::Repair;
 use replica::Replica;
-use replica::expiry::ExpirySweep;
 use request::Requests;
 use request::operation::ReplyTo;
-use sequence::Sequences;
-use stats::Stats;
 
 /// The configuration of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,68 +68,37 @@ pub struct PeerConfig {
 /// A peer: the protocol state machines composed over one store.
 #[derive(Debug)]
 pub struct Peer {
-    cluster: Cluster,
-    outgoing: Outgoing,
-    stats: Stats,
-    requests: Requests,
-    repair: Repair,
+    env: Env,
     replica: Replica,
-    clock: HybridClock,
-    sequences: Sequences,
-    latency: LatencyTracker,
-    /// The time of the current step.
-    now: Now,
-    stripped_ms: u64,
-    expiry: ExpirySweep,
-    drain: Drain,
-    stopping: bool,
+    repair: Repair,
+    requests: Requests,
+    state: State,
+}
+
+/// Determines which inputs a peer handles.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    Running,
     /// The current batch arrived during a very long process pause, so its messages and requests are discarded.
-    discards_batch: bool,
-    deferred: DeferredMessages,
-    /// Process memory used outside this peer (bytes), as reported by the driver.
-    overhead: usize,
-    /// The value of `overhead` at the last memory accounting.
-    overhead_accounted: usize,
-    rng: ChaCha8Rng,
+    DiscardingBatch,
+    /// Only disk completions are handled.
+    Stopping,
 }
 
 /// Interval between checks of an operation: the granularity of deadlines, and the retransmission timeout.
 const CHECK_MS: u64 = 250;
 
-/// Minimum interval between passes that shrink explicit contexts by removing dots the partition clock now contains.
-const STRIP_MS: u64 = 1_000;
-
-/// Memory is recounted immediately when the driver's overhead changes by more than `1 / OVERHEAD_SHARE` of the memory limit.
-const OVERHEAD_SHARE: usize = 64;
-
 impl Peer {
     /// Creates a peer over an open store. All of its randomness derives from `seed`.
     pub fn new(mut store: Store, config: PeerConfig, seed: u64, now: Now) -> Peer {
-        let mut peer = Peer {
-            sequences: Sequences::new(store.start(), seed),
-            latency: LatencyTracker::new(config.hedges),
-            cluster: Cluster::new(&store, config, seed),
-            outgoing: Outgoing::default(),
-            stats: Stats::new(now),
-            requests: Requests::new(store.take_retries(), now),
-            repair: Repair::new(now),
-            replica: Replica::new(store),
-            clock: HybridClock::default(),
-            now,
-            stripped_ms: now.monotonic_ms,
-            expiry: ExpirySweep::new(now),
-            drain: Drain::default(),
-            stopping: false,
-            discards_batch: false,
-            deferred: DeferredMessages::default(),
-            overhead: 0,
-            overhead_accounted: 0,
-            rng: ChaCha8Rng::seed_from_u64(seed),
-        };
-        peer.set_pairs(now.monotonic_ms);
-        peer.cluster.init_gossip(now, peer.replica.store());
-        peer.resolve_unshared_partitions(now);
-        peer
+        let mut env = Env::new(&store, config, seed, now);
+        let requests = Requests::new(store.take_retries(), seed, now);
+        let (mut replica, mut repair) = (Replica::new(store, now), Repair::new(now));
+        repair.anti_entropy.set_pairs(&env.cluster, now.monotonic_ms);
+        env.cluster.init_gossip(now, replica.store());
+        // This produces no outputs.
+        repair.anti_entropy.resolve_unshared_partitions(&mut env.cx(now, &mut Vec::new()), &mut replica);
+        Peer { env, replica, repair, requests, state: State::Running }
     }
 
     /// Handles one input and appends the resulting outputs to `outbox`.
@@ -152,20 +113,22 @@ impl Peer {
     /// runs the rest stage by stage: the L1 instruction cache fits one stage, but not a whole step. `found` holds the input's index
     /// lookups from [`Peer::look_ahead`], and may be empty.
     pub fn take(&mut self, now: Now, input: &mut Input, found: &[Whereabouts], outbox: &mut Vec<Output>) {
-        if self.stopping {
+        if self.state == State::Stopping {
             return self.step_stopping(now, std::mem::replace(input, Input::Wake), outbox);
         }
-        self.discards_batch |= self.detect_pause(now, outbox);
+        if self.detect_pause(now, outbox) {
+            self.state = State::DiscardingBatch;
+        }
         // Requests and replicated writes are large and frequent, so they are borrowed instead of moved.
         match input {
             // Discard what was queued during a very long process pause.
-            Input::Message { .. } | Input::Request { .. } if self.discards_batch => {}
+            Input::Message { .. } | Input::Request { .. } if self.state == State::DiscardingBatch => {}
             Input::Request { from, request } => {
                 self.on_request(now, ReplyTo::Client(*from), request, found.first().copied().unwrap_or_default(), outbox);
             }
             Input::Message { from, start, message: message @ (Message::Apply(_) | Message::ApplyAll(_)) } => {
                 if self.accepts_from(*from, *start) {
-                    self.apply_all(now, *from, (message.applies(), found), outbox);
+                    self.replica.apply_all(&mut self.env.cx(now, outbox), *from, (message.applies(), found));
                 }
             }
             _ => self.handle_input(now, std::mem::replace(input, Input::Wake), outbox),
@@ -183,39 +146,30 @@ impl Peer {
         }
     }
 
-    /// Handles a message unless the sender's generation is outdated or fenced.
-    fn handle_message(&mut self, now: Now, from: MemberId, start: Start, message: Message, outbox: &mut Vec<Output>) {
-        if self.accepts_from(from, start) {
-            match message {
-                Message::Comparing(comparing) => self.on_exchange(now, from, start, *comparing, outbox),
-                message => self.on_message(now, from, message, outbox),
-            }
-        }
-    }
-
     /// The second half of a step: runs the work that the batch deferred. After a batch of [`Peer::take`] calls, this must be called
     /// before any other method.
     pub fn settle(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        self.discards_batch = false;
-        self.requests.set_batch_salt(self.rng.random());
-        if self.stopping {
+        if self.state == State::Stopping {
             return;
         }
-        self.send_digest_requests(now);
+        self.state = State::Running;
+        self.requests.draw_batch_salt();
+        self.requests.send_digest_requests(&mut self.env.cx(now, outbox));
         self.flush_messages(now, outbox);
-        self.reclaim_expired(now, outbox);
+        let cx = &mut self.env.cx(now, outbox);
+        self.replica.reclaim_expired(cx);
         if self.replica.store().is_to_be_weighed() {
-            self.account_memory();
+            self.replica.account_memory(self.requests.dedup_table().bytes());
         }
-        self.deliver_hints(now, outbox);
-        self.settle_pulls(now);
-        self.drive_pulls(now, outbox);
+        self.repair.hints.deliver_hints(cx, &mut self.replica);
+        self.repair.anti_entropy.settle_pulls(cx, &mut self.replica);
+        self.repair.anti_entropy.drive_pulls(cx, &mut self.replica, self.requests.in_flight());
         while let Some(job) = self.replica.store_mut().take_background_job(now.monotonic_ms, now.wall_ms) {
-            outbox.push(Output::Disk(job));
+            cx.outbox.push(Output::Disk(job));
         }
-        self.drop_idle_hedges();
-        self.outgoing.flush_acks(outbox);
-        self.drive_drain(outbox);
+        self.requests.drop_idle_hedges(cx);
+        cx.outgoing.flush_acks(cx.outbox);
+        self.requests.drive_drain(cx);
     }
 
     /// The next WAL batch, if there is data to write and no batch is in flight. The driver runs WAL writes in order and reports
@@ -232,32 +186,29 @@ impl Peer {
     /// When the next [`Input::Wake`] is due (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
         let store = self.replica.store();
-        if self.stopping {
+        if self.state == State::Stopping {
             return store.next_wake();
         }
         let timers = [
             self.requests.next_wake(),
-            self.latency.next_wake(),
+            self.env.latency.next_wake(),
             store.next_wake(),
             store.next_unload(),
-            self.next_reclaim(),
-            self.cluster.gossip().next_wake(),
-            self.repair.next_wake(&self.cluster, store),
+            self.replica.next_reclaim(self.env.now),
+            self.env.cluster.gossip().next_wake(),
+            self.repair.next_wake(&self.env.cluster, store),
         ];
         timers.into_iter().flatten().min()
     }
 
     /// True while requests are rejected with `Overloaded`. The driver can leave them unread in their sockets instead.
     pub fn is_overloaded(&self) -> bool {
-        self.requests.in_flight() >= crate::limits::REQUESTS_IN_FLIGHT_MAX || self.replica.store().has_much_to_write()
+        self.requests.is_overloaded(&self.replica)
     }
 
     /// Reports the process memory used outside this peer (bytes), for code and connection buffers. The cache shrinks to make room.
     pub fn takes_beside(&mut self, bytes: usize) {
-        self.overhead = bytes;
-        if bytes.abs_diff(self.overhead_accounted) > self.replica.store().memory().bytes_max / OVERHEAD_SHARE {
-            self.account_memory();
-        }
+        self.replica.set_overhead(bytes, self.requests.dedup_table().bytes());
     }
 
     /// Reports the resident set size of the process (bytes). The cache shrinks if it is too large.
@@ -265,17 +216,10 @@ impl Peer {
         self.replica.store_mut().fit_cache(resident);
     }
 
-    /// Recounts memory use and assigns the rest of the budget to the cache.
-    fn account_memory(&mut self) {
-        self.overhead_accounted = self.overhead;
-        let overhead = self.overhead + self.requests.dedup_table().bytes();
-        self.replica.store_mut().weigh(overhead);
-    }
-
     /// Begins a clean shutdown, which ends the WAL with a marker for this generation. Only disk completions are handled from now
     /// on.
     pub fn stop(&mut self) {
-        self.stopping = true;
+        self.state = State::Stopping;
         self.replica.store_mut().stop();
     }
 
@@ -286,12 +230,12 @@ impl Peer {
 
     /// This peer's gossip record, for the simulator's checkers.
     pub fn own_record(&self) -> &MemberRecord {
-        self.cluster.gossip().own_record()
+        self.env.cluster.gossip().own_record()
     }
 
     /// This peer's gossip view of the other members, for the simulator's checkers.
     pub fn view(&self) -> &View {
-        self.cluster.gossip().view()
+        self.env.cluster.gossip().view()
     }
 
     /// The underlying store, for the simulator's checkers.
@@ -313,26 +257,17 @@ impl Peer {
     }
 
     fn on_wake(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        self.repair.wake_handoff(now);
-        self.replica.store_mut().on_wake();
-        if now.monotonic_ms >= self.stripped_ms + STRIP_MS {
-            self.stripped_ms = now.monotonic_ms;
-            self.replica.store_mut().strip_contexts();
-            // A hint in a corrupt range may have been delivered in the meantime.
-            self.replica.store_mut().close_gaps();
-            self.account_memory();
-        }
-        let is_calm = !self.replica.has_waiting() && self.repair.record_repairs().is_empty();
-        self.replica.store_mut().unload_unused(now.monotonic_ms, is_calm);
-        self.expiry.on_wake(now);
+        self.repair.hints.on_wake(now);
+        self.replica.on_wake(now, self.requests.dedup_table().bytes(), !self.repair.records.is_empty());
         self.wake_gossip(now, outbox);
-        self.check_operations(now, outbox);
-        self.wake_pulls(now, outbox);
-        self.hedge(now);
-        self.wake_digest_reads(now, outbox);
-        self.wake_gap_sealing(now, outbox);
+        let cx = &mut self.env.cx(now, outbox);
+        self.requests.check_operations(cx, &mut self.replica);
+        self.repair.anti_entropy.wake_pulls(cx, &mut self.replica);
+        self.requests.hedge(cx);
+        self.requests.wake_digest_reads(cx, &mut self.replica);
+        self.repair.anti_entropy.wake_gap_sealing(cx, &mut self.replica);
         self.wake_record_repairs(now, outbox);
-        self.restart_if_low_on_dots(outbox);
+        self.env.sequences.restart_if_low_on_dots(&self.env.cluster, self.replica.store(), outbox);
     }
 
     fn on_disk(&mut self, now: Now, done: DiskDone, outbox: &mut Vec<Output>) {
@@ -340,39 +275,54 @@ impl Peer {
             DiskEvent::Progress => {}
             DiskEvent::Record { ticket, result } => self.on_record(now, ticket, result, outbox),
             DiskEvent::Loaded { partition } => self.on_loaded(now, partition, outbox),
-            DiskEvent::Damage { keys } => self.on_corruption(now, keys, outbox),
+            DiskEvent::Damage { keys } => {
+                self.repair.records.enqueue(keys);
+                self.start_queued_repairs(now, outbox);
+            }
             DiskEvent::Lost { reason } => outbox.push(Output::StartAnew { reason }),
             DiskEvent::Failed { reason } => outbox.push(Output::Halt { reason }),
         }
     }
 
-    fn on_message(&mut self, now: Now, from: MemberId, message: Message, outbox: &mut Vec<Output>) {
-        match message {
-            Message::Apply(_) | Message::ApplyAll(_) => self.apply_all(now, from, (message.applies(), &[]), outbox),
-            Message::Fetch(fetch) => self.on_fetch(now, from, fetch, outbox),
-            Message::ScanAsk(ask) => self.on_scan_ask(from, &ask, outbox),
-            Message::Forward(forward) => self.on_forward(now, from, *forward, outbox),
-            Message::Applied(applied) => {
-                self.latency.on_applied(from);
-                self.on_applied(now, from, &applied, outbox);
-            }
-            Message::Fetched(fetched) => self.on_fetched(now, from, &fetched, outbox),
-            Message::Agreed(agreed) => self.on_agreed(now, from, agreed, outbox),
-            Message::Confirm(confirm) => self.on_digest_request(from, &confirm, outbox),
-            Message::Confirmed(confirmed) => self.on_digest_response(now, from, &confirmed, outbox),
-            Message::ScanPage(page) => self.on_scan_page(now, from, page, outbox),
-            Message::Forwarded(forwarded) => self.on_forwarded(now, from, *forwarded, outbox),
-            Message::FenceAsk(ask) => self.on_fence_ask(from, &ask, outbox),
-            Message::FencePromise(promise) => self.on_fence_promise(now, from, &promise),
-            Message::ActorAsk(ask) => self.on_actor_ask(from, ask, outbox),
-            Message::ActorDenial(denial) => self.on_actor_denial(now, from, denial),
-            // Only loopback messages could get here, and a peer never pulls from itself.
-            Message::Comparing(_) => {}
-            Message::Gossip(said) => self.on_gossip(now, from, *said, outbox),
-        }
+    /// The id of this peer's next operation, which is the id of a request if that is the next input.
+    pub fn upcoming_operation(&self) -> OperationId {
+        self.env.sequences.upcoming_operation()
     }
 
-    fn sync_mode(&self) -> SyncMode {
-        self.replica.store().sync_mode()
+    /// Simulates long uptime: skips ahead until `left` dots remain in each partition, and `left` operation ids before the next
+    /// multiple of 2^32.
+    #[doc(hidden)]
+    pub fn fast_forward(&mut self, left: u32) {
+        self.env.sequences.skip_operations(left);
+        self.replica.store_mut().skip_dots(left);
+    }
+
+    /// Asks the other members, from the next step on, to stop forwarding requests here. The peer keeps serving. Its driver calls
+    /// [`Peer::stop`] once [`Peer::is_ready_to_stop`], or after a timeout.
+    pub fn begin_drain(&mut self) {
+        self.requests.start_draining();
+    }
+
+    /// True after [`Peer::begin_drain`] once closing the links would fail no request.
+    pub fn is_ready_to_stop(&self) -> bool {
+        self.requests.is_drain_complete(&self.env.cluster)
+    }
+
+    /// Drops the local copy of a partition, as if this peer had lost ownership and immediately regained it. Returns the LSN that
+    /// must be durable for the drop to take effect.
+    ///
+    /// Requires: the partition is loaded, and no other peer is pulling it from this one.
+    pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
+        self.repair.anti_entropy.drop_partition(self.env.now, &mut self.replica, partition)
+    }
+
+    /// Sets the duration of a full anti-entropy round (milliseconds). `None` disables periodic rounds.
+    pub fn set_comparing(&mut self, round_ms: Option<u64>) {
+        self.repair.anti_entropy.set_round(round_ms);
+    }
+
+    /// True if this peer is currently pulling `partition` from `partner`.
+    pub fn is_learning(&self, partition: PartitionId, partner: MemberId) -> bool {
+        self.repair.anti_entropy.pulls().is_pulling(partition, partner)
     }
 }

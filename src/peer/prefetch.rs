@@ -28,7 +28,7 @@ impl Found {
 impl Peer {
     /// Prefetches a batch's data into the CPU cache. Call this before [`Peer::take`] when there are several inputs.
     pub fn look_ahead<'a>(&'a self, inputs: impl Iterator<Item = &'a Input> + Clone) -> Found {
-        let Some(placement) = self.cluster.placement() else { return Found::default() };
+        let Some(placement) = self.env.cluster.placement() else { return Found::default() };
         let answered = inputs.clone().flat_map(|input| match input {
             Input::Message { message: Message::Applied(Applied { operations, .. }), .. } => operations.as_slice(),
             Input::Message {
@@ -56,7 +56,11 @@ impl Peer {
             Input::Request { request: Request::Get(Get { key, r, .. }), .. } => {
                 let partition = placement.partition(key);
                 // Reads that wait for a partition digest are looked up later, when their responses are built.
-                return Some((partition, if self.expects_digest_read(partition, *r) { &[] } else { key }, true));
+                return Some((
+                    partition,
+                    if self.requests.expects_digest_read(self.env.now, &self.replica, partition, *r) { &[] } else { key },
+                    true,
+                ));
             }
             Input::Disk(DiskDone::Read(RecordRead { ticket, .. })) => (self.replica.key_of(*ticket)?, false),
             _ => return None,

@@ -3,9 +3,11 @@
 //! Operation ids have 64 bits and do not run out. A dot has 32 bits per partition and generation, fixed by the wire and storage
 //! formats, so a peer restarts itself gracefully before a partition exhausts them.
 
-use super::{Output, Peer};
+use super::Output;
+use super::cluster::Cluster;
 use crate::limits::{DOTS_LEFT_FORCED_RESTART, DOTS_LEFT_RESTART};
 use crate::message::OperationId;
+use crate::storage::Store;
 use crate::vclock::Start;
 
 #[derive(Debug)]
@@ -25,35 +27,29 @@ impl Sequences {
         let jitter = (seed % u64::from(DOTS_LEFT_RESTART / 2)) as u32;
         Sequences { last_operation, restart_below: DOTS_LEFT_RESTART - jitter, restart_requested: false }
     }
-}
 
-impl Peer {
-    /// The id of this peer's next operation, which is the id of a request if that is the next input.
     pub fn upcoming_operation(&self) -> OperationId {
-        OperationId(self.sequences.last_operation + 1)
+        OperationId(self.last_operation + 1)
     }
 
     pub(super) fn next_operation_id(&mut self) -> OperationId {
-        self.sequences.last_operation += 1;
-        OperationId(self.sequences.last_operation)
+        self.last_operation += 1;
+        OperationId(self.last_operation)
     }
 
     /// Asks the driver for a restart when dots run low. While enough are left, it waits until no other member is down.
-    pub(super) fn restart_if_low_on_dots(&mut self, outbox: &mut Vec<Output>) {
-        let threshold = if self.cluster.are_all_live() { self.sequences.restart_below } else { DOTS_LEFT_FORCED_RESTART };
-        if self.replica.store().dots_left() < threshold && !self.sequences.restart_requested {
-            self.sequences.restart_requested = true;
+    pub(super) fn restart_if_low_on_dots(&mut self, cluster: &Cluster, store: &Store, outbox: &mut Vec<Output>) {
+        let threshold = if cluster.are_all_live() { self.restart_below } else { DOTS_LEFT_FORCED_RESTART };
+        if store.dots_left() < threshold && !self.restart_requested {
+            self.restart_requested = true;
             let reason = "a partition has used more than half of the 2^32 version ids of this generation".to_string();
             outbox.push(Output::StartAnew { reason });
         }
     }
 
-    /// Simulates long uptime: skips ahead until `left` dots remain in each partition, and `left` operation ids before the next
-    /// multiple of 2^32.
-    #[doc(hidden)]
-    pub fn fast_forward(&mut self, left: u32) {
-        let last = &mut self.sequences.last_operation;
+    /// Skips ahead until `left` operation ids remain before the next multiple of 2^32.
+    pub fn skip_operations(&mut self, left: u32) {
+        let last = &mut self.last_operation;
         *last = (*last).max((*last | u64::from(u32::MAX)) - u64::from(left));
-        self.replica.store_mut().skip_dots(left);
     }
 }

@@ -1,5 +1,6 @@
 //! Status, load and ring reports.
 
+use super::repair::completeness::incomplete;
 use super::{Now, Peer};
 use crate::anti_entropy::Pairing;
 use crate::message::{ComparisonStatus, Description, LinkStatus, MemberStatus, RingTable, Status};
@@ -30,30 +31,30 @@ impl Peer {
         let store = self.replica.store();
         Load {
             operations: self.requests.in_flight(),
-            pulls: self.repair.pulls().in_flight(),
-            settling: self.repair.pulls().settling(),
+            pulls: self.repair.anti_entropy.pulls().in_flight(),
+            settling: self.repair.anti_entropy.pulls().settling(),
             retries: self.requests.dedup_table().len(),
             hints: store.hints(),
             hint_bytes: store.hint_bytes(),
-            healings: self.repair.record_repairs().running(),
+            healings: self.repair.records.running(),
         }
     }
 
     /// Builds the status report.
     pub fn status(&self, now: Now) -> Status {
         let store = self.replica.store();
-        let (incomplete, memory, scrubbed) = (self.incomplete(), store.memory(), store.scrubbed());
-        let owned = self.cluster.owned_count();
-        let (shared, in_step) = self.repair.rounds().in_step();
+        let (incomplete, memory, scrubbed) = (incomplete(&self.env.cluster, &self.replica), store.memory(), store.scrubbed());
+        let owned = self.env.cluster.owned_count();
+        let (shared, in_step) = self.repair.anti_entropy.rounds().in_step();
         let member = MemberStatus {
-            member: self.cluster.me(),
-            name: self.cluster.config().name.clone(),
-            address: self.cluster.config().address.clone(),
-            cluster: self.cluster.placement().map(Placement::cluster),
+            member: self.env.cluster.me(),
+            name: self.env.cluster.config().name.clone(),
+            address: self.env.cluster.config().address.clone(),
+            cluster: self.env.cluster.placement().map(Placement::cluster),
             start: store.start(),
             version: env!("CARGO_PKG_VERSION").to_string(),
-            sync: self.sync_mode(),
-            uptime_ms: self.stats.uptime_ms(now),
+            sync: self.replica.store().sync_mode(),
+            uptime_ms: self.env.stats.uptime_ms(now),
             partitions: owned as u32,
             keys: store.keys(),
             contexts: store.contexts(),
@@ -63,35 +64,35 @@ impl Peer {
             memory_held_bytes: memory.held as u64,
             memory_cache_bytes: memory.cached as u64,
             in_flight: self.requests.in_flight() as u32,
-            requests: self.stats.counts(),
-            repairs: self.stats.read_repairs(),
-            debts: self.pending_hints(now),
+            requests: self.env.stats.counts(),
+            repairs: self.env.stats.read_repairs(),
+            debts: self.repair.hints.pending_hints(now, &self.env.cluster, &self.replica),
             hints_full: store.hints_full(),
             shared,
             in_step,
-            hedges: self.latency.hedges(),
-            stood_in: self.stats.fallback_reads(),
+            hedges: self.env.latency.hedges(),
+            stood_in: self.env.stats.fallback_reads(),
             incomplete_partitions: incomplete.partitions,
             comparisons_done: incomplete.compared,
             comparisons_needed: incomplete.needed,
-            open_gaps: self.open_gap_count(),
-            alarms: self.stats.alarms().iter().cloned().chain(self.shortages()).collect(),
+            open_gaps: self.repair.anti_entropy.open_gap_count(&self.env.cluster, &self.replica),
+            alarms: self.env.stats.alarms().iter().cloned().chain(self.shortages()).collect(),
             scrub_rounds: scrubbed.rounds,
             scrubbed_bytes: scrubbed.bytes,
             scrub_damage: scrubbed.damaged,
         };
-        let others = self.cluster.founders().iter().filter(|founder| founder.member != self.cluster.me());
+        let others = self.env.cluster.founders().iter().filter(|founder| founder.member != self.env.cluster.me());
         let link = |founder: &Founder| LinkStatus {
             member: founder.member,
             name: founder.name.clone(),
-            address: self.cluster.address_of(founder.member).unwrap_or(&founder.address).to_string(),
-            up: self.cluster.links().contains_key(&founder.member),
+            address: self.env.cluster.address_of(founder.member).unwrap_or(&founder.address).to_string(),
+            up: self.env.cluster.links().contains_key(&founder.member),
         };
         Status {
             member,
             links: others.map(link).collect(),
             comparisons: self.comparisons(now),
-            gossip: self.cluster.gossip_status(now),
+            gossip: self.env.cluster.gossip_status(now),
         }
     }
 
@@ -114,34 +115,35 @@ impl Peer {
             sent_bytes: pairing.figures.sent_bytes,
             received_bytes: pairing.figures.received_bytes,
         };
-        self.repair.rounds().pairings().into_iter().map(status).collect()
+        self.repair.anti_entropy.rounds().pairings().into_iter().map(status).collect()
     }
 
     pub(super) fn description(&self) -> Description {
         let founder = Founder {
-            member: self.cluster.me(),
-            name: self.cluster.config().name.clone(),
-            address: self.cluster.config().address.clone(),
-            zone: self.cluster.config().zone.clone(),
-            weight: self.cluster.config().weight,
+            member: self.env.cluster.me(),
+            name: self.env.cluster.config().name.clone(),
+            address: self.env.cluster.config().address.clone(),
+            zone: self.env.cluster.config().zone.clone(),
+            weight: self.env.cluster.config().weight,
         };
         let starts = self
+            .env
             .cluster
             .founders()
             .iter()
-            .filter_map(|founder| Some((founder.member, self.cluster.newest_start(founder.member)?)))
+            .filter_map(|founder| Some((founder.member, self.env.cluster.newest_start(founder.member)?)))
             .collect();
         Description { founder, changes: self.replica.store().membership().to_vec(), starts }
     }
 
     /// A member's bootstrap entry with its current address.
     fn present(&self, founder: &Founder) -> Founder {
-        let address = self.cluster.address_of(founder.member).unwrap_or(&founder.address).to_string();
+        let address = self.env.cluster.address_of(founder.member).unwrap_or(&founder.address).to_string();
         Founder { address, ..founder.clone() }
     }
 
     pub(super) fn ring_table(&self) -> Option<RingTable> {
-        let placement = self.cluster.placement()?;
+        let placement = self.env.cluster.placement()?;
         let members = placement.members();
         let owners_of = |partition| placement.owners(partition).iter().map(|owner| owner.0).collect();
         Some(RingTable {

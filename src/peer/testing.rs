@@ -229,7 +229,7 @@ impl TestCluster {
     pub fn owners(&self, key: &str) -> Vec<usize> {
         let up = (0..self.machines.len()).find(|at| self.machines[*at].peer.is_some()).expect("a peer is up");
         let peer = self.peer(up);
-        let owners = peer.cluster.owners_of(peer.cluster.partition_of(key.as_bytes())).to_vec();
+        let owners = peer.env.cluster.owners_of(peer.env.cluster.partition_of(key.as_bytes())).to_vec();
         let index = |founder: &Founder| founder.name[1..].parse::<usize>().expect("a number");
         let of = |id: &MemberId| index(peer.founders().iter().find(|founder| founder.member == *id).expect("a member"));
         let mut order: Vec<usize> = owners.iter().map(of).collect();

@@ -27,7 +27,7 @@ impl Liveness {
     /// All gossip randomness, including this generation's nonce, derives from `seed`.
     pub fn new(store: &Store, config: &PeerConfig, seed: u64) -> Liveness {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        // `Peer` uses stream 0 of the same seed.
+        // `Requests` uses stream 0 of the same seed.
         rng.set_stream(1);
         let record = MemberRecord {
             member: store.member(),

@@ -1,6 +1,6 @@
 //! Clock-gap sealing: finds open gaps, requests fences from all members, and grants fences to others.
 //!
-//! Reachability comes from `Peer::is_live`. Links are consulted only for a member's current actor and generation. That includes
+//! Reachability comes from `Cluster::is_live`. Links are consulted only for a member's current actor and generation. That includes
 //! members marked dead: their actors have not ended and must not be fenced as if they had (mutant `no_fence`).
 //!
 //! A gossip record or a fence shows that an actor has ended. If every disk with that information is lost, the actor is orphaned and
@@ -8,12 +8,16 @@
 //! an actor that all members deny has ended. The absence of a link with that actor proves nothing: the loss of the member's old
 //! link may not have been detected yet.
 
-use crate::anti_entropy::Gap;
+use super::AntiEntropy;
+use crate::anti_entropy::{Gap, find_open_gaps};
 use crate::broken::mutant;
 use crate::message::{ActorAsk, ActorDenial, FenceAsk, FencePromise, Message, Position};
-use crate::peer::{Now, Output, Peer};
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
+use crate::peer::{Now, Output};
 use crate::ring::{MemberId, PartitionId};
-use crate::vclock::{Actor, Seen, Start};
+use crate::vclock::{Actor, Start};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,62 +25,48 @@ use std::collections::{BTreeMap, BTreeSet};
 const ENDED: Start = Start(u32::MAX);
 /// Placeholder member id for an orphaned actor.
 const NO_MEMBER: MemberId = MemberId(0);
-/// Explicit contexts per partition that are scanned for gaps. Any others wait until the gaps in these are sealed.
-const CONTEXTS_SCANNED_MAX: usize = 256;
 
-impl Peer {
-    /// Whether a message comes from a fenced generation.
-    pub(in crate::peer) fn is_fenced(&self, from: MemberId, start: Start) -> bool {
-        mutant!(NoFence, return false);
-        let store = self.replica.store();
-        match self.cluster.links().get(&from) {
-            Some(linked) if linked.start == start => store.fence(linked.actor).is_some_and(|below| start < below),
-            // The sender's actor is unknown, so apply every fence on that member or on an orphaned actor. A valid message will be
-            // resent over a link.
-            _ => store.fences().any(|(_, fence)| (fence.member == from || fence.member == NO_MEMBER) && start < fence.below),
-        }
-    }
-
+impl AntiEntropy {
     /// Periodically looks for open gaps, and resends unanswered fence requests.
-    pub(in crate::peer) fn wake_gap_sealing(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        if self.repair.gap_sealing.is_due(now.monotonic_ms) {
-            self.look_for_gaps(now);
+    pub fn wake_gap_sealing(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        if self.gap_sealing.is_due(cx.now.monotonic_ms) {
+            self.look_for_gaps(cx, replica);
         }
-        self.repair.gap_sealing.ask(now.monotonic_ms, self.outgoing.effects());
-        self.flush_effects(outbox);
-        self.seal_pulled_gaps(now);
+        self.gap_sealing.ask(cx.now.monotonic_ms, cx.outgoing.effects());
+        cx.flush_effects();
+        self.seal_pulled_gaps(cx, replica);
     }
 
     /// Starts sealing the open gaps that this peer is responsible for. Nothing can be sealed while a member is down.
-    fn look_for_gaps(&mut self, now: Now) {
-        let members: BTreeSet<MemberId> = self.cluster.founders().iter().map(|founder| founder.member).collect();
-        if members.is_empty() || !members.iter().all(|member| self.cluster.is_live(*member)) {
+    fn look_for_gaps(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
+        let members: BTreeSet<MemberId> = cx.cluster.founders().iter().map(|founder| founder.member).collect();
+        if members.is_empty() || !members.iter().all(|member| cx.cluster.is_live(*member)) {
             return;
         }
-        let told = self.reported_ended_actors();
-        let ended = self.ended_actors();
+        let told = reported_ended_actors(cx.cluster, replica);
+        let ended = self.ended_actors(cx.cluster, replica);
         let mut strange = BTreeSet::new();
         let mut open: BTreeMap<Gap, BTreeSet<PartitionId>> = BTreeMap::new();
         let mut later = None;
-        for partition in self.cluster.partitions() {
-            let Some(rank) = self
+        for partition in cx.cluster.partitions() {
+            let Some(rank) = cx
                 .cluster
                 .owners_of(partition)
                 .iter()
-                .filter(|owner| self.cluster.is_live(**owner))
-                .position(|owner| *owner == self.cluster.me())
+                .filter(|owner| cx.cluster.is_live(**owner))
+                .position(|owner| *owner == cx.cluster.me())
             else {
                 continue;
             };
-            if !self.replica.store().is_complete(partition) {
+            if !replica.store().is_complete(partition) {
                 continue;
             }
-            let gaps = self.open_gaps(partition, &ended);
-            let orphans = self.orphan_candidates(partition, &told);
+            let gaps = open_gaps(cx.cluster, replica, partition, &ended);
+            let orphans = orphan_candidates(cx.cluster, replica, partition, &told);
             if gaps.is_empty() && orphans.is_empty() {
                 continue;
             }
-            if !self.repair.gap_sealing.may_care(now.monotonic_ms, rank) {
+            if !self.gap_sealing.may_care(cx.now.monotonic_ms, rank) {
                 later = later.max(Some(rank));
                 continue;
             }
@@ -86,156 +76,152 @@ impl Peer {
             }
         }
         if let Some(rank) = later {
-            self.repair.gap_sealing.look_for_rank(rank);
+            self.gap_sealing.look_for_rank(rank);
         }
         if !open.is_empty() {
-            let operation = self.next_operation_id();
-            self.repair.gap_sealing.begin(now.monotonic_ms, operation, open, &members);
+            let operation = cx.next_operation_id();
+            self.gap_sealing.begin(cx.now.monotonic_ms, operation, open, &members);
         }
-        let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != self.cluster.me()).collect();
-        for (to, actor) in self.repair.orphans.look_into(&strange, &others) {
-            self.outgoing.effects().send(to, Message::ActorAsk(ActorAsk { actor }));
+        let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != cx.cluster.me()).collect();
+        for (to, actor) in self.orphans.look_into(&strange, &others) {
+            cx.outgoing.effects().send(to, Message::ActorAsk(ActorAsk { actor }));
         }
     }
 
     /// All ended actors, including orphans that every member has denied, with their members.
-    fn ended_actors(&self) -> BTreeMap<Actor, MemberId> {
-        let mut ended: BTreeMap<Actor, MemberId> = self
-            .repair
-            .orphans
-            .denied_by_all()
-            .filter(|actor| !self.cluster.is_active_actor(*actor))
-            .map(|actor| (actor, NO_MEMBER))
-            .collect();
-        ended.extend(self.reported_ended_actors());
+    fn ended_actors(&self, cluster: &Cluster, replica: &Replica) -> BTreeMap<Actor, MemberId> {
+        let mut ended: BTreeMap<Actor, MemberId> =
+            self.orphans.denied_by_all().filter(|actor| !cluster.is_active_actor(*actor)).map(|actor| (actor, NO_MEMBER)).collect();
+        ended.extend(reported_ended_actors(cluster, replica));
         ended
     }
 
-    /// The actors that have ended according to gossip records and fences, with their members.
-    fn reported_ended_actors(&self) -> BTreeMap<Actor, MemberId> {
-        let records = self.cluster.founders().iter().filter_map(|founder| self.cluster.gossip().record(founder.member));
-        let told = records.chain([self.cluster.gossip().own_record()]).flat_map(|record| {
-            let member = record.member;
-            record.ended.iter().map(move |ended| (ended.actor, member))
-        });
-        let promised = self.replica.store().fences().filter(|(_, fence)| fence.below == ENDED);
-        promised.map(|(actor, fence)| (actor, fence.member)).chain(told).collect()
-    }
-
-    /// The open gaps of a partition. Requires: all members are live, and so linked.
-    fn open_gaps(&self, partition: PartitionId, ended: &BTreeMap<Actor, MemberId>) -> Vec<Gap> {
-        self.filter_open_gaps(partition, |actor| self.gap_of(actor, ended))
-    }
-
-    /// Possibly orphaned actors of a partition: those of unknown status that leave an open gap if they have ended. Requires: all
-    /// members are live.
-    fn orphan_candidates(&self, partition: PartitionId, told: &BTreeMap<Actor, MemberId>) -> Vec<Actor> {
-        let gap = |actor| {
-            let is_known = self.gap_of(actor, told).is_some() || self.cluster.is_active_actor(actor);
-            (!is_known).then_some(Gap { actor, member: NO_MEMBER, below: ENDED })
-        };
-        self.filter_open_gaps(partition, gap).into_iter().map(|gap| gap.actor).collect()
-    }
-
-    /// Applies `gap_of` to each actor of a partition and returns the gaps that are open.
-    fn filter_open_gaps(&self, partition: PartitionId, gap_of: impl Fn(Actor) -> Option<Gap>) -> Vec<Gap> {
-        let store = self.replica.store();
-        let clock = store.clock(partition);
-        let contexts: Vec<&Seen> = store.contexts_of(partition).take(CONTEXTS_SCANNED_MAX).collect();
-        let actors: BTreeSet<Actor> =
-            clock.runs().chain(contexts.iter().flat_map(|context| context.runs())).map(|(actor, _)| actor).collect();
-        actors.into_iter().filter_map(gap_of).filter(|gap| gap.is_open(clock, contexts.iter().copied())).collect()
-    }
-
-    /// The range of an actor's generations known to be over. `None` for an actor that has no link and is not known to have ended:
-    /// it may be the new actor of a member whose old link still appears to be up.
-    fn gap_of(&self, actor: Actor, ended: &BTreeMap<Actor, MemberId>) -> Option<Gap> {
-        let store = self.replica.store();
-        if actor == store.actor() {
-            return Some(Gap { actor, member: self.cluster.me(), below: store.start() });
-        }
-        match self.cluster.links().iter().find(|(_, linked)| linked.actor == actor) {
-            Some((member, linked)) => Some(Gap { actor, member: *member, below: linked.start }),
-            None => ended.get(&actor).map(|member| Gap { actor, member: *member, below: ENDED }),
-        }
-    }
-
-    /// Handles a fence request: rejects further messages from those generations, and responds once the fence is durable. Ignores
-    /// the request if it includes a generation that appears to be running.
-    pub(in crate::peer) fn on_fence_ask(&mut self, from: MemberId, ask: &FenceAsk, outbox: &mut Vec<Output>) {
-        let FenceAsk { operation, actor, member, below } = *ask;
-        let store = self.replica.store();
-        let is_mine = actor == store.actor() && below > store.start();
-        let is_active = below == ENDED && self.cluster.is_active_actor(actor);
-        // A write from that generation still queued on disk I/O would be applied after the fence. The requester will retry.
-        let is_waiting = self.replica.has_queued_write_from(member);
-        // A fence that cannot be written would hold up every scan behind it.
-        let is_log_full = !store.takes_removals();
-        if self.cluster.placement().is_none() || is_mine || is_active || is_waiting || is_log_full {
-            return;
-        }
-        let position = self.replica.store_mut().raise_fence(actor, member, below);
-        let hinted = self.hinted(actor, below);
-        let promise = Message::FencePromise(FencePromise { operation, actor, below, hinted });
-        self.respond(from, promise, position, outbox);
-    }
-
-    /// Denies an actor if neither this peer nor a known member uses it. The response reflects the running store, so it needs no
-    /// sync.
-    pub(in crate::peer) fn on_actor_ask(&mut self, from: MemberId, ask: ActorAsk, outbox: &mut Vec<Output>) {
-        let ActorAsk { actor } = ask;
-        if self.cluster.placement().is_some() && actor != self.replica.store().actor() && !self.cluster.is_active_actor(actor) {
-            outbox.push(Output::Send {
-                to: smallvec![from],
-                message: Message::ActorDenial(ActorDenial { actor }),
-                after: Position(0),
-            });
-        }
-    }
-
     /// Records that a member does not use an actor. Once all members have denied it, the actor has ended.
-    pub(in crate::peer) fn on_actor_denial(&mut self, now: Now, from: MemberId, denial: ActorDenial) {
-        if self.repair.orphans.on_denial(from, denial.actor) {
-            self.repair.gap_sealing.look_again(now.monotonic_ms);
+    pub fn on_actor_denial(&mut self, now: Now, from: MemberId, denial: ActorDenial) {
+        if self.orphans.on_denial(from, denial.actor) {
+            self.gap_sealing.look_again(now.monotonic_ms);
         }
-    }
-
-    /// The partitions in which a local hint holds a dot of `actor` from a generation before `below`.
-    fn hinted(&self, actor: Actor, below: Start) -> Vec<u16> {
-        self.replica.store().hints_hold(actor, below).into_iter().map(|partition| partition.0).collect()
     }
 
     /// Records a member's fence. Once all members have fenced, schedules a pull from every other owner.
-    pub(in crate::peer) fn on_fence_promise(&mut self, now: Now, from: MemberId, promise: &FencePromise) {
-        let partitions = self.repair.gap_sealing.on_promise(now.monotonic_ms, from, promise);
+    pub fn on_fence_promise(&mut self, cx: &Cx<'_>, replica: &mut Replica, from: MemberId, promise: &FencePromise) {
+        let partitions = self.gap_sealing.on_promise(cx.now.monotonic_ms, from, promise);
         for partition in partitions {
             let others: Vec<MemberId> =
-                self.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != self.cluster.me()).collect();
-            let wishes = others.into_iter().map(|other| (other, self.repair.rounds.want(partition, other))).collect();
-            self.repair.gap_sealing.wait_for(partition, wishes);
+                cx.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != cx.cluster.me()).collect();
+            let wishes = others.into_iter().map(|other| (other, self.rounds.want(partition, other))).collect();
+            self.gap_sealing.wait_for(partition, wishes);
         }
-        self.seal_pulled_gaps(now);
+        self.seal_pulled_gaps(cx, replica);
     }
 
     /// Seals the gaps whose pulls have finished. No replica can hold their missing dots, so they are added to the partition clock.
-    pub(super) fn seal_pulled_gaps(&mut self, now: Now) {
-        let rounds = &self.repair.rounds;
-        let closed =
-            self.repair.gap_sealing.take_closed(now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
+    pub(super) fn seal_pulled_gaps(&mut self, cx: &Cx<'_>, replica: &mut Replica) {
+        let rounds = &self.rounds;
+        let closed = self.gap_sealing.take_closed(cx.now.monotonic_ms, &|partition, partner| rounds.finished(partition, partner));
         for (partition, seen) in closed {
-            if self.cluster.owners_of(partition).contains(&self.cluster.me()) && self.replica.store().is_complete(partition) {
-                self.replica.store_mut().take_clock(partition, &seen);
+            if cx.cluster.owners_of(partition).contains(&cx.cluster.me()) && replica.store().is_complete(partition) {
+                replica.store_mut().take_clock(partition, &seen);
             }
         }
     }
 
     /// The number of open gaps in owned partitions. Returns 0 while a member is down, because they cannot be determined then.
-    pub(in crate::peer) fn open_gap_count(&self) -> u32 {
-        if !self.cluster.founders().iter().all(|founder| self.cluster.is_live(founder.member)) {
+    pub fn open_gap_count(&self, cluster: &Cluster, replica: &Replica) -> u32 {
+        if !cluster.founders().iter().all(|founder| cluster.is_live(founder.member)) {
             return 0;
         }
-        let ended = self.ended_actors();
-        let owned = self.cluster.partitions().filter(|partition| self.cluster.is_owner(*partition));
-        owned.map(|partition| self.open_gaps(partition, &ended).len() as u32).sum()
+        let ended = self.ended_actors(cluster, replica);
+        let owned = cluster.partitions().filter(|partition| cluster.is_owner(*partition));
+        owned.map(|partition| open_gaps(cluster, replica, partition, &ended).len() as u32).sum()
     }
+}
+
+/// Whether a message comes from a fenced generation.
+pub(in crate::peer) fn is_fenced(cluster: &Cluster, replica: &Replica, from: MemberId, start: Start) -> bool {
+    mutant!(NoFence, return false);
+    let store = replica.store();
+    match cluster.links().get(&from) {
+        Some(linked) if linked.start == start => store.fence(linked.actor).is_some_and(|below| start < below),
+        // The sender's actor is unknown, so apply every fence on that member or on an orphaned actor. A valid message will be
+        // resent over a link.
+        _ => store.fences().any(|(_, fence)| (fence.member == from || fence.member == NO_MEMBER) && start < fence.below),
+    }
+}
+
+/// The actors that have ended according to gossip records and fences, with their members.
+fn reported_ended_actors(cluster: &Cluster, replica: &Replica) -> BTreeMap<Actor, MemberId> {
+    let records = cluster.founders().iter().filter_map(|founder| cluster.gossip().record(founder.member));
+    let told = records.chain([cluster.gossip().own_record()]).flat_map(|record| {
+        let member = record.member;
+        record.ended.iter().map(move |ended| (ended.actor, member))
+    });
+    let promised = replica.store().fences().filter(|(_, fence)| fence.below == ENDED);
+    promised.map(|(actor, fence)| (actor, fence.member)).chain(told).collect()
+}
+
+/// The open gaps of a partition. Requires: all members are live, and so linked.
+fn open_gaps(cluster: &Cluster, replica: &Replica, partition: PartitionId, ended: &BTreeMap<Actor, MemberId>) -> Vec<Gap> {
+    find_open_gaps(replica.store(), partition, |actor| gap_of(cluster, replica, actor, ended))
+}
+
+/// Possibly orphaned actors of a partition: those of unknown status that leave an open gap if they have ended. Requires: all
+/// members are live.
+fn orphan_candidates(cluster: &Cluster, replica: &Replica, partition: PartitionId, told: &BTreeMap<Actor, MemberId>) -> Vec<Actor> {
+    let gap = |actor| {
+        let is_known = gap_of(cluster, replica, actor, told).is_some() || cluster.is_active_actor(actor);
+        (!is_known).then_some(Gap { actor, member: NO_MEMBER, below: ENDED })
+    };
+    find_open_gaps(replica.store(), partition, gap).into_iter().map(|gap| gap.actor).collect()
+}
+
+/// The range of an actor's generations known to be over. `None` for an actor that has no link and is not known to have ended:
+/// it may be the new actor of a member whose old link still appears to be up.
+fn gap_of(cluster: &Cluster, replica: &Replica, actor: Actor, ended: &BTreeMap<Actor, MemberId>) -> Option<Gap> {
+    let store = replica.store();
+    if actor == store.actor() {
+        return Some(Gap { actor, member: cluster.me(), below: store.start() });
+    }
+    match cluster.links().iter().find(|(_, linked)| linked.actor == actor) {
+        Some((member, linked)) => Some(Gap { actor, member: *member, below: linked.start }),
+        None => ended.get(&actor).map(|member| Gap { actor, member: *member, below: ENDED }),
+    }
+}
+
+/// Handles a fence request: rejects further messages from those generations, and responds once the fence is durable. Ignores
+/// the request if it includes a generation that appears to be running.
+pub(in crate::peer) fn on_fence_ask(cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, ask: &FenceAsk) {
+    let FenceAsk { operation, actor, member, below } = *ask;
+    let store = replica.store();
+    let is_mine = actor == store.actor() && below > store.start();
+    let is_active = below == ENDED && cx.cluster.is_active_actor(actor);
+    // A write from that generation still queued on disk I/O would be applied after the fence. The requester will retry.
+    let is_waiting = replica.has_queued_write_from(member);
+    // A fence that cannot be written would hold up every scan behind it.
+    let is_log_full = !store.takes_removals();
+    if cx.cluster.placement().is_none() || is_mine || is_active || is_waiting || is_log_full {
+        return;
+    }
+    let position = replica.store_mut().raise_fence(actor, member, below);
+    let hinted = hinted(replica, actor, below);
+    let promise = Message::FencePromise(FencePromise { operation, actor, below, hinted });
+    replica.respond(cx, from, promise, position);
+}
+
+/// Denies an actor if neither this peer nor a known member uses it. The response reflects the running store, so it needs no
+/// sync.
+pub(in crate::peer) fn on_actor_ask(cx: &mut Cx<'_>, replica: &Replica, from: MemberId, ask: ActorAsk) {
+    let ActorAsk { actor } = ask;
+    if cx.cluster.placement().is_some() && actor != replica.store().actor() && !cx.cluster.is_active_actor(actor) {
+        cx.outbox.push(Output::Send {
+            to: smallvec![from],
+            message: Message::ActorDenial(ActorDenial { actor }),
+            after: Position(0),
+        });
+    }
+}
+
+/// The partitions in which a local hint holds a dot of `actor` from a generation before `below`.
+fn hinted(replica: &Replica, actor: Actor, below: Start) -> Vec<u16> {
+    replica.store().hints_hold(actor, below).into_iter().map(|partition| partition.0).collect()
 }

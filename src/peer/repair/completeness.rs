@@ -1,7 +1,11 @@
 //! Partition completeness after data loss.
 
+use super::AntiEntropy;
 use crate::message::Position;
-use crate::peer::{Now, Peer};
+use crate::peer::Now;
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Completeness;
 
@@ -16,36 +20,43 @@ pub(in crate::peer) struct Incomplete {
     pub needed: u32,
 }
 
-impl Peer {
+impl AntiEntropy {
     /// Called once everything that `partner` held in the partition when the pull started is durable here.
-    pub(super) fn on_pull_finished(&mut self, now: Now, partition: PartitionId, partner: MemberId, partner_is_complete: bool) {
-        self.note_compared(now, partition, Some((partner, partner_is_complete)));
-        self.seal_pulled_gaps(now);
+    pub(super) fn on_pull_finished(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        partition: PartitionId,
+        partner: MemberId,
+        partner_is_complete: bool,
+    ) {
+        self.note_compared(cx, replica, partition, Some((partner, partner_is_complete)));
+        self.seal_pulled_gaps(cx, replica);
     }
 
     /// Resolves the completeness of partitions that have no other owner to pull from.
-    pub(in crate::peer) fn resolve_unshared_partitions(&mut self, now: Now) {
-        for partition in self.cluster.partitions() {
-            if self.cluster.owners_of(partition) == [self.cluster.me()] {
-                self.note_compared(now, partition, None);
+    pub fn resolve_unshared_partitions(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        for partition in cx.cluster.partitions() {
+            if cx.cluster.owners_of(partition) == [cx.cluster.me()] {
+                self.note_compared(cx, replica, partition, None);
             }
         }
     }
 
-    fn note_compared(&mut self, now: Now, partition: PartitionId, partner: Option<(MemberId, bool)>) {
-        if !self.cluster.owners_of(partition).contains(&self.cluster.me()) {
+    fn note_compared(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, partition: PartitionId, partner: Option<(MemberId, bool)>) {
+        if !cx.cluster.owners_of(partition).contains(&cx.cluster.me()) {
             return;
         }
         let others: Vec<MemberId> =
-            self.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != self.cluster.me()).collect();
-        let (_, progress) = self.replica.store_mut().note_compared(partition, partner, &others);
+            cx.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != cx.cluster.me()).collect();
+        let (_, progress) = replica.store_mut().note_compared(partition, partner, &others);
         match progress {
-            Completeness::Restored => self.repair.gap_sealing.look_soon(now.monotonic_ms),
+            Completeness::Restored => self.gap_sealing.look_soon(cx.now.monotonic_ms),
             Completeness::Doubtful => {
-                self.repair.gap_sealing.look_soon(now.monotonic_ms);
-                self.repair.doubtful.insert(partition);
-                let count = self.repair.doubtful.len();
-                self.stats.alarm_in_place(
+                self.gap_sealing.look_soon(cx.now.monotonic_ms);
+                self.doubtful.insert(partition);
+                let count = self.doubtful.len();
+                cx.stats.alarm_in_place(
                     "acknowledged writes may be missing",
                     format!(
                         "acknowledged writes may be missing in {count} of this peer's partitions: it lost data, and too few \
@@ -57,29 +68,23 @@ impl Peer {
         }
     }
 
-    /// Drops the local copy of a partition, as if this peer had lost ownership and immediately regained it. Returns the LSN that
-    /// must be durable for the drop to take effect.
-    ///
-    /// Requires: the partition is loaded, and no other peer is pulling it from this one.
-    pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
-        self.repair.gap_sealing.give_up(partition);
-        self.stop_exchanges_of(partition);
-        let store = self.replica.store();
-        self.repair.losses.note_copy(partition, store.clock(partition), store.actor());
-        self.replica.store_mut().begin_anew(partition)
+    /// See [`Peer::begin_anew`](crate::peer::Peer::begin_anew).
+    pub fn drop_partition(&mut self, now: Now, replica: &mut Replica, partition: PartitionId) -> Position {
+        self.gap_sealing.give_up(partition);
+        self.stop_exchanges_of(now, replica, partition);
+        replica.drop_partition(partition)
     }
+}
 
-    pub(in crate::peer) fn incomplete(&self) -> Incomplete {
-        let store = self.replica.store();
-        let missing =
-            self.cluster.partitions().filter(|partition| !store.is_complete(*partition) && self.cluster.is_owner(*partition));
-        missing.fold(Incomplete::default(), |sum, partition| {
-            let (compared, needed) = store.standing(partition).compared_of(self.cluster.owners_of(partition).len());
-            Incomplete {
-                partitions: sum.partitions + 1,
-                compared: sum.compared + compared.min(needed) as u32,
-                needed: sum.needed + needed as u32,
-            }
-        })
-    }
+pub(in crate::peer) fn incomplete(cluster: &Cluster, replica: &Replica) -> Incomplete {
+    let store = replica.store();
+    let missing = cluster.partitions().filter(|partition| !store.is_complete(*partition) && cluster.is_owner(*partition));
+    missing.fold(Incomplete::default(), |sum, partition| {
+        let (compared, needed) = store.standing(partition).compared_of(cluster.owners_of(partition).len());
+        Incomplete {
+            partitions: sum.partitions + 1,
+            compared: sum.compared + compared.min(needed) as u32,
+            needed: sum.needed + needed as u32,
+        }
+    })
 }

@@ -2,8 +2,10 @@
 //! same way as owned keys.
 
 use crate::message::{Fetch, FetchMode, Fetched, Message, OperationId};
-use crate::peer::replica::Task;
-use crate::peer::{Now, Output, Peer};
+use crate::peer::Now;
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::{Replica, Task};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Location, Lost, LostHint};
 use crate::vclock::{Entry, Seen, Version, pack, unpack};
@@ -33,6 +35,38 @@ impl RecordRepairs {
     /// The next repair timer (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
         self.by_key.values().map(|repair| repair.resend_ms).min()
+    }
+
+    /// Queues repairs for the keys in corrupt WAL ranges. Once all are repaired, the next startup can skip those ranges.
+    pub fn enqueue(&mut self, keys: Vec<(PartitionId, Bytes)>) {
+        self.queue.extend(keys);
+    }
+
+    /// The next queued key that still needs repair, if another repair may start.
+    pub fn next_queued(&mut self, replica: &Replica) -> Option<(PartitionId, Bytes)> {
+        if self.by_key.len() >= REPAIRS_MAX {
+            return None;
+        }
+        // A task already waiting for the record will detect the corruption itself.
+        std::iter::from_fn(|| self.queue.pop_front()).find(|place| replica.store().is_in_gap(place) && !replica.is_held(place))
+    }
+
+    /// The key being repaired under this operation id.
+    pub fn key_of(&self, id: OperationId) -> Option<(PartitionId, Bytes)> {
+        self.keys.get(&id).cloned()
+    }
+
+    /// Records a member's response to a repair query. Returns false if it is unusable.
+    pub fn on_response(&mut self, place: &(PartitionId, Bytes), from: MemberId, fetched: &Fetched) -> bool {
+        if fetched.mode == FetchMode::Full
+            && !fetched.entry.is_empty()
+            && let Ok(entry) = unpack(&fetched.entry)
+            && let Some(repair) = self.by_key.get_mut(place)
+        {
+            repair.responses.insert(from, entry);
+            return true;
+        }
+        false
     }
 }
 
@@ -83,165 +117,119 @@ const GIVE_UP_MS: u64 = 5_000;
 /// Background repairs start only while fewer than this many repairs are running.
 const REPAIRS_MAX: usize = 64;
 /// The ticket of tasks waiting for a repair. No disk read uses it.
-const NO_TICKET: u64 = 0;
+pub(in crate::peer) const REPAIR_TICKET: u64 = 0;
 
-impl Peer {
-    /// Starts or joins the repair of a corrupt record, and holds `tasks` until it finishes or `TASKS_WAIT_MS` has passed.
-    pub(in crate::peer) fn repair_record(
+impl RecordRepairs {
+    /// Starts or joins the repair of a corrupt record, and holds `tasks` until it finishes or `TASKS_WAIT_MS` has passed. Returns
+    /// whether the repair is new, or gives the tasks back if they must be rejected.
+    pub fn start_or_join(
         &mut self,
-        now: Now,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
         place: (PartitionId, Bytes),
         tasks: VecDeque<Task>,
         reason: &str,
-        outbox: &mut Vec<Output>,
-    ) {
-        let Some(lost) = self.corrupt_record(&place) else {
-            return tasks.into_iter().for_each(|task| self.reject_task(now, task, reason, outbox));
+    ) -> Result<bool, VecDeque<Task>> {
+        let Some(lost) = corrupt_record(cx.cluster, replica, &place) else {
+            return Err(tasks);
         };
-        let known = self.repair.record_repairs.by_key.get(&place);
-        if known
-            .is_some_and(|repair| repair.lost.location() == lost.location() && now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS)
-        {
-            return tasks.into_iter().for_each(|task| self.reject_task(now, task, reason, outbox));
+        let known = self.by_key.get(&place);
+        if known.is_some_and(|repair| {
+            repair.lost.location() == lost.location() && cx.now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS
+        }) {
+            return Err(tasks);
         }
-        self.replica.hold(place.clone(), NO_TICKET, tasks);
+        replica.hold(place.clone(), REPAIR_TICKET, tasks);
         if known.is_some_and(|repair| repair.lost.location() == lost.location()) {
-            return;
+            return Ok(false);
         }
         tracing::warn!(%reason, "corrupt record; repairing it from the other owners");
         self.remove_repair(&place);
-        let operation = self.next_operation_id();
-        let repair =
-            RecordRepair { operation, lost, responses: BTreeMap::new(), begun_ms: now.monotonic_ms, resend_ms: now.monotonic_ms };
-        self.repair.record_repairs.keys.insert(operation, place.clone());
-        self.repair.record_repairs.by_key.insert(place, repair);
-        self.wake_record_repairs(now, outbox);
+        let operation = cx.next_operation_id();
+        let repair = RecordRepair {
+            operation,
+            lost,
+            responses: BTreeMap::new(),
+            begun_ms: cx.now.monotonic_ms,
+            resend_ms: cx.now.monotonic_ms,
+        };
+        self.keys.insert(operation, place.clone());
+        self.by_key.insert(place, repair);
+        Ok(true)
     }
 
-    /// The in-memory metadata of a key's record.
-    fn corrupt_record(&self, (partition, key): &(PartitionId, Bytes)) -> Option<Corrupt> {
-        let store = self.replica.store();
-        match self.cluster.is_owner(*partition) {
-            true => store.lost(*partition, key).map(Corrupt::Record),
-            false => store.lost_hint(*partition, key).map(Corrupt::Hint),
-        }
-    }
-
-    /// Queues repairs for the keys in corrupt WAL ranges. Once all are repaired, the next startup can skip those ranges.
-    pub(in crate::peer) fn on_corruption(&mut self, now: Now, keys: Vec<(PartitionId, Bytes)>, outbox: &mut Vec<Output>) {
-        self.repair.record_repairs.queue.extend(keys);
-        self.start_queued_repairs(now, outbox);
-    }
-
-    fn start_queued_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        while self.repair.record_repairs.by_key.len() < REPAIRS_MAX
-            && let Some(place) = self.repair.record_repairs.queue.pop_front()
-        {
-            // A task already waiting for the record will detect the corruption itself.
-            if self.replica.store().is_in_gap(&place) && !self.replica.is_held(&place) {
-                self.repair_record(now, place, VecDeque::new(), "found next to another corrupt record", outbox);
-            }
-        }
-        self.replica.store_mut().close_gaps();
-    }
-
-    /// Queries all members again, rejects timed-out tasks, and gives up on versions that no member has.
-    pub(in crate::peer) fn wake_record_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        let due = |repair: &&mut RecordRepair| now.monotonic_ms >= repair.resend_ms;
+    /// Queries all members for the repairs that are due. Returns the keys whose tasks have timed out.
+    pub fn send_queries(&mut self, cx: &mut Cx<'_>) -> Vec<(PartitionId, Bytes)> {
+        let due = |repair: &&mut RecordRepair| cx.now.monotonic_ms >= repair.resend_ms;
         let mut late = Vec::new();
-        for (place, repair) in &mut self.repair.record_repairs.by_key {
+        for (place, repair) in &mut self.by_key {
             let Some(repair) = Some(repair).filter(due) else { continue };
-            repair.resend_ms = now.monotonic_ms + RESEND_MS;
+            repair.resend_ms = cx.now.monotonic_ms + RESEND_MS;
             let fetch = Fetch { operation: repair.operation, key: place.1.clone(), mode: FetchMode::Full, hash: 0 };
             // Non-owners may hold a hint for the key.
-            let others =
-                self.cluster.placement().into_iter().flat_map(|placement| placement.members()).map(|founder| founder.member);
-            for member in others.filter(|member| *member != self.cluster.me()) {
-                self.outgoing.effects().send(member, Message::Fetch(fetch.clone()));
+            let others = cx.cluster.placement().into_iter().flat_map(|placement| placement.members()).map(|founder| founder.member);
+            for member in others.filter(|member| *member != cx.cluster.me()) {
+                cx.outgoing.effects().send(member, Message::Fetch(fetch.clone()));
             }
-            if now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS {
+            if cx.now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS {
                 late.push(place.clone());
             }
         }
-        self.flush_effects(outbox);
-        for place in late {
-            for task in self.replica.release(&place, NO_TICKET) {
-                self.reject_task(
-                    now,
-                    task,
-                    "the key's record is corrupt and has not been repaired from the other owners yet",
-                    outbox,
-                );
-            }
-            self.try_finish_repair(now, &place, outbox);
-        }
+        cx.flush_effects();
+        late
     }
 
-    /// Handles a member's response to a repair query. Returns false if the response belongs to no repair.
-    pub(in crate::peer) fn on_repair_response(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        fetched: &Fetched,
-        outbox: &mut Vec<Output>,
-    ) -> bool {
-        let Some(place) = self.repair.record_repairs.keys.get(&fetched.operation).cloned() else { return false };
-        if fetched.mode == FetchMode::Full
-            && !fetched.entry.is_empty()
-            && let Ok(entry) = unpack(&fetched.entry)
-            && let Some(repair) = self.repair.record_repairs.by_key.get_mut(&place)
-        {
-            repair.responses.insert(from, entry);
-            self.try_finish_repair(now, &place, outbox);
-        }
-        true
-    }
-
-    /// If the responses suffice, rewrites the record and resumes the key's tasks.
-    fn try_finish_repair(&mut self, now: Now, place: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
-        let Some(repair) = self.repair.record_repairs.by_key.get(place) else { return };
+    /// If the responses suffice, rewrites the record and returns true.
+    pub fn try_finish(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, place: &(PartitionId, Bytes)) -> bool {
+        let Some(repair) = self.by_key.get(place) else { return false };
         let lost = match repair.lost.clone() {
             Corrupt::Record(lost) => lost,
-            Corrupt::Hint(lost) => return self.try_finish_hint_repair(now, place, &lost, outbox),
+            Corrupt::Hint(lost) => return self.try_finish_hint_repair(cx, replica, place, &lost),
         };
-        let Some(Rebuild { versions, merged, unaccounted }) = self.plan_rebuild(now, place, repair, &lost) else { return };
+        let Some(Rebuild { versions, merged, unaccounted }) = plan_rebuild(cx, replica, place, repair, &lost) else { return false };
         let given_up = !unaccounted.is_empty();
         self.remove_repair(place);
-        let store = self.replica.store_mut();
+        let store = replica.store_mut();
         if store.mend(place.0, &place.1, &lost, versions).is_some() {
             tracing::info!(partition = place.0.0, given_up, "repaired a corrupt record");
             // Any additional versions from the other replicas go through the normal merge.
-            if let Err(error) = self.replica.store_mut().take(place.0, &place.1, &pack(&merged), None) {
+            if let Err(error) = replica.store_mut().take(place.0, &place.1, &pack(&merged), None) {
                 tracing::warn!(?error, "cannot apply repair data for a corrupt record; anti-entropy will repair the key");
             }
             if given_up {
-                self.replica.store_mut().give_up(lost.location);
-                self.repair.losses.note_record(place, &unaccounted, self.replica.store().actor());
+                replica.store_mut().give_up(lost.location);
+                replica.record_loss(place, &unaccounted);
                 let key = String::from_utf8_lossy(&place.1).into_owned();
-                self.stats.alarm(format!(
+                cx.stats.alarm(format!(
                     "the record of the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
                      acknowledged writes of that key may be missing",
                     place.0.0
                 ));
             }
         }
-        self.resume_after_repair(now, place, outbox);
+        true
     }
 
-    /// Like `try_finish_repair`, for a hint.
-    fn try_finish_hint_repair(&mut self, now: Now, place: &(PartitionId, Bytes), lost: &LostHint, outbox: &mut Vec<Output>) {
-        let Some(repair) = self.repair.record_repairs.by_key.get(place) else { return };
-        let present = self.replica.store().lost_hint(place.0, &place.1);
+    /// Like `try_finish`, for a hint.
+    fn try_finish_hint_repair(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        place: &(PartitionId, Bytes),
+        lost: &LostHint,
+    ) -> bool {
+        let Some(repair) = self.by_key.get(place) else { return false };
+        let present = replica.store().lost_hint(place.0, &place.1);
         // No repair is needed if the hint has since been delivered from memory or replaced.
         if present.is_some_and(|present| present.location == lost.location) {
-            let Some((entry, given_up)) = self.plan_hint_rebuild(now, place.0, repair, lost) else { return };
-            let store = self.replica.store_mut();
+            let Some((entry, given_up)) = plan_hint_rebuild(cx, place.0, repair, lost) else { return false };
+            let store = replica.store_mut();
             if store.mend_hint(place.0, &place.1, lost, &entry).is_some() {
                 tracing::info!(partition = place.0.0, given_up, "repaired a corrupt hint");
                 if given_up {
                     store.give_up(lost.location);
                     let key = String::from_utf8_lossy(&place.1).into_owned();
-                    self.stats.alarm(format!(
+                    cx.stats.alarm(format!(
                         "the hint for the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
                          acknowledged writes of that key may be missing",
                         place.0.0
@@ -250,96 +238,97 @@ impl Peer {
             }
         }
         self.remove_repair(place);
-        self.resume_after_repair(now, place, outbox);
-    }
-
-    /// Resumes a key's tasks after its repair, and starts queued repairs.
-    fn resume_after_repair(&mut self, now: Now, place: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
-        for task in self.replica.release(place, NO_TICKET) {
-            self.run_in_order(now, place.0, task, outbox);
-        }
-        self.start_queued_repairs(now, outbox);
-    }
-
-    /// Decides how to rebuild the record, or returns `None` to keep waiting.
-    fn plan_rebuild(
-        &self,
-        now: Now,
-        (partition, key): &(PartitionId, Bytes),
-        repair: &RecordRepair,
-        lost: &Lost,
-    ) -> Option<Rebuild> {
-        let restored = |versions, merged| Some(Rebuild { versions, merged, unaccounted: Seen::new() });
-        let merged = repair.merged();
-        for (member, answer) in &repair.responses {
-            if self.replica.store().is_lost_state(key, lost, answer.versions()) {
-                return restored(answer.versions().to_vec(), merged);
-            }
-            let Some(dot) = lost.dot else { continue };
-            let same: Vec<Version> = answer.versions().iter().filter(|version| version.dot == dot).cloned().collect();
-            if self.replica.store().is_lost_state(key, lost, &same) {
-                return restored(same, merged);
-            }
-            // The version has been superseded, and this replica was merely stale.
-            let is_gone = !answer.is_live(dot) && answer.context().contains(dot);
-            if is_gone && self.cluster.owners_of(*partition).contains(member) {
-                return restored(Vec::new(), merged);
-            }
-        }
-        // A dot that is live elsewhere and is in the local clock may have been live here too.
-        let versions: Vec<Version> = merged.versions().iter().filter(|version| lost.clock.contains(version.dot)).cloned().collect();
-        let seen = dots_seen_by(&merged);
-        // If the responses account for the whole local clock, every lost version is either live or superseded elsewhere.
-        let mut unaccounted = lost.clock.clone();
-        unaccounted.subtract(&seen);
-        let is_accounted_for = unaccounted.is_empty();
-        // Further responses can add nothing if these versions match the lost state exactly, or if every lost version has been
-        // superseded, deleted or expired.
-        if self.replica.store().is_lost_state(key, lost, &versions) || (is_accounted_for && versions.is_empty()) {
-            return restored(versions, merged);
-        }
-        if !self.have_all_answered(now, *partition, repair) {
-            return None;
-        }
-        // All owners have responded, so no owner has superseded a version that survived the merge.
-        (is_accounted_for || repair.is_old(now)).then_some(Rebuild { versions, merged, unaccounted })
-    }
-
-    /// The replacement for a corrupt hint, and whether data may have been lost. Returns `None` to keep waiting.
-    ///
-    /// The hint's context and dots are known. Each version is restored if it is live elsewhere, or recorded as superseded. A dot
-    /// that no member has seen is omitted, as if it had never arrived.
-    fn plan_hint_rebuild(&self, now: Now, partition: PartitionId, repair: &RecordRepair, lost: &LostHint) -> Option<(Entry, bool)> {
-        let merged = repair.merged();
-        let mut unknown = lost.live.clone();
-        unknown.subtract(&dots_seen_by(&merged));
-        let given_up = !unknown.is_empty();
-        if given_up && !(repair.is_old(now) && self.have_all_answered(now, partition, repair)) {
-            return None;
-        }
-        let (mut versions, _) = merged.into_parts();
-        versions.retain(|version| lost.live.contains(version.dot));
-        let mut gone = lost.live.clone();
-        gone.subtract(&versions.iter().map(|version| version.dot).collect());
-        let mut context = lost.context.clone();
-        context.union_with(&gone);
-        context.subtract(&unknown);
-        Some((Entry::new(versions, context), given_up))
-    }
-
-    /// True if all members have responded. After `GIVE_UP_MS`, only the owners are required.
-    fn have_all_answered(&self, now: Now, partition: PartitionId, repair: &RecordRepair) -> bool {
-        let may_be_silent = |member: MemberId| repair.is_old(now) && !self.cluster.owners_of(partition).contains(&member);
-        let is_answered =
-            |member: MemberId| member == self.cluster.me() || repair.responses.contains_key(&member) || may_be_silent(member);
-        self.cluster.founders().iter().all(|founder| is_answered(founder.member))
+        true
     }
 
     fn remove_repair(&mut self, place: &(PartitionId, Bytes)) {
-        if let Some(repair) = self.repair.record_repairs.by_key.remove(place) {
-            self.repair.record_repairs.keys.remove(&repair.operation);
+        if let Some(repair) = self.by_key.remove(place) {
+            self.keys.remove(&repair.operation);
         }
     }
+}
+
+/// The in-memory metadata of a key's record.
+fn corrupt_record(cluster: &Cluster, replica: &Replica, (partition, key): &(PartitionId, Bytes)) -> Option<Corrupt> {
+    let store = replica.store();
+    match cluster.is_owner(*partition) {
+        true => store.lost(*partition, key).map(Corrupt::Record),
+        false => store.lost_hint(*partition, key).map(Corrupt::Hint),
+    }
+}
+
+/// Decides how to rebuild the record, or returns `None` to keep waiting.
+fn plan_rebuild(
+    cx: &Cx<'_>,
+    replica: &Replica,
+    (partition, key): &(PartitionId, Bytes),
+    repair: &RecordRepair,
+    lost: &Lost,
+) -> Option<Rebuild> {
+    let restored = |versions, merged| Some(Rebuild { versions, merged, unaccounted: Seen::new() });
+    let merged = repair.merged();
+    for (member, answer) in &repair.responses {
+        if replica.store().is_lost_state(key, lost, answer.versions()) {
+            return restored(answer.versions().to_vec(), merged);
+        }
+        let Some(dot) = lost.dot else { continue };
+        let same: Vec<Version> = answer.versions().iter().filter(|version| version.dot == dot).cloned().collect();
+        if replica.store().is_lost_state(key, lost, &same) {
+            return restored(same, merged);
+        }
+        // The version has been superseded, and this replica was merely stale.
+        let is_gone = !answer.is_live(dot) && answer.context().contains(dot);
+        if is_gone && cx.cluster.owners_of(*partition).contains(member) {
+            return restored(Vec::new(), merged);
+        }
+    }
+    // A dot that is live elsewhere and is in the local clock may have been live here too.
+    let versions: Vec<Version> = merged.versions().iter().filter(|version| lost.clock.contains(version.dot)).cloned().collect();
+    let seen = dots_seen_by(&merged);
+    // If the responses account for the whole local clock, every lost version is either live or superseded elsewhere.
+    let mut unaccounted = lost.clock.clone();
+    unaccounted.subtract(&seen);
+    let is_accounted_for = unaccounted.is_empty();
+    // Further responses can add nothing if these versions match the lost state exactly, or if every lost version has been
+    // superseded, deleted or expired.
+    if replica.store().is_lost_state(key, lost, &versions) || (is_accounted_for && versions.is_empty()) {
+        return restored(versions, merged);
+    }
+    if !have_all_answered(cx, *partition, repair) {
+        return None;
+    }
+    // All owners have responded, so no owner has superseded a version that survived the merge.
+    (is_accounted_for || repair.is_old(cx.now)).then_some(Rebuild { versions, merged, unaccounted })
+}
+
+/// The replacement for a corrupt hint, and whether data may have been lost. Returns `None` to keep waiting.
+///
+/// The hint's context and dots are known. Each version is restored if it is live elsewhere, or recorded as superseded. A dot
+/// that no member has seen is omitted, as if it had never arrived.
+fn plan_hint_rebuild(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair, lost: &LostHint) -> Option<(Entry, bool)> {
+    let merged = repair.merged();
+    let mut unknown = lost.live.clone();
+    unknown.subtract(&dots_seen_by(&merged));
+    let given_up = !unknown.is_empty();
+    if given_up && !(repair.is_old(cx.now) && have_all_answered(cx, partition, repair)) {
+        return None;
+    }
+    let (mut versions, _) = merged.into_parts();
+    versions.retain(|version| lost.live.contains(version.dot));
+    let mut gone = lost.live.clone();
+    gone.subtract(&versions.iter().map(|version| version.dot).collect());
+    let mut context = lost.context.clone();
+    context.union_with(&gone);
+    context.subtract(&unknown);
+    Some((Entry::new(versions, context), given_up))
+}
+
+/// True if all members have responded. After `GIVE_UP_MS`, only the owners are required.
+fn have_all_answered(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair) -> bool {
+    let may_be_silent = |member: MemberId| repair.is_old(cx.now) && !cx.cluster.owners_of(partition).contains(&member);
+    let is_answered =
+        |member: MemberId| member == cx.cluster.me() || repair.responses.contains_key(&member) || may_be_silent(member);
+    cx.cluster.founders().iter().all(|founder| is_answered(founder.member))
 }
 
 impl RecordRepair {

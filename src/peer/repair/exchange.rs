@@ -1,110 +1,48 @@
 //! Anti-entropy: connects outgoing and incoming pulls to messages, the store and timers.
 
-use crate::anti_entropy::{Ended, Next, Pull, Serving, Taking, Throttle};
-use crate::broken::mutant;
-use crate::limits::{CLOCK_AHEAD_MS_MAX, PULL_QUESTIONS_MAX, PULL_YIELDS_FROM_OPERATIONS, PULLS_MAX, PULLS_SETTLING_MAX};
-use crate::message::{Comparing, Declined, Message, OperationId, Position, SyncMode};
-use crate::peer::replica::Task;
-use crate::peer::{Now, Output, Peer};
+use super::AntiEntropy;
+use crate::anti_entropy::{Next, Pull, Serving, Taking};
+use crate::limits::CLOCK_AHEAD_MS_MAX;
+use crate::message::{Comparing, Declined, Message, OperationId, Position};
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::{Replica, Task};
+use crate::peer::{Now, Output};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::StoreError;
 use crate::vclock::{Entry, Start, pack};
+use bytes::Bytes;
 use smallvec::smallvec;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
-/// The state of outgoing and incoming pulls.
-#[derive(Default, Debug)]
-pub(in crate::peer) struct Pulls {
-    in_flight: BTreeMap<OperationId, Pull>,
-    /// Round-robin queue of pulls that may have a request to send.
-    ready: VecDeque<OperationId>,
-    /// Finished pulls whose results are not yet durable.
-    pending_sync: VecDeque<FinishedPull>,
-    throttle: Throttle,
-    serving: Serving,
-}
-
-#[derive(Debug)]
-struct FinishedPull {
-    after: Position,
-    partition: PartitionId,
-    partner: MemberId,
-    began: u64,
-    partner_is_complete: bool,
-}
-
-impl Pulls {
-    fn ready(&mut self, pull: OperationId) {
-        if !self.ready.contains(&pull) {
-            self.ready.push_back(pull);
-        }
-    }
-
-    /// The number of running pulls.
-    pub fn in_flight(&self) -> usize {
-        self.in_flight.len()
-    }
-
-    /// The number of finished pulls whose results are not yet durable.
-    pub fn settling(&self) -> usize {
-        self.pending_sync.len()
-    }
-
-    /// The next timeout or end of throttling (monotonic milliseconds).
-    pub fn next_wake(&self) -> Option<u64> {
-        let resume = (!self.ready.is_empty() && self.requests_in_flight() < PULL_QUESTIONS_MAX).then(|| self.throttle.resume_ms());
-        self.in_flight.values().filter_map(Pull::due_ms).chain(resume).min()
-    }
-
-    fn requests_in_flight(&self) -> usize {
-        self.in_flight.values().filter(|pull| pull.is_asking()).count()
-    }
-}
-
-impl Peer {
-    /// Sets the duration of a full anti-entropy round (milliseconds). `None` disables periodic rounds.
-    pub fn set_comparing(&mut self, round_ms: Option<u64>) {
-        self.repair.rounds.set_round(round_ms);
-    }
-
-    /// True if this peer is currently pulling `partition` from `partner`.
-    pub fn is_learning(&self, partition: PartitionId, partner: MemberId) -> bool {
-        self.repair.pulls.in_flight.values().any(|pull| (pull.partition(), pull.partner()) == (partition, partner))
-    }
-
-    pub(in crate::peer) fn partition_of_pull(&self, pull: OperationId) -> Option<PartitionId> {
-        self.repair.pulls.in_flight.get(&pull).map(Pull::partition)
+impl AntiEntropy {
+    /// See [`Peer::set_comparing`](crate::peer::Peer::set_comparing).
+    pub fn set_round(&mut self, round_ms: Option<u64>) {
+        self.rounds.set_round(round_ms);
     }
 
     /// Schedules anti-entropy for each (owned partition, other owner) pair, once the placement is known.
-    pub(in crate::peer) fn set_pairs(&mut self, now_ms: u64) {
-        let pairs = self.cluster.owners().iter().zip(0u16..).filter(|(owners, _)| owners.contains(&self.cluster.me())).flat_map(
+    pub fn set_pairs(&mut self, cluster: &Cluster, now_ms: u64) {
+        let pairs = cluster.owners().iter().zip(0u16..).filter(|(owners, _)| owners.contains(&cluster.me())).flat_map(
             |(owners, partition)| {
-                owners.iter().filter(|owner| **owner != self.cluster.me()).map(move |owner| (PartitionId(partition), *owner))
+                owners.iter().filter(|owner| **owner != cluster.me()).map(move |owner| (PartitionId(partition), *owner))
             },
         );
-        self.repair.rounds.set_pairs(now_ms, pairs);
+        self.rounds.set_pairs(now_ms, pairs);
     }
 
     /// Handles an anti-entropy message sent in generation `start`.
-    pub(in crate::peer) fn on_exchange(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        start: Start,
-        message: Comparing,
-        outbox: &mut Vec<Output>,
-    ) {
-        let Some(message) = self.defer_unless_loaded(from, start, message) else { return };
+    pub fn on_exchange(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, start: Start, message: Comparing) {
+        let Some(message) = self.defer_unless_loaded(replica, from, start, message) else { return };
         match message {
             Comparing::Compare(_) | Comparing::Walk(_) | Comparing::FetchEntries(_) => {
-                self.on_exchange_request(now, from, message, outbox);
+                self.on_exchange_request(cx, replica, from, message);
             }
-            answer => self.on_exchange_response(now, from, start, answer, outbox),
+            answer => self.on_exchange_response(cx, replica, from, start, answer),
         }
     }
 
-    fn on_exchange_request(&mut self, now: Now, from: MemberId, question: Comparing, outbox: &mut Vec<Output>) {
+    fn on_exchange_request(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, question: Comparing) {
         let pull = question.pull();
         let partition = PartitionId(match &question {
             Comparing::Compare(compare) => compare.partition,
@@ -112,100 +50,115 @@ impl Peer {
             Comparing::FetchEntries(fetch) => fetch.partition,
             _ => return,
         });
-        let owners = self.cluster.owners_of(partition);
-        if !owners.contains(&self.cluster.me()) || !owners.contains(&from) {
-            let reason =
-                format!("{} and the requesting peer do not both own partition {}", self.cluster.config().name, partition.0);
-            return self.respond_to_exchange(from, Comparing::Declined(Declined { pull, reason }), outbox);
+        let owners = cx.cluster.owners_of(partition);
+        if !owners.contains(&cx.cluster.me()) || !owners.contains(&from) {
+            let reason = format!("{} and the requesting peer do not both own partition {}", cx.cluster.config().name, partition.0);
+            return respond_to_exchange(cx, replica, from, Comparing::Declined(Declined { pull, reason }));
         }
-        let complete = self.replica.store().is_complete(partition);
+        let complete = replica.store().is_complete(partition);
         let answer = match question {
             Comparing::Compare(compare) => {
-                let store = self.replica.store_mut();
-                self.repair.pulls.serving.compare(now.monotonic_ms, from, &compare, complete, store)
+                let store = replica.store_mut();
+                self.serving.compare(cx.now.monotonic_ms, from, &compare, complete, store)
             }
-            Comparing::Walk(walk) => Serving::walk(&walk, self.replica.store()),
-            Comparing::FetchEntries(fetch) => match self.repair.pulls.serving.begin_entries(from, fetch, self.replica.store()) {
+            Comparing::Walk(walk) => Serving::walk(&walk, replica.store()),
+            Comparing::FetchEntries(fetch) => match self.serving.begin_entries(from, fetch, replica.store()) {
                 Ok((answer, keys)) => {
                     for (key, place) in keys.into_iter().zip(0u16..) {
-                        self.run_in_order(now, partition, Task::Serve(key, answer, place), outbox);
+                        self.serve(cx, replica, partition, key, answer, place);
                     }
                     // Completes a request that has no keys.
-                    return self.finish_entries(answer, outbox);
+                    return self.finish_entries(cx, replica, answer);
                 }
                 Err(reason) => Comparing::Declined(Declined { pull, reason }),
             },
             _ => return,
         };
-        self.respond_to_exchange(from, answer, outbox);
+        respond_to_exchange(cx, replica, from, answer);
     }
 
-    /// Sends a response behind the same durability barrier as an ack, since the requester relies on its contents.
-    fn respond_to_exchange(&mut self, to: MemberId, answer: Comparing, outbox: &mut Vec<Output>) {
-        let store = self.replica.store();
-        let after = store.promise(store.appended());
-        self.respond(to, Message::Comparing(Box::new(answer)), after, outbox);
+    /// Adds an entry to a pull response, in order with the other tasks for its key.
+    pub fn serve(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, partition: PartitionId, key: Bytes, answer: u64, place: u16) {
+        let ready = replica.check_ready(partition, &key);
+        if let Err(blocked) = ready.and_then(|()| Ok(self.try_serve(cx, replica, partition, &key, answer, place)?))
+            && replica.defer(cx, partition, Task::Serve(key, answer, place), blocked).is_err()
+        {
+            self.reject_serve(cx, replica, answer, place);
+        }
     }
 
     /// Reads an entry into slot `place` of a pull response.
-    pub(in crate::peer) fn try_serve(
+    fn try_serve(
         &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
         partition: PartitionId,
         key: &[u8],
         answer: u64,
         place: u16,
-        outbox: &mut Vec<Output>,
     ) -> Result<(), StoreError> {
-        let Some(clock) = self.repair.pulls.serving.clock_of(answer) else { return Ok(()) };
-        let entry = self.replica.store_mut().read_beside(partition, key, clock)?;
-        self.repair.pulls.serving.add_entry(answer, place, Some(&entry));
-        self.finish_entries(answer, outbox);
+        let Some(clock) = self.serving.clock_of(answer) else { return Ok(()) };
+        let entry = replica.store_mut().read_beside(partition, key, clock)?;
+        self.serving.add_entry(answer, place, Some(&entry));
+        self.finish_entries(cx, replica, answer);
         Ok(())
     }
 
     /// Marks an entry of a pull response as unreadable.
-    pub(in crate::peer) fn reject_serve(&mut self, answer: u64, place: u16, outbox: &mut Vec<Output>) {
-        self.repair.pulls.serving.add_entry(answer, place, None);
-        self.finish_entries(answer, outbox);
+    pub fn reject_serve(&mut self, cx: &mut Cx<'_>, replica: &Replica, answer: u64, place: u16) {
+        self.serving.add_entry(answer, place, None);
+        self.finish_entries(cx, replica, answer);
     }
 
-    fn finish_entries(&mut self, answer: u64, outbox: &mut Vec<Output>) {
-        if let Some((to, entries)) = self.repair.pulls.serving.take_entries(answer) {
-            self.respond_to_exchange(to, entries, outbox);
+    fn finish_entries(&mut self, cx: &mut Cx<'_>, replica: &Replica, answer: u64) {
+        if let Some((to, entries)) = self.serving.take_entries(answer) {
+            respond_to_exchange(cx, replica, to, entries);
         }
     }
 
-    fn on_exchange_response(&mut self, now: Now, from: MemberId, start: Start, answer: Comparing, outbox: &mut Vec<Output>) {
+    fn on_exchange_response(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, start: Start, answer: Comparing) {
         let id = answer.pull();
-        let Some(pull) = self.repair.pulls.in_flight.get_mut(&id) else { return };
-        let mut is_stale = pull.start() != start;
-        mutant!(StaleTakeover, is_stale = false);
-        if pull.partner() != from || is_stale {
-            return;
-        }
+        let Some(pull) = self.pulls.accept_response(cx.now.monotonic_ms, from, start, &answer) else { return };
         let partition = pull.partition();
-        self.repair.pulls.throttle.charge(now.monotonic_ms, 0, answer.bytes_about());
-        match pull.on_answer(answer, self.replica.store_mut()) {
+        match pull.on_answer(answer, replica.store_mut()) {
             Ok(takings) => {
                 for taking in takings {
-                    self.run_in_order(now, partition, Task::ApplyPulled(id, taking), outbox);
+                    self.apply_pulled(cx, replica, partition, id, taking);
                 }
-                self.repair.pulls.ready(id);
+                self.pulls.mark_ready(id);
             }
-            Err(reason) => self.abandon(now, id, &reason),
+            Err(reason) => self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id, &reason),
+        }
+    }
+
+    /// Applies a pulled item, in order with the other tasks for its key.
+    pub fn apply_pulled(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        partition: PartitionId,
+        pull: OperationId,
+        taking: Taking,
+    ) {
+        let ready = replica.check_ready(partition, taking.key());
+        if let Err(blocked) = ready.and_then(|()| Ok(self.try_apply_pulled(cx, replica, partition, pull, &taking)?))
+            && let Err(reason) = replica.defer(cx, partition, Task::ApplyPulled(pull, taking), blocked)
+        {
+            self.reject_pulled(pull, reason);
         }
     }
 
     /// Applies a pulled entry or context.
-    pub(in crate::peer) fn try_apply_pulled(
+    fn try_apply_pulled(
         &mut self,
-        now: Now,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
         partition: PartitionId,
         pull: OperationId,
         taking: &Taking,
     ) -> Result<(), StoreError> {
         let key = taking.key();
-        if let Err(reason) = self.cluster.serves(key).and_then(|own| match own == partition {
+        if let Err(reason) = cx.cluster.serves(key).and_then(|own| match own == partition {
             true => Ok(()),
             false => {
                 Err(format!("received a key of partition {} in an anti-entropy exchange for partition {}", own.0, partition.0))
@@ -214,166 +167,162 @@ impl Peer {
             self.reject_pulled(pull, reason);
             return Ok(());
         }
-        let store = self.replica.store_mut();
+        let store = replica.store_mut();
         let packed = match taking {
             Taking::Context { hash, .. } if store.state_hash(partition, key) != *hash => {
-                if let Some(pull) = self.repair.pulls.in_flight.get_mut(&pull) {
+                if let Some(pull) = self.pulls.get_mut(pull) {
                     pull.on_changed(key.clone());
                 }
-                self.repair.pulls.ready(pull);
+                self.pulls.mark_ready(pull);
                 return Ok(());
             }
             Taking::Context { context, .. } => pack(&Entry::new(Vec::new(), context.clone())),
             Taking::Entry { packed, .. } => packed.clone(),
         };
-        if let Err(reason) = self.check_space(partition, key, &packed) {
+        if let Err(reason) = replica.check_space(cx.cluster, partition, key, &packed) {
             self.reject_pulled(pull, reason);
             return Ok(());
         }
-        let taken = self.replica.store_mut().take(partition, key, &packed, None)?;
-        self.clock.follow(taken.newest, now.wall_ms, CLOCK_AHEAD_MS_MAX);
-        if let Some(in_flight) = self.repair.pulls.in_flight.get_mut(&pull) {
-            in_flight.on_taken(taking, self.replica.store_mut());
-            self.repair.pulls.ready(pull);
+        let taken = replica.store_mut().take(partition, key, &packed, None)?;
+        cx.clock.follow(taken.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX);
+        if let Some(in_flight) = self.pulls.get_mut(pull) {
+            in_flight.on_taken(taking, replica.store_mut());
+            self.pulls.mark_ready(pull);
         }
         Ok(())
     }
 
     /// Reports to a pull that one of its entries cannot be applied.
-    pub(in crate::peer) fn reject_pulled(&mut self, pull: OperationId, reason: String) {
-        if let Some(in_flight) = self.repair.pulls.in_flight.get_mut(&pull) {
+    pub fn reject_pulled(&mut self, pull: OperationId, reason: String) {
+        if let Some(in_flight) = self.pulls.get_mut(pull) {
             in_flight.on_refused(reason);
-            self.repair.pulls.ready(pull);
+            self.pulls.mark_ready(pull);
         }
     }
 
     /// Advances the ready pulls round-robin, within the concurrency and rate limits.
-    pub(in crate::peer) fn drive_pulls(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        self.repair.pulls.throttle.set_busy(self.requests.in_flight() >= PULL_YIELDS_FROM_OPERATIONS);
-        let mut asking = self.repair.pulls.requests_in_flight();
-        while asking < PULL_QUESTIONS_MAX && self.repair.pulls.throttle.resume_ms() <= now.monotonic_ms {
-            let Some(id) = self.repair.pulls.ready.pop_front() else { return };
-            let Some(pull) = self.repair.pulls.in_flight.get_mut(&id) else { continue };
-            match pull.next(now.monotonic_ms, self.replica.store_mut()) {
-                Next::Ask(question, items) => {
-                    asking += 1;
-                    self.repair.pulls.throttle.charge(now.monotonic_ms, items, 0);
-                    self.send_pull_request(id, question, outbox);
-                }
+    pub fn drive_pulls(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, client_requests: usize) {
+        self.pulls.set_client_load(client_requests);
+        let mut outstanding = self.pulls.requests_in_flight();
+        while let Some((id, next)) = self.pulls.poll(cx.now.monotonic_ms, replica.store_mut(), &mut outstanding) {
+            match next {
+                Next::Ask(question, _) => self.send_pull_request(cx, id, question),
                 Next::Wait => {}
                 Next::Finish => {
-                    self.finish_pull(now, id);
-                    self.begin_pulls(now);
+                    self.pulls.finish(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id);
+                    self.begin_pulls(cx);
                 }
                 Next::Fail(reason) => {
-                    self.abandon(now, id, &reason);
-                    self.begin_pulls(now);
+                    self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id, &reason);
+                    self.begin_pulls(cx);
                 }
             }
         }
     }
 
-    fn send_pull_request(&mut self, id: OperationId, question: Comparing, outbox: &mut Vec<Output>) {
-        let Some(to) = self.repair.pulls.in_flight.get(&id).map(Pull::partner) else { return };
-        if self.cluster.links().contains_key(&to) {
-            outbox.push(Output::Send { to: smallvec![to], message: Message::Comparing(Box::new(question)), after: Position(0) });
+    fn send_pull_request(&mut self, cx: &mut Cx<'_>, id: OperationId, question: Comparing) {
+        let Some(to) = self.pulls.get_mut(id).map(|pull| pull.partner()) else { return };
+        if cx.cluster.links().contains_key(&to) {
+            cx.outbox.push(Output::Send { to: smallvec![to], message: Message::Comparing(Box::new(question)), after: Position(0) });
         }
-    }
-
-    fn finish_pull(&mut self, now: Now, id: OperationId) {
-        let Some(pull) = self.repair.pulls.in_flight.remove(&id) else { return };
-        let (partition, partner) = (pull.partition(), pull.partner());
-        let mut after = pull.finish(self.replica.store_mut());
-        let ended = Ended::TakenOver { digest: pull.digest(), was_equal: pull.was_equal() };
-        let began = self.repair.rounds.end(now.monotonic_ms, partition, partner, ended, pull.figures());
-        if self.sync_mode() == SyncMode::Never {
-            // Nothing else would ever sync it.
-            match self.repair.rounds.is_wanted(partition, partner) {
-                true => self.replica.store_mut().want_durable(after),
-                false => after = Position(0),
-            }
-        }
-        let partner_is_complete = pull.partner_is_complete();
-        self.repair.pulls.pending_sync.push_back(FinishedPull { after, partition, partner, began, partner_is_complete });
-    }
-
-    fn abandon(&mut self, now: Now, id: OperationId, reason: &str) {
-        let Some(pull) = self.repair.pulls.in_flight.remove(&id) else { return };
-        let (partition, partner) = (pull.partition(), pull.partner());
-        self.replica.store_mut().unwatch(id.0);
-        tracing::debug!(partition = partition.0, from = ?partner, reason, "anti-entropy exchange did not complete");
-        self.repair.rounds.end(now.monotonic_ms, partition, partner, Ended::Unfinished, pull.figures());
     }
 
     /// Starts scheduled and requested pulls, up to the concurrency limits.
-    pub(super) fn begin_pulls(&mut self, now: Now) {
-        let unfinished = self.repair.pulls.in_flight.len();
-        let room =
-            PULLS_MAX.min(PULLS_SETTLING_MAX.saturating_sub(self.repair.pulls.pending_sync.len())).saturating_sub(unfinished);
-        let live: BTreeSet<MemberId> =
-            self.cluster.links().keys().copied().filter(|member| self.cluster.is_live(*member)).collect();
-        let begun = self.repair.rounds.begin(now.monotonic_ms, room, |member| live.contains(&member));
+    pub(super) fn begin_pulls(&mut self, cx: &mut Cx<'_>) {
+        let room = self.pulls.free_slots();
+        let live: BTreeSet<MemberId> = cx.cluster.links().keys().copied().filter(|member| cx.cluster.is_live(*member)).collect();
+        let begun = self.rounds.begin(cx.now.monotonic_ms, room, |member| live.contains(&member));
         for (partition, partner, known) in begun {
-            let Some(start) = self.cluster.links().get(&partner).map(|link| link.start) else { continue };
-            let id = self.next_operation_id();
-            self.repair.pulls.in_flight.insert(id, Pull::new(id, partition, partner, start, known));
-            self.repair.pulls.ready(id);
+            let Some(start) = cx.cluster.links().get(&partner).map(|link| link.start) else { continue };
+            let id = cx.next_operation_id();
+            self.pulls.insert(id, Pull::new(id, partition, partner, start, known));
         }
     }
 
     /// Retries or abandons timed-out pull requests, and starts pulls that are due.
-    pub(in crate::peer) fn wake_pulls(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        let due = |pull: &Pull| pull.due_ms().is_some_and(|due_ms| due_ms <= now.monotonic_ms);
-        let late: Vec<OperationId> = self.repair.pulls.in_flight.iter().filter(|(_, pull)| due(pull)).map(|(id, _)| *id).collect();
-        for id in late {
-            let Some(pull) = self.repair.pulls.in_flight.get_mut(&id) else { continue };
-            match pull.ask_again(now.monotonic_ms) {
-                Next::Ask(question, _) => self.send_pull_request(id, question, outbox),
-                Next::Fail(reason) => self.abandon(now, id, &reason),
+    pub fn wake_pulls(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        for id in self.pulls.overdue(cx.now.monotonic_ms) {
+            let Some(pull) = self.pulls.get_mut(id) else { continue };
+            match pull.ask_again(cx.now.monotonic_ms) {
+                Next::Ask(question, _) => self.send_pull_request(cx, id, question),
+                Next::Fail(reason) => self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id, &reason),
                 Next::Wait | Next::Finish => {}
             }
         }
-        if self.repair.rounds.next_wake().is_some_and(|at| at <= now.monotonic_ms) {
-            self.begin_pulls(now);
+        if self.rounds.next_wake().is_some_and(|at| at <= cx.now.monotonic_ms) {
+            self.begin_pulls(cx);
         }
     }
 
     /// Completes the pulls whose results have become durable.
-    pub(in crate::peer) fn settle_pulls(&mut self, now: Now) {
-        let durable = self.released();
-        while let Some(at) = self.repair.pulls.pending_sync.iter().position(|pull| pull.after <= durable) {
-            let Some(pull) = self.repair.pulls.pending_sync.remove(at) else { break };
-            self.repair.rounds.settle(now.monotonic_ms, pull.partition, pull.partner, pull.began);
-            self.on_pull_finished(now, pull.partition, pull.partner, pull.partner_is_complete);
+    pub fn settle_pulls(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        let durable = replica.store().durable();
+        while let Some(pull) = self.pulls.pop_durable(durable) {
+            self.rounds.settle(cx.now.monotonic_ms, pull.partition, pull.partner, pull.began);
+            self.on_pull_finished(cx, replica, pull.partition, pull.partner, pull.partner_is_complete);
         }
     }
 
     /// Starts anti-entropy immediately with a member that has become reachable, since either side may have missed writes.
-    pub(in crate::peer) fn start_exchanges_with(&mut self, now: Now, member: MemberId) {
-        let start = self.cluster.links().get(&member).map(|link| link.start);
+    pub fn start_exchanges_with(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
+        let start = cx.cluster.links().get(&member).map(|link| link.start);
         let stale = |pull: &&Pull| pull.partner() == member && Some(pull.start()) != start;
-        self.abandon_all(now, stale, "the remote peer restarted");
-        self.repair.rounds.want_all_with(member);
-        self.begin_pulls(now);
+        self.pulls.abandon_all(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, stale, "the remote peer restarted");
+        self.rounds.want_all_with(member);
+        self.begin_pulls(cx);
     }
 
     /// Abandons the exchanges with a member that has become unreachable.
-    pub(in crate::peer) fn stop_exchanges_with(&mut self, now: Now, member: MemberId) {
-        self.abandon_all(now, |pull| pull.partner() == member, "the remote peer is no longer reachable");
-        self.repair.pulls.serving.forget(member);
+    pub fn stop_exchanges_with(&mut self, now: Now, replica: &mut Replica, member: MemberId) {
+        self.pulls.abandon_all(
+            now.monotonic_ms,
+            replica.store_mut(),
+            &mut self.rounds,
+            |pull| pull.partner() == member,
+            "the remote peer is no longer reachable",
+        );
+        self.serving.forget(member);
     }
 
     /// Discards the anti-entropy progress of a partition whose local copy is dropped: data that matched earlier is now missing.
-    pub(super) fn stop_exchanges_of(&mut self, partition: PartitionId) {
-        self.abandon_all(self.now, |pull| pull.partition() == partition, "the local replica was dropped");
-        self.repair.pulls.pending_sync.retain(|pull| pull.partition != partition);
-        self.repair.rounds.forget(partition);
+    pub(super) fn stop_exchanges_of(&mut self, now: Now, replica: &mut Replica, partition: PartitionId) {
+        self.pulls.abandon_all(
+            now.monotonic_ms,
+            replica.store_mut(),
+            &mut self.rounds,
+            |pull| pull.partition() == partition,
+            "the local replica was dropped",
+        );
+        self.pulls.discard_finished(partition);
+        self.rounds.forget(partition);
     }
 
-    fn abandon_all(&mut self, now: Now, is_meant: impl Fn(&&Pull) -> bool, reason: &str) {
-        mutant!(StaleTakeover, return);
-        let stale: Vec<OperationId> =
-            self.repair.pulls.in_flight.iter().filter(|(_, pull)| is_meant(pull)).map(|(id, _)| *id).collect();
-        stale.into_iter().for_each(|id| self.abandon(now, id, reason));
+    /// Returns an anti-entropy message if it can be handled now, or defers it until its partition is loaded. Finding that both
+    /// sides match does not need the index.
+    fn defer_unless_loaded(
+        &mut self,
+        replica: &mut Replica,
+        from: MemberId,
+        start: Start,
+        message: Comparing,
+    ) -> Option<Comparing> {
+        let partition = match &message {
+            Comparing::Walk(walk) => Some(PartitionId(walk.partition)),
+            Comparing::Walked(_) => self.pulls.partition_of(message.pull()),
+            Comparing::Compared(compared) if !compared.contexts.is_empty() => self.pulls.partition_of(message.pull()),
+            _ => None,
+        };
+        if replica.store_mut().ensure_some_loaded(partition.into_iter()) {
+            return Some(message);
+        }
+        self.deferred.push((from, start, message));
+        None
     }
+}
+
+/// Sends a response behind the same durability barrier as an ack, since the requester relies on its contents.
+fn respond_to_exchange(cx: &mut Cx<'_>, replica: &Replica, to: MemberId, answer: Comparing) {
+    let store = replica.store();
+    let after = store.promise(store.appended());
+    replica.respond(cx, to, Message::Comparing(Box::new(answer)), after);
 }

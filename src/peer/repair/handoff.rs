@@ -1,88 +1,100 @@
-//! Hinted handoff: selects fallback nodes, accepts hints for owners that are down, and delivers them.
+//! Hinted handoff: delivers stored hints to their targets.
 
 use crate::broken::mutant;
-use crate::hinted_handoff::without_expired;
-use crate::message::{Applied, Apply, DebtStatus, Message, Naming, OperationId, Position};
-use crate::peer::replica::Task;
-use crate::peer::{Now, Output, Peer};
-use crate::ring::MemberId;
-use crate::storage::StoreError;
+use crate::hinted_handoff::{Handoff, delivery_message};
+use crate::message::{Applied, DebtStatus, Message, OperationId, Position};
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::{Replica, Task};
+use crate::peer::{Now, Output};
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::{Store, StoreError};
+use bytes::Bytes;
 use smallvec::smallvec;
 
-impl Peer {
+/// Connects the hint delivery schedule to the store and the links.
+#[derive(Debug, Default)]
+pub(in crate::peer) struct HintSender {
+    handoff: Handoff,
+}
+
+impl HintSender {
+    pub fn on_wake(&mut self, now: Now) {
+        self.handoff.on_wake(now.monotonic_ms);
+    }
+
+    pub fn next_wake(&self, store: &Store) -> Option<u64> {
+        // Hints wait while the disk has no space to record a delivery.
+        if store.takes_removals() { self.handoff.next_wake() } else { None }
+    }
+
     /// Delivers hints to reachable targets, as fast as their send windows allow.
-    pub(in crate::peer) fn deliver_hints(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        let store = self.replica.store();
+    pub fn deliver_hints(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        let store = replica.store();
         // A delivery needs a WAL record. Like a delete, it frees more space than it uses.
         if store.hints() == 0 || !store.takes_removals() {
             return;
         }
         let debtors: Vec<MemberId> = store.debtors().collect();
         for member in debtors {
-            if self.cluster.is_live(member) {
-                self.deliver_hints_to(now, member, outbox);
+            if cx.cluster.is_live(member) {
+                self.deliver_hints_to(cx, replica, member);
             } else {
-                self.repair.handoff.forget(member);
+                self.handoff.forget(member);
             }
         }
     }
 
-    fn deliver_hints_to(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        while let Some(after) = self.repair.handoff.turn(now.monotonic_ms, member) {
-            let Some(hint) = self.replica.store().next_hint_for(member, after) else {
-                if self.replica.store().next_hint_for(member, Position(0)).is_some() {
-                    self.repair.handoff.end_round(now.monotonic_ms, member);
+    fn deliver_hints_to(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
+        while let Some(after) = self.handoff.turn(cx.now.monotonic_ms, member) {
+            let Some(hint) = replica.store().next_hint_for(member, after) else {
+                if replica.store().next_hint_for(member, Position(0)).is_some() {
+                    self.handoff.end_round(cx.now.monotonic_ms, member);
                 }
                 return;
             };
-            let id = self.next_operation_id();
+            let id = cx.next_operation_id();
             let (partition, key) = (hint.partition, hint.key.clone());
-            self.repair.handoff.send(now.monotonic_ms, id, member, hint);
-            self.run_in_order(now, partition, Task::DeliverHint(key, id), outbox);
+            self.handoff.send(cx.now.monotonic_ms, id, member, hint);
+            self.deliver_hint(cx, replica, partition, key, id);
+        }
+    }
+
+    /// Sends a hint, in order with the other tasks for its key.
+    pub fn deliver_hint(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, partition: PartitionId, key: Bytes, id: OperationId) {
+        let ready = replica.check_ready(partition, &key);
+        if let Err(blocked) = ready.and_then(|()| Ok(self.try_deliver_hint(cx, replica, id)?))
+            && let Err(reason) = replica.defer(cx, partition, Task::DeliverHint(key, id), blocked)
+        {
+            self.on_hint_unreadable(cx.now, id, &reason);
         }
     }
 
     /// Sends a hint, provided that its record is in memory.
-    pub(in crate::peer) fn try_deliver_hint(
-        &mut self,
-        now: Now,
-        id: OperationId,
-        outbox: &mut Vec<Output>,
-    ) -> Result<(), StoreError> {
-        let Some(payment) = self.repair.handoff.payment(id).cloned() else { return Ok(()) };
-        match self.replica.store_mut().hint_to_pay(payment.partition, &payment.key)? {
-            Some((entry, position)) if position == payment.position => {
-                // Drop expired versions only if the wall clock is trusted.
-                let entry = match self.cluster.is_clock_trusted(self.now) {
-                    true => without_expired(&entry, now.wall_ms).unwrap_or(entry),
-                    false => entry,
-                };
-                let apply = Apply {
-                    operation: id,
-                    key: payment.key.clone(),
-                    entry,
-                    naming: Naming::Nothing,
-                    owed: Vec::new(),
-                    relief: true,
-                };
-                outbox.push(Output::Send { to: smallvec![payment.member], message: Message::Apply(apply), after: Position(0) });
-                mutant!(HintDropped, self.on_hint_delivered(payment.member, id));
+    fn try_deliver_hint(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) -> Result<(), StoreError> {
+        let Some(payment) = self.handoff.payment(id).cloned() else { return Ok(()) };
+        // Drop expired versions only if the wall clock is trusted.
+        let wall_ms = cx.cluster.is_clock_trusted(cx.now).then_some(cx.now.wall_ms);
+        match delivery_message(replica.store_mut(), id, &payment, wall_ms)? {
+            Some(apply) => {
+                cx.outbox.push(Output::Send { to: smallvec![payment.member], message: Message::Apply(apply), after: Position(0) });
+                mutant!(HintDropped, self.on_hint_delivered(replica, payment.member, id));
             }
             // The hint has been updated and will be sent from its new LSN, or it is no longer needed.
-            _ => self.repair.handoff.cancel(id),
+            None => self.handoff.cancel(id),
         }
         Ok(())
     }
 
     /// Handles the response to a hint delivery. Returns false if `id` is not a delivery.
-    pub(in crate::peer) fn on_hint_applied(&mut self, now: Now, from: MemberId, id: OperationId, applied: &Applied) -> bool {
-        if self.repair.handoff.payment(id).is_none() {
+    pub fn on_hint_applied(&mut self, now: Now, replica: &mut Replica, from: MemberId, id: OperationId, applied: &Applied) -> bool {
+        if self.handoff.payment(id).is_none() {
             return false;
         }
         match &applied.refused {
-            None => self.on_hint_delivered(from, id),
+            None => self.on_hint_delivered(replica, from, id),
             Some(reason) => {
-                if self.repair.handoff.on_refused(now.monotonic_ms, id, from) {
+                if self.handoff.on_refused(now.monotonic_ms, id, from) {
                     tracing::debug!(from = ?from, reason, "the hint target rejected a hint");
                 }
             }
@@ -91,24 +103,24 @@ impl Peer {
     }
 
     /// Backs off after a hint's record could not be read. The hint is retried later.
-    pub(in crate::peer) fn on_hint_unreadable(&mut self, now: Now, id: OperationId, reason: &str) {
-        if let Some(member) = self.repair.handoff.payment(id).map(|payment| payment.member) {
+    pub fn on_hint_unreadable(&mut self, now: Now, id: OperationId, reason: &str) {
+        if let Some(member) = self.handoff.payment(id).map(|payment| payment.member) {
             tracing::warn!(owed_to = ?member, reason, "cannot read a hint");
-            self.repair.handoff.on_refused(now.monotonic_ms, id, member);
+            self.handoff.on_refused(now.monotonic_ms, id, member);
         }
     }
 
-    fn on_hint_delivered(&mut self, from: MemberId, id: OperationId) {
-        if let Some(payment) = self.repair.handoff.on_paid(id, from) {
-            self.replica.store_mut().pay_hint(payment.partition, &payment.key, payment.member, payment.position);
+    fn on_hint_delivered(&mut self, replica: &mut Replica, from: MemberId, id: OperationId) {
+        if let Some(payment) = self.handoff.on_paid(id, from) {
+            replica.store_mut().pay_hint(payment.partition, &payment.key, payment.member, payment.position);
         }
     }
 
     /// The pending hints per target, for the status report.
-    pub(in crate::peer) fn pending_hints(&self, now: Now) -> Vec<DebtStatus> {
+    pub fn pending_hints(&self, now: Now, cluster: &Cluster, replica: &Replica) -> Vec<DebtStatus> {
         let status = |debt: crate::storage::Debt| {
-            let founder = self.cluster.founders().iter().find(|founder| founder.member == debt.member);
-            let (paid, in_flight) = self.repair.handoff.progress(debt.member);
+            let founder = cluster.founders().iter().find(|founder| founder.member == debt.member);
+            let (paid, in_flight) = self.handoff.progress(debt.member);
             DebtStatus {
                 member: debt.member,
                 name: founder.map_or_else(|| format!("{:?}", debt.member), |founder| founder.name.clone()),
@@ -119,6 +131,6 @@ impl Peer {
                 in_flight,
             }
         };
-        self.replica.store().debts().map(status).collect()
+        replica.store().debts().map(status).collect()
     }
 }

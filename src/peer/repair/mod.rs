@@ -1,51 +1,68 @@
 //! Replica repair: hinted handoff, anti-entropy, clock-gap sealing, and recovery from corruption and data loss.
 
-mod clock_gaps;
-mod completeness;
-mod corruption;
+pub(super) mod clock_gaps;
+pub(super) mod completeness;
+pub(super) mod corruption;
 mod exchange;
 mod handoff;
-mod losses;
+
 #[cfg(test)]
 mod tests;
 
 use super::Now;
 use super::cluster::Cluster;
-use crate::anti_entropy::{Closing, Rounds, Strangers};
-use crate::hinted_handoff::Handoff;
+use crate::anti_entropy::{Closing, Pulls, Rounds, Serving, Strangers};
+use crate::message::Comparing;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Store;
+use crate::vclock::Start;
 use corruption::RecordRepairs;
-use exchange::Pulls;
-use losses::Losses;
+use handoff::HintSender;
 use std::collections::BTreeSet;
 
 /// The state of all repair mechanisms.
 #[derive(Debug)]
 pub(super) struct Repair {
-    /// Hint delivery state.
-    handoff: Handoff,
+    pub hints: HintSender,
+    pub anti_entropy: AntiEntropy,
+    pub records: RecordRepairs,
+}
+
+impl Repair {
+    pub fn new(now: Now) -> Self {
+        Repair { hints: HintSender::default(), anti_entropy: AntiEntropy::new(now), records: RecordRepairs::default() }
+    }
+
+    /// The next timer of any mechanism (monotonic milliseconds).
+    pub fn next_wake(&self, cluster: &Cluster, store: &Store) -> Option<u64> {
+        [self.hints.next_wake(store), self.anti_entropy.next_wake(cluster), self.records.next_wake()].into_iter().flatten().min()
+    }
+}
+
+/// Anti-entropy exchanges, and the two mechanisms that wait for their results: clock-gap sealing and completeness.
+#[derive(Debug)]
+pub(super) struct AntiEntropy {
     /// Anti-entropy schedule.
     rounds: Rounds,
     pulls: Pulls,
     gap_sealing: Closing,
     orphans: Strangers,
-    record_repairs: RecordRepairs,
-    losses: Losses,
+    serving: Serving,
+    /// Messages waiting for a partition's index to load.
+    deferred: Vec<(MemberId, Start, Comparing)>,
     /// Partitions that count as complete though acknowledged writes may be missing.
     doubtful: BTreeSet<PartitionId>,
 }
 
-impl Repair {
-    pub fn new(now: Now) -> Repair {
-        Repair {
-            handoff: Handoff::default(),
+impl AntiEntropy {
+    fn new(now: Now) -> AntiEntropy {
+        AntiEntropy {
             rounds: Rounds::default(),
             pulls: Pulls::default(),
             gap_sealing: Closing::new(now.monotonic_ms),
             orphans: Strangers::default(),
-            record_repairs: RecordRepairs::default(),
-            losses: Losses::default(),
+            serving: Serving::default(),
+            deferred: Vec::new(),
             doubtful: BTreeSet::new(),
         }
     }
@@ -58,24 +75,13 @@ impl Repair {
         &self.pulls
     }
 
-    pub fn record_repairs(&self) -> &RecordRepairs {
-        &self.record_repairs
+    pub fn take_deferred(&mut self) -> Vec<(MemberId, Start, Comparing)> {
+        std::mem::take(&mut self.deferred)
     }
 
-    pub fn losses(&self) -> &Losses {
-        &self.losses
-    }
-
-    /// The next timer of any repair mechanism (monotonic milliseconds).
-    pub fn next_wake(&self, cluster: &Cluster, store: &Store) -> Option<u64> {
-        // Hints wait while the disk has no space to record a delivery.
-        let hints = if store.takes_removals() { self.handoff.next_wake() } else { None };
+    fn next_wake(&self, cluster: &Cluster) -> Option<u64> {
         let gaps = cluster.placement().is_some().then(|| self.gap_sealing.next_wake());
-        [hints, gaps, self.rounds.next_wake(), self.pulls.next_wake(), self.record_repairs.next_wake()].into_iter().flatten().min()
-    }
-
-    pub fn wake_handoff(&mut self, now: Now) {
-        self.handoff.on_wake(now.monotonic_ms);
+        [gaps, self.rounds.next_wake(), self.pulls.next_wake()].into_iter().flatten().min()
     }
 
     /// Schedules a search for clock gaps, which can be sealed only while all members are up.

@@ -1,9 +1,10 @@
 //! Applies replicated writes to the store and acknowledges them.
 
-use super::Task;
+use super::{Replica, Task};
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use crate::message::{Applied, Apply, Message, Naming, OperationId, Position, Scope, Uncovered};
-use crate::peer::{Now, Output, Peer};
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Held, RetryNote, StoreError, Taken, Whereabouts};
 use crate::vclock::{Dots, Entry, Kind, Path, Seen, Version, unpack};
@@ -20,51 +21,46 @@ pub(in crate::peer) struct WriteAck {
     pub after: Position,
 }
 
-impl Peer {
+impl Replica {
     /// Validates and applies replicated writes in order. `found` holds the prefetched lookups, if any.
-    pub(in crate::peer) fn apply_all(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        (all, found): (&[Apply], &[Whereabouts]),
-        outbox: &mut Vec<Output>,
-    ) {
+    pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, (all, found): (&[Apply], &[Whereabouts])) {
         let mut found = found.iter().copied();
         for apply in all {
             let found = found.next().unwrap_or_default();
-            let partition = found.partition.unwrap_or_else(|| self.cluster.partition_of(&apply.key));
-            if let Err(reason) = self.validate_apply(from, partition, apply) {
-                self.reject_write(from, apply.operation, reason);
-            } else if let Some(ack) = self.apply_in_order(now, from, (partition, found), apply, None, outbox) {
-                self.acknowledge(from, apply, ack);
+            let partition = found.partition.unwrap_or_else(|| cx.cluster.partition_of(&apply.key));
+            if let Err(reason) = self.validate_apply(cx.cluster, from, partition, apply) {
+                self.reject_write(cx, from, apply.operation, reason);
+            } else if let Some(ack) = self.apply_in_order(cx, from, (partition, found), apply, None) {
+                self.acknowledge(cx, from, apply, ack);
             }
         }
     }
 
     #[inline]
-    fn validate_apply(&self, from: MemberId, partition: PartitionId, apply: &Apply) -> Result<(), String> {
-        self.cluster.check_may_store(partition, &apply.key, &apply.owed)?;
+    fn validate_apply(&self, cluster: &Cluster, from: MemberId, partition: PartitionId, apply: &Apply) -> Result<(), String> {
+        cluster.check_may_store(partition, &apply.key, &apply.owed)?;
         // This peer's own writes were checked for space on admission.
-        if from == self.cluster.me() { Ok(()) } else { self.check_space(partition, &apply.key, &apply.entry) }
+        if from == cluster.me() { Ok(()) } else { self.check_space(cluster, partition, &apply.key, &apply.entry) }
     }
 
     /// Applies a valid write and returns its ack. If it has to wait or fails, the response is sent to `from` later instead.
     #[inline]
-    pub(in crate::peer) fn apply_in_order(
+    pub fn apply_in_order(
         &mut self,
-        now: Now,
+        cx: &mut Cx<'_>,
         from: MemberId,
         (partition, found): (PartitionId, Whereabouts),
         apply: &Apply,
         dedup_entry: Option<&RetryNote>,
-        outbox: &mut Vec<Output>,
     ) -> Option<WriteAck> {
-        let ready = self.replica.check_ready(partition, &apply.key);
-        match ready.and_then(|()| Ok(self.try_apply(now, from, (partition, found), apply, dedup_entry)?)) {
+        let ready = self.check_ready(partition, &apply.key);
+        match ready.and_then(|()| Ok(self.try_apply(cx, from, (partition, found), apply, dedup_entry)?)) {
             Ok(ack) => Some(ack),
             Err(blocked) => {
                 let task = Task::Apply(from, apply.clone(), dedup_entry.cloned().map(Box::new));
-                self.on_blocked(now, partition, task, blocked, outbox);
+                if let Err(reason) = self.defer(cx, partition, task, blocked) {
+                    self.reject_write(cx, from, apply.operation, reason);
+                }
                 None
             }
         }
@@ -73,68 +69,68 @@ impl Peer {
     /// Rejects an entry from another peer if the disk is full, or if the key is new and memory is exhausted. Deletes free space, so
     /// they are accepted as long as they can be logged.
     #[inline]
-    pub(in crate::peer) fn check_space(&self, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), String> {
-        let store = self.replica.store();
+    pub fn check_space(&self, cluster: &Cluster, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), String> {
+        let store = self.store();
         let brings_something = || unpack(packed).is_ok_and(|entry| !entry.versions().is_empty());
         if store.has_no_room() || (store.is_full() && brings_something()) {
-            return Err(format!("the disk of {} is full", self.cluster.config().name));
+            return Err(format!("the disk of {} is full", cluster.config().name));
         }
         if store.is_out_of_memory() && !store.knows(partition, key) && brings_something() {
-            return Err(format!("{} has no memory left for new keys", self.cluster.config().name));
+            return Err(format!("{} has no memory left for new keys", cluster.config().name));
         }
         Ok(())
     }
 
     /// Stores an entry as an owner, or as a hint, and advances the hybrid clock past it.
     #[inline]
-    pub(in crate::peer) fn try_apply(
+    fn try_apply(
         &mut self,
-        now: Now,
+        cx: &mut Cx<'_>,
         from: MemberId,
         (partition, found): (PartitionId, Whereabouts),
         apply: &Apply,
         dedup_entry: Option<&RetryNote>,
     ) -> Result<WriteAck, StoreError> {
-        let (store, is_owner) = (&mut self.replica.store, self.cluster.is_owner(partition));
+        let (store, is_owner) = (&mut self.store, cx.cluster.is_owner(partition));
         let taken = match is_owner {
             true => store.apply_at(partition, (&apply.key, found), &apply.entry, dedup_entry)?,
-            false => store.take_hint(partition, &apply.key, &apply.entry, &apply.owed, now.wall_ms)?,
+            false => store.take_hint(partition, &apply.key, &apply.entry, &apply.owed, cx.now.wall_ms)?,
         };
-        if !self.clock.follow(taken.newest, now.wall_ms, CLOCK_AHEAD_MS_MAX) && now.monotonic_ms >= self.replica.next_warning_ms {
-            self.replica.next_warning_ms = now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
-            let ahead_ms = taken.newest.wall_ms() - now.wall_ms;
+        if !cx.clock.follow(taken.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) && cx.now.monotonic_ms >= self.next_warning_ms {
+            self.next_warning_ms = cx.now.monotonic_ms + CLOCK_WARNING_INTERVAL_MS;
+            let ahead_ms = taken.newest.wall_ms() - cx.now.wall_ms;
             tracing::warn!(?from, ahead_ms, "a write has a timestamp in the future; check the clocks");
         }
         let applied = Applied {
             operations: smallvec![apply.operation],
-            sync: self.sync_mode(),
+            sync: self.store().sync_mode(),
             uncovered: uncovered(apply, &taken),
             refused: None,
-            complete: is_owner && self.replica.counts_as_complete(partition),
+            complete: is_owner && self.counts_as_complete(partition),
         };
-        Ok(WriteAck { applied, after: self.replica.ack_barrier(apply, &taken) })
+        Ok(WriteAck { applied, after: self.ack_barrier(apply, &taken) })
     }
 
     /// Queues the ack of a write. A read repair, which belongs to no operation, gets none.
     #[inline]
-    pub(in crate::peer) fn acknowledge(&mut self, to: MemberId, apply: &Apply, WriteAck { applied, after }: WriteAck) {
+    pub fn acknowledge(&mut self, cx: &mut Cx<'_>, to: MemberId, apply: &Apply, WriteAck { applied, after }: WriteAck) {
         if apply.operation == OperationId(0) {
             return;
         }
-        if to == self.cluster.me() {
-            return self.send_loopback(Message::Applied(applied), after);
+        if to == cx.cluster.me() {
+            return self.send_loopback(cx, Message::Applied(applied), after);
         }
         let can_coalesce = applied.uncovered.is_empty() && !apply.relief;
-        self.outgoing.queue_ack(to, applied, after, can_coalesce);
+        cx.outgoing.queue_ack(to, applied, after, can_coalesce);
     }
 
     /// Queues the rejection of a write, with a human-readable reason.
-    pub(in crate::peer) fn reject_write(&mut self, to: MemberId, operation: OperationId, reason: String) {
-        let (operations, sync) = (smallvec![operation], self.sync_mode());
+    pub fn reject_write(&mut self, cx: &mut Cx<'_>, to: MemberId, operation: OperationId, reason: String) {
+        let (operations, sync) = (smallvec![operation], self.store().sync_mode());
         let applied = Applied { operations, sync, uncovered: Dots::new(), refused: Some(reason), complete: false };
-        match to == self.cluster.me() {
-            true => self.send_loopback(Message::Applied(applied), Position(0)),
-            false => self.outgoing.queue_ack(to, applied, Position(0), false),
+        match to == cx.cluster.me() {
+            true => self.send_loopback(cx, Message::Applied(applied), Position(0)),
+            false => cx.outgoing.queue_ack(to, applied, Position(0), false),
         }
     }
 }

@@ -7,10 +7,11 @@
 //! A sweep walks the expiry index and reclaims one batch per batch of inputs. Its batches are the larger ones, so its rate rises
 //! with the load and writes cannot outrun it.
 
-use super::Task;
+use super::{Replica, Task};
 use crate::broken::mutant;
 use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_PER_TURN};
-use crate::peer::{Now, Output, Peer};
+use crate::peer::Now;
+use crate::peer::env::Cx;
 use crate::ring::PartitionId;
 use bytes::Bytes;
 
@@ -42,18 +43,18 @@ impl ExpirySweep {
     }
 }
 
-impl Peer {
+impl Replica {
     /// Reclaims the next batch of the running sweep.
-    pub(in crate::peer) fn reclaim_expired(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    pub fn reclaim_expired(&mut self, cx: &mut Cx<'_>) {
         let Some(mut cursor) = self.expiry.cursor.take() else { return };
-        if !self.cluster.is_clock_trusted(self.now) {
+        if !cx.cluster.is_clock_trusted(cx.now) {
             return;
         }
-        let mut cutoff_ms = now.wall_ms.saturating_sub(EXPIRED_KEPT_MS);
-        mutant!(ExpiredEarly, cutoff_ms = now.wall_ms);
-        self.expiry.reading.retain(|place| self.replica.is_held(place));
+        let mut cutoff_ms = cx.now.wall_ms.saturating_sub(EXPIRED_KEPT_MS);
+        mutant!(ExpiredEarly, cutoff_ms = cx.now.wall_ms);
+        self.expiry.reading.retain(|place| self.waiting.contains_key(place));
         for _ in self.expiry.reading.len()..EXPIRED_PER_TURN {
-            let store = self.replica.store();
+            let store = self.store();
             // Each reclaimed key costs a log record, which would pile up in memory while the disk has no room for it.
             let Some(next) = store.expiry_after(&cursor).filter(|next| next.0 <= cutoff_ms && store.takes_removals()) else {
                 return;
@@ -63,8 +64,8 @@ impl Peer {
             if self.expiry.reading.contains(&place) {
                 continue;
             }
-            self.expire(now, place.clone(), cutoff_ms, outbox);
-            if self.replica.is_held(&place) {
+            self.expire(cx, place.0, place.1.clone(), cutoff_ms);
+            if self.is_held(&place) {
                 self.expiry.reading.push(place);
             }
         }
@@ -72,19 +73,23 @@ impl Peer {
     }
 
     /// When reclaiming continues if no other input arrives (monotonic milliseconds).
-    pub(in crate::peer) fn next_reclaim(&self) -> Option<u64> {
+    pub fn next_reclaim(&self, now: Now) -> Option<u64> {
         let ExpirySweep { last_sweep, cursor, reading } = &self.expiry;
         if cursor.is_some() {
             // A finished disk read is an input, so it continues the sweep.
-            return (reading.len() < EXPIRED_PER_TURN).then_some(self.now.monotonic_ms + 1);
+            return (reading.len() < EXPIRED_PER_TURN).then_some(now.monotonic_ms + 1);
         }
-        let due_ms = self.replica.store().next_expiry()?.saturating_add(EXPIRED_KEPT_MS);
+        let due_ms = self.store().next_expiry()?.saturating_add(EXPIRED_KEPT_MS);
         let wait_ms = due_ms.saturating_sub(last_sweep.wall_ms).clamp(SWEEP_INTERVAL_MS_MIN, SWEEP_INTERVAL_MS_MAX);
         Some(last_sweep.monotonic_ms.saturating_add(wait_ms))
     }
 
     /// Drops the key's versions that expired by `by_ms`.
-    fn expire(&mut self, now: Now, place: (PartitionId, Bytes), by_ms: u64, outbox: &mut Vec<Output>) {
-        self.run_in_order(now, place.0, Task::Expire(place.1, by_ms), outbox);
+    pub fn expire(&mut self, cx: &mut Cx<'_>, partition: PartitionId, key: Bytes, by_ms: u64) {
+        let ready = self.check_ready(partition, &key);
+        if let Err(blocked) = ready.and_then(|()| Ok(self.store.expire(partition, &key, by_ms)?)) {
+            // After a failure the expired version stays hidden, and a later sweep retries.
+            let _ = self.defer(cx, partition, Task::Expire(key, by_ms), blocked);
+        }
     }
 }

@@ -1,17 +1,26 @@
 //! The replica role: applies writes and serves reads. Tasks for the same key run in order, even when one waits for the disk.
 
 mod apply;
-pub(super) mod expiry;
+mod expiry;
 mod fetch;
+mod losses;
+mod maintenance;
 #[cfg(test)]
 mod tests;
 
+use super::env::Cx;
+use super::{Now, Output};
 use crate::anti_entropy::Taking;
 use crate::broken::mutant;
-use crate::message::{Apply, Fetch, OperationId, Position};
+use crate::message::{Apply, Fetch, Message, OperationId, Position, ScanAsk};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{DiskJob, Location, RetryNote, Store, StoreError, Taken};
+use crate::vclock::Seen;
 use bytes::Bytes;
+use expiry::ExpirySweep;
+use losses::Losses;
+use maintenance::Maintenance;
+use smallvec::smallvec;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The store, and the tasks waiting for records that are not in memory.
@@ -24,6 +33,11 @@ pub(super) struct Replica {
     last_ticket: u64,
     /// Earliest time for the next warning about a write from the future (monotonic milliseconds).
     next_warning_ms: u64,
+    /// Scans waiting for a partition's index to load.
+    deferred_scans: Vec<(MemberId, ScanAsk)>,
+    expiry: ExpirySweep,
+    maintenance: Maintenance,
+    losses: Losses,
 }
 
 /// The ticket of tasks waiting for their partition's index to load.
@@ -72,8 +86,18 @@ impl Task {
 }
 
 impl Replica {
-    pub fn new(store: Store) -> Replica {
-        Replica { store, waiting: BTreeMap::new(), tickets: BTreeMap::new(), last_ticket: 0, next_warning_ms: 0 }
+    pub fn new(store: Store, now: Now) -> Replica {
+        Replica {
+            store,
+            waiting: BTreeMap::new(),
+            tickets: BTreeMap::new(),
+            last_ticket: 0,
+            next_warning_ms: 0,
+            deferred_scans: Vec::new(),
+            expiry: ExpirySweep::new(now),
+            maintenance: Maintenance::new(now),
+            losses: Losses::default(),
+        }
     }
 
     /// True if a write from `member` is queued on disk I/O. Member 0 matches any sender.
@@ -157,12 +181,12 @@ impl Replica {
     }
 
     /// Queues a task behind the earlier ones for its key or, if there are none, until its partition's index is loaded.
-    pub fn enqueue(&mut self, partition: PartitionId, task: Task) {
+    fn enqueue(&mut self, partition: PartitionId, task: Task) {
         self.hold((partition, task.key().clone()), LOADING, VecDeque::from([task]));
     }
 
     /// Queues a task until the record at `location` is in memory. Returns the disk read that loads it.
-    pub fn wait_for_record(&mut self, partition: PartitionId, task: Task, location: Location) -> DiskJob {
+    fn wait_for_record(&mut self, partition: PartitionId, task: Task, location: Location) -> DiskJob {
         self.last_ticket += 1;
         let (ticket, key) = (self.last_ticket, task.key().clone());
         self.tickets.insert(ticket, (partition, key.clone()));
@@ -175,5 +199,56 @@ impl Replica {
         let place = self.tickets.remove(&ticket)?;
         let (_, tasks) = self.waiting.remove(&place)?;
         Some((place, tasks))
+    }
+
+    pub fn take_deferred_scans(&mut self) -> Vec<(MemberId, ScanAsk)> {
+        std::mem::take(&mut self.deferred_scans)
+    }
+
+    pub fn losses(&self) -> &Losses {
+        &self.losses
+    }
+
+    /// Records the dots that an unrepairable record may have held.
+    pub fn record_loss(&mut self, place: &(PartitionId, Bytes), dots: &Seen) {
+        self.losses.note_record(place, dots, self.store.actor());
+    }
+
+    /// Drops the local copy of a partition. Returns the LSN that must be durable for that to take effect.
+    pub fn drop_partition(&mut self, partition: PartitionId) -> Position {
+        self.losses.note_copy(partition, self.store.clock(partition), self.store.actor());
+        self.store.begin_anew(partition)
+    }
+
+    /// Responds to a coordinator, possibly this peer, once the WAL is durable up to `after`.
+    pub fn respond(&self, cx: &mut Cx<'_>, to: MemberId, message: Message, after: Position) {
+        match to == cx.cluster.me() {
+            true => self.send_loopback(cx, message, after),
+            false => cx.outbox.push(Output::Send { to: smallvec![to], message, after }),
+        }
+    }
+
+    /// Queues a loopback message for delivery once the WAL is durable up to `after`.
+    pub fn send_loopback(&self, cx: &mut Cx<'_>, message: Message, after: Position) {
+        match after <= self.store().durable() {
+            true => cx.outgoing.loopback_mut().push(message),
+            false => cx.outgoing.loopback_mut().hold(message, after),
+        }
+    }
+
+    /// Queues a task that cannot run now. If waiting would not help, returns the reason to reject it with.
+    #[cold]
+    pub fn defer(&mut self, cx: &mut Cx<'_>, partition: PartitionId, task: Task, blocked: Blocked) -> Result<(), String> {
+        match blocked {
+            Blocked::NotReady => self.enqueue(partition, task),
+            Blocked::Store(StoreError::Cold(location)) => {
+                cx.outbox.push(Output::Disk(self.wait_for_record(partition, task, location)))
+            }
+            Blocked::Store(StoreError::Unreadable(reason)) => return Err(reason),
+            Blocked::Store(StoreError::HintsFull) => {
+                return Err(format!("hint storage on {} is full; rejecting new hints", cx.cluster.config().name));
+            }
+        }
+        Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Validates, routes and starts requests.
 
-use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo};
+use super::Requests;
+use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::prepare::rejection;
 use super::retry::WriteId;
 use super::write_request::WriteRequest;
@@ -10,7 +11,10 @@ use crate::limits::{
     RETRY_HINT_MS, SCAN_PAGE_KEYS_MAX, TTL_MS_MAX,
 };
 use crate::message::{Failure, FailureKind, Get, List, Position, Quorum, Reply, Request};
-use crate::peer::{Now, Output, Peer};
+use crate::peer::Now;
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
 use crate::ring::{PartitionId, group};
 use crate::storage::Whereabouts;
 use crate::vclock::{Path, Sealed};
@@ -24,100 +28,71 @@ impl From<Rejection> for Reply {
     }
 }
 
-impl Peer {
-    /// Handles a request from a client or a forwarding peer, and may move out of it. `found` is the prefetched lookup of its key.
+impl Requests {
+    /// Starts or rejects a data request, and may move out of it. `found` is the prefetched lookup of its key.
     #[inline]
-    pub(in crate::peer) fn on_request(
-        &mut self,
-        now: Now,
-        to: ReplyTo,
-        request: &mut Request,
-        found: Whereabouts,
-        outbox: &mut Vec<Output>,
-    ) {
+    pub fn admit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, to: ReplyTo, request: &mut Request, found: Whereabouts) {
         let admitted = match request {
-            Request::Get(get) => self.admit_get(now, to, get, found, outbox),
+            Request::Get(get) => self.admit_get(cx, replica, to, get, found),
             Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) => {
-                self.admit_write(now, to, request, found, outbox)
+                self.admit_write(cx, replica, to, request, found)
             }
-            Request::List(list) => self.check_serving().and_then(|()| self.start_scan(now, to, list)),
-            Request::Why(why) => self.check_serving().and_then(|()| self.start_why(now, to, why, outbox)),
+            Request::List(list) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_scan(cx, to, list)),
+            Request::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, why)),
             Request::Describe | Request::Status | Request::Form(_) | Request::Ring => {
-                self.on_admin_request(now, to, request, outbox)
+                unreachable!("admin requests are handled by the peer")
             }
         };
         if let Err(rejection) = admitted {
-            self.reply(to, rejection.into(), Position(0), outbox);
+            send_reply(cx, to, rejection.into(), Position(0));
         }
-    }
-
-    fn on_admin_request(&mut self, now: Now, to: ReplyTo, request: &Request, outbox: &mut Vec<Output>) -> Result<(), Rejection> {
-        match request {
-            Request::Describe => self.reply(to, Reply::Description(self.description()), Position(0), outbox),
-            Request::Status => {
-                let status = self.status(now);
-                self.reply(to, Reply::Status(Box::new(status)), Position(0), outbox);
-            }
-            Request::Form(form) => {
-                let after =
-                    self.form(now, form.change.clone(), outbox).map_err(|reason| Rejection(FailureKind::BadRequest, reason, 0))?;
-                self.reply(to, Reply::Formed, after, outbox);
-            }
-            Request::Ring => {
-                // Every client asks when it connects, `henge form` included, so having no ring yet is not counted as a failure.
-                let reply = self.ring_table().map_or_else(|| self.not_formed().into(), Reply::Ring);
-                self.send_reply(to, reply, Position(0), outbox);
-            }
-            _ => unreachable!("data requests are admitted separately"),
-        }
-        Ok(())
     }
 
     /// Rejects data requests before the cluster is formed, and under overload.
     #[inline]
-    fn check_serving(&self) -> Result<(), Rejection> {
-        match self.cluster.placement() {
-            None => Err(self.not_formed()),
-            Some(_) if self.is_overloaded() => Err(self.overloaded()),
+    fn check_serving(&self, cluster: &Cluster, replica: &Replica) -> Result<(), Rejection> {
+        match cluster.placement() {
+            None => Err(not_formed(cluster)),
+            Some(_) if self.is_overloaded(replica) => Err(self.overloaded(cluster)),
             Some(_) => Ok(()),
         }
     }
 
     #[cold]
-    fn overloaded(&self) -> Rejection {
+    fn overloaded(&self, cluster: &Cluster) -> Rejection {
         let message = format!(
             "{} is overloaded, with {} requests in flight (limit {REQUESTS_IN_FLIGHT_MAX}) or a write backlog: try again shortly",
-            self.cluster.config().name,
-            self.requests.in_flight()
+            cluster.config().name,
+            self.in_flight()
         );
         Rejection(FailureKind::Overloaded, message, RETRY_HINT_MS)
     }
 
     /// The checks common to reads and writes. Returns the key's partition.
     #[inline]
-    fn admit_key(&self, key: &[u8], found: Whereabouts) -> Result<PartitionId, Rejection> {
-        self.check_serving()?;
+    fn admit_key(&self, cluster: &Cluster, replica: &Replica, key: &[u8], found: Whereabouts) -> Result<PartitionId, Rejection> {
+        self.check_serving(cluster, replica)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Err(bad_key_length(key));
         }
-        Ok(found.partition.unwrap_or_else(|| self.cluster.partition_of(key)))
+        Ok(found.partition.unwrap_or_else(|| cluster.partition_of(key)))
     }
 
     fn admit_write(
         &mut self,
-        now: Now,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
         to: ReplyTo,
         request: &Request,
         found: Whereabouts,
-        outbox: &mut Vec<Output>,
     ) -> Result<(), Rejection> {
         let write = &WriteRequest::of(request).expect("the request is a write");
-        let partition = self.admit_key(write.key, found)?;
-        if let Some(target) = self.forward_to(to, partition, Some(write))? {
-            self.forward(now, to, target, request.clone());
+        let partition = self.admit_key(cx.cluster, replica, write.key, found)?;
+        if let Some(target) = self.forward_to(cx, replica, to, partition, Some(write))? {
+            self.forward(cx, replica, to, target, request.clone());
             return Ok(());
         }
-        let counts = self.stats.counts_mut();
+        let counts = cx.stats.counts_mut();
         let (count, intent) = match request {
             Request::Put(put) => (&mut counts.puts, Intent::put(&put.body)),
             Request::Remove(remove) => (&mut counts.removes, Intent::remove(&remove.path)),
@@ -126,113 +101,59 @@ impl Peer {
         };
         *count += 1;
         let intent = intent.map_err(|error| rejection(&error.into()))?;
-        let w = self.quorum(write.w, partition, "W")?;
+        let w = quorum(cx.cluster, write.w, partition, "W")?;
         let needs_owners = write.context.is_empty() && intent.removes();
         let demand = Demand { w, strict: write.strict, needs_owners };
-        self.check_write_quorum(partition, demand)?;
+        check_write_quorum(cx.cluster, partition, demand)?;
         let is_expiry = matches!(intent, Intent::Expire { .. });
-        if !self.cluster.is_owner(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
+        if !cx.cluster.is_owner(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
             let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
                  current value: try again when an owner is up, or write the whole key";
             return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_HINT_MS));
         }
-        let sealed = self.open_context(write.key, write.context)?;
+        let sealed = open_context(cx.cluster, write.key, write.context)?;
         let id = write.retry.map(|retry| WriteId { session: retry.session, number: retry.number, digest: write.digest(request) });
         let again = match write.retry.zip(id) {
-            Some((retry, id)) => self.dedup_lookup(retry, id.digest)?,
+            Some((retry, id)) => self.dedup_lookup(cx, replica, retry, id.digest)?,
             None => None,
         };
         if again.is_none() {
-            self.check_memory(partition, write, &intent)?;
+            check_memory(cx.cluster, replica, partition, write, &intent)?;
         }
-        self.check_ttl(write.ttl_ms, write.expiry_ms.is_some())?;
-        let expiry_ms = self.expiry_of(now, write)?;
-        let caller = Caller { to, deadline_ms: deadline(now, write.deadline_ms), wants_context: write.wants_context };
+        check_ttl(cx, write.ttl_ms, write.expiry_ms.is_some())?;
+        let expiry_ms = expiry_of(cx.now, write)?;
+        let caller = Caller { to, deadline_ms: deadline(cx.now, write.deadline_ms), wants_context: write.wants_context };
         let key = write.key.clone();
         let pending = PendingWrite { partition, key, intent, sealed, demand, expiry_ms, id, has_caught_up: false, again };
-        self.start_write(now, caller, pending, found, outbox);
+        self.start_write(cx, replica, caller, pending, found);
         Ok(())
-    }
-
-    /// Rejects a write that adds a key or an expiry entry while memory is low.
-    fn check_memory(&self, partition: PartitionId, write: &WriteRequest<'_>, intent: &Intent) -> Result<(), Rejection> {
-        let store = self.replica.store();
-        if !store.is_short_of_memory() || intent.only_removes() {
-            return Ok(());
-        }
-        let is_new_key = !matches!(intent, Intent::Expire { .. }) && !store.knows(partition, write.key);
-        let is_to_expire = write.ttl_ms > 0 || write.expiry_ms.is_some_and(|expiry_ms| expiry_ms > 0);
-        if !is_new_key && (!is_to_expire || store.expires(partition, write.key)) {
-            return Ok(());
-        }
-        let advice = match store.has_oversized_partition() {
-            true => "one partition has reached its size limit; remove keys, or spread them over more {hash tags}",
-            false => "start it with a larger --memory, or remove keys (expired keys are freed after a minute)",
-        };
-        let message = format!(
-            "{} has no memory left for {}: {advice}. Reads, deletes and updates of existing keys still work",
-            self.cluster.config().name,
-            if is_new_key { "new keys" } else { "new expiries" }
-        );
-        Err(Rejection(FailureKind::OutOfMemory, message, 0))
-    }
-
-    /// A write's expiry time (Unix milliseconds), or 0 for none.
-    fn expiry_of(&self, now: Now, write: &WriteRequest<'_>) -> Result<u64, Rejection> {
-        match write.expiry_ms {
-            Some(expiry_ms) if expiry_ms > now.wall_ms.saturating_add(TTL_MS_MAX) => Err(ttl_too_long()),
-            Some(expiry_ms) => Ok(expiry_ms),
-            None if write.ttl_ms == 0 => Ok(0),
-            None => Ok(now.wall_ms.saturating_add(write.ttl_ms)),
-        }
-    }
-
-    /// Rejects an excessive TTL, and any expiry while the wall clock is skewed. A skewed coordinator could expire values early on
-    /// every replica, and cannot tell which values have already expired and must not get a new expiry.
-    fn check_ttl(&self, ttl_ms: u64, is_absolute: bool) -> Result<(), Rejection> {
-        if ttl_ms > TTL_MS_MAX && !is_absolute {
-            return Err(ttl_too_long());
-        }
-        if ttl_ms == 0 && !is_absolute {
-            return Ok(());
-        }
-        match self.clock_trouble() {
-            Some(trouble) => {
-                let message = format!(
-                    "{} cannot set an expiry: {trouble}. Correct its clock, or use another peer",
-                    self.cluster.config().name
-                );
-                Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS))
-            }
-            None => Ok(()),
-        }
     }
 
     #[inline]
     fn admit_get(
         &mut self,
-        now: Now,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
         to: ReplyTo,
         get: &mut Get,
         found: Whereabouts,
-        outbox: &mut Vec<Output>,
     ) -> Result<(), Rejection> {
-        let partition = self.admit_key(&get.key, found)?;
-        if !self.cluster.is_owner(partition)
-            && let Some(target) = self.forward_to(to, partition, None)?
+        let partition = self.admit_key(cx.cluster, replica, &get.key, found)?;
+        if !cx.cluster.is_owner(partition)
+            && let Some(target) = self.forward_to(cx, replica, to, partition, None)?
         {
-            self.forward(now, to, target, Request::Get(get.clone()));
+            self.forward(cx, replica, to, target, Request::Get(get.clone()));
             return Ok(());
         }
-        self.stats.counts_mut().gets += 1;
-        let r = self.quorum(get.r, partition, "R")?;
-        self.check_read_quorum(partition, r)?;
+        cx.stats.counts_mut().gets += 1;
+        let r = quorum(cx.cluster, get.r, partition, "R")?;
+        check_read_quorum(cx.cluster, partition, r)?;
         let path = Path::parse(&get.path).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
-        let must_see = self.open_context(&get.key, &get.session)?.filter(|sealed| !sealed.live.is_empty());
+        let must_see = open_context(cx.cluster, &get.key, &get.session)?.filter(|sealed| !sealed.live.is_empty());
         let params = ReadParams {
-            id: self.next_operation_id(),
+            id: cx.next_operation_id(),
             to,
-            deadline_ms: deadline(now, get.deadline_ms),
+            deadline_ms: deadline(cx.now, get.deadline_ms),
             partition,
             key: std::mem::take(&mut get.key),
             r,
@@ -241,13 +162,13 @@ impl Peer {
             last_writer_wins: get.last_writer_wins,
             wants_context: get.wants_context,
         };
-        self.read(now, params, found, outbox);
+        self.read(cx, replica, params, found);
         Ok(())
     }
 
-    fn start_scan(&mut self, now: Now, to: ReplyTo, list: &List) -> Result<(), Rejection> {
-        self.stats.counts_mut().lists += 1;
-        let Some(placement) = self.cluster.placement() else { return Err(self.not_formed()) };
+    fn start_scan(&mut self, cx: &mut Cx<'_>, to: ReplyTo, list: &List) -> Result<(), Rejection> {
+        cx.stats.counts_mut().lists += 1;
+        let Some(placement) = cx.cluster.placement() else { return Err(not_formed(cx.cluster)) };
         if list.limit == 0 || list.limit as usize > SCAN_PAGE_KEYS_MAX {
             let message = format!("the page size must be 1 to {SCAN_PAGE_KEYS_MAX} keys, got {}", list.limit);
             return Err(Rejection(FailureKind::BadRequest, message, 0));
@@ -261,101 +182,155 @@ impl Peer {
             whole if whole.len() == list.prefix.len() => 0..placement.partitions(),
             _ => placement.partition(&list.prefix).0..placement.partition(&list.prefix).0 + 1,
         };
-        let r = self.quorum(list.r, PartitionId(all.start), "R")?;
+        let r = quorum(cx.cluster, list.r, PartitionId(all.start), "R")?;
         let live_owners = all.map(|partition| {
-            let owners = self.cluster.owners_of(PartitionId(partition)).iter().copied();
-            (partition, owners.filter(|owner| self.cluster.is_live(*owner)).collect::<Vec<_>>())
+            let owners = cx.cluster.owners_of(PartitionId(partition)).iter().copied();
+            (partition, owners.filter(|owner| cx.cluster.is_live(*owner)).collect::<Vec<_>>())
         });
         let bounds = (list.prefix.clone(), list.after.clone(), list.limit as usize);
-        let scan = Scan::new(bounds, live_owners, r, self.cluster.me())
-            .map_err(|(partition, live)| self.too_few(live, r, "owner", PartitionId(partition)))?;
-        let id = self.next_operation_id();
-        scan.send(id, self.outgoing.effects());
+        let scan = Scan::new(bounds, live_owners, r, cx.cluster.me())
+            .map_err(|(partition, live)| too_few(cx.cluster, live, r, "owner", PartitionId(partition)))?;
+        let id = cx.next_operation_id();
+        scan.send(id, cx.outgoing.effects());
         let operation = Operation {
             to,
-            deadline_ms: deadline(now, list.deadline_ms),
+            deadline_ms: deadline(cx.now, list.deadline_ms),
             machine: Machine::Scan(Box::new(scan)),
             wants_context: false,
         };
-        self.begin(now, id, operation);
+        self.begin(cx.now, id, operation);
         Ok(())
     }
+}
 
-    fn quorum(&self, quorum: Quorum, partition: PartitionId, name: &str) -> Result<usize, Rejection> {
-        let replicas = self.cluster.owners_of(partition).len();
-        quorum_size(quorum, replicas, name).map_err(|message| Rejection(FailureKind::BadRequest, message, 0))
+/// Rejects a write that adds a key or an expiry entry while memory is low.
+fn check_memory(
+    cluster: &Cluster,
+    replica: &Replica,
+    partition: PartitionId,
+    write: &WriteRequest<'_>,
+    intent: &Intent,
+) -> Result<(), Rejection> {
+    let store = replica.store();
+    if !store.is_short_of_memory() || intent.only_removes() {
+        return Ok(());
     }
-
-    /// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
-    fn check_read_quorum(&self, partition: PartitionId, r: usize) -> Result<(), Rejection> {
-        let owners = self.cluster.live_owners(partition);
-        if owners >= r || owners + self.cluster.live_fallbacks(partition).take(READ_STAND_INS_MAX).count() >= r {
-            Ok(())
-        } else {
-            Err(self.too_few(owners, r, "R", partition))
-        }
+    let is_new_key = !matches!(intent, Intent::Expire { .. }) && !store.knows(partition, write.key);
+    let is_to_expire = write.ttl_ms > 0 || write.expiry_ms.is_some_and(|expiry_ms| expiry_ms > 0);
+    if !is_new_key && (!is_to_expire || store.expires(partition, write.key)) {
+        return Ok(());
     }
+    let advice = match store.has_oversized_partition() {
+        true => "one partition has reached its size limit; remove keys, or spread them over more {hash tags}",
+        false => "start it with a larger --memory, or remove keys (expired keys are freed after a minute)",
+    };
+    let message = format!(
+        "{} has no memory left for {}: {advice}. Reads, deletes and updates of existing keys still work",
+        cluster.config().name,
+        if is_new_key { "new keys" } else { "new expiries" }
+    );
+    Err(Rejection(FailureKind::OutOfMemory, message, 0))
+}
 
-    /// Rejects a write if fewer than W eligible replicas are reachable.
-    fn check_write_quorum(&self, partition: PartitionId, demand: Demand) -> Result<(), Rejection> {
-        let Demand { w, strict, needs_owners } = demand;
-        let live = self.cluster.live_owners(partition);
-        if live >= w {
-            return Ok(());
-        }
-        let walk = self.cluster.preference_list(partition);
-        // A fallback node counts once, even if it holds hints for several owners.
-        let takers = live + walk.stand_ins.len().min(walk.down.len());
-        if takers >= w && !strict && !needs_owners {
-            return Ok(());
-        }
-        if needs_owners && takers >= w && !strict {
-            let down = walk.down.iter().map(|owner| self.cluster.name_of(*owner)).collect::<Vec<_>>().join(", ");
-            let message = format!(
-                "a delete without a context needs {w} owners of the key, and {live} can be reached (down: {down}): nothing was \
-                 done; read the key first and delete with the returned context, or wait until they are back"
-            );
-            return Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS));
-        }
-        Err(self.too_few(live, w, "W", partition))
+/// A write's expiry time (Unix milliseconds), or 0 for none.
+fn expiry_of(now: Now, write: &WriteRequest<'_>) -> Result<u64, Rejection> {
+    match write.expiry_ms {
+        Some(expiry_ms) if expiry_ms > now.wall_ms.saturating_add(TTL_MS_MAX) => Err(ttl_too_long()),
+        Some(expiry_ms) => Ok(expiry_ms),
+        None if write.ttl_ms == 0 => Ok(0),
+        None => Ok(now.wall_ms.saturating_add(write.ttl_ms)),
     }
+}
 
-    pub(super) fn too_few(&self, live: usize, needed: usize, name: &str, partition: PartitionId) -> Rejection {
-        let owners = self.cluster.owners_of(partition);
-        let down = owners
-            .iter()
-            .filter(|owner| !self.cluster.is_live(**owner))
-            .map(|owner| self.cluster.name_of(*owner))
-            .collect::<Vec<_>>();
+/// Rejects an excessive TTL, and any expiry while the wall clock is skewed. A skewed coordinator could expire values early on
+/// every replica, and cannot tell which values have already expired and must not get a new expiry.
+fn check_ttl(cx: &Cx<'_>, ttl_ms: u64, is_absolute: bool) -> Result<(), Rejection> {
+    if ttl_ms > TTL_MS_MAX && !is_absolute {
+        return Err(ttl_too_long());
+    }
+    if ttl_ms == 0 && !is_absolute {
+        return Ok(());
+    }
+    match cx.cluster.clock_trouble(cx.now) {
+        Some(trouble) => {
+            let message =
+                format!("{} cannot set an expiry: {trouble}. Correct its clock, or use another peer", cx.cluster.config().name);
+            Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS))
+        }
+        None => Ok(()),
+    }
+}
+
+fn quorum(cluster: &Cluster, quorum: Quorum, partition: PartitionId, name: &str) -> Result<usize, Rejection> {
+    let replicas = cluster.owners_of(partition).len();
+    quorum_size(quorum, replicas, name).map_err(|message| Rejection(FailureKind::BadRequest, message, 0))
+}
+
+/// Rejects a read if fewer than R replicas are reachable. Fallback nodes count towards R when a value is found.
+fn check_read_quorum(cluster: &Cluster, partition: PartitionId, r: usize) -> Result<(), Rejection> {
+    let owners = cluster.live_owners(partition);
+    if owners >= r || owners + cluster.live_fallbacks(partition).take(READ_STAND_INS_MAX).count() >= r {
+        Ok(())
+    } else {
+        Err(too_few(cluster, owners, r, "R", partition))
+    }
+}
+
+/// Rejects a write if fewer than W eligible replicas are reachable.
+fn check_write_quorum(cluster: &Cluster, partition: PartitionId, demand: Demand) -> Result<(), Rejection> {
+    let Demand { w, strict, needs_owners } = demand;
+    let live = cluster.live_owners(partition);
+    if live >= w {
+        return Ok(());
+    }
+    let walk = cluster.preference_list(partition);
+    // A fallback node counts once, even if it holds hints for several owners.
+    let takers = live + walk.stand_ins.len().min(walk.down.len());
+    if takers >= w && !strict && !needs_owners {
+        return Ok(());
+    }
+    if needs_owners && takers >= w && !strict {
+        let down = walk.down.iter().map(|owner| cluster.name_of(*owner)).collect::<Vec<_>>().join(", ");
         let message = format!(
-            "{live} of the key's {} owners can be reached, and {name}={needed} are needed (down: {}): nothing was done; bring them \
-             back or try again later",
-            owners.len(),
-            down.join(", ")
+            "a delete without a context needs {w} owners of the key, and {live} can be reached (down: {down}): nothing was \
+             done; read the key first and delete with the returned context, or wait until they are back"
         );
-        Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS)
+        return Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS));
     }
+    Err(too_few(cluster, live, w, "W", partition))
+}
 
-    #[inline]
-    fn open_context(&self, key: &[u8], context: &[u8]) -> Result<Option<Box<Sealed>>, Rejection> {
-        if context.is_empty() { Ok(None) } else { self.verify_context(key, context).map(Some) }
-    }
+pub(super) fn too_few(cluster: &Cluster, live: usize, needed: usize, name: &str, partition: PartitionId) -> Rejection {
+    let owners = cluster.owners_of(partition);
+    let down = owners.iter().filter(|owner| !cluster.is_live(**owner)).map(|owner| cluster.name_of(*owner)).collect::<Vec<_>>();
+    let message = format!(
+        "{live} of the key's {} owners can be reached, and {name}={needed} are needed (down: {}): nothing was done; bring them \
+         back or try again later",
+        owners.len(),
+        down.join(", ")
+    );
+    Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS)
+}
 
-    fn verify_context(&self, key: &[u8], context: &[u8]) -> Result<Box<Sealed>, Rejection> {
-        if context.len() > CONTEXT_BYTES_MAX {
-            let message = format!("a context must be at most {CONTEXT_BYTES_MAX} bytes, got {}", context.len());
-            return Err(Rejection(FailureKind::TooLarge, message, 0));
-        }
-        match Sealed::open(context, &self.cluster.seal_keys(), key) {
-            Ok(sealed) => Ok(Box::new(sealed)),
-            Err(error) => Err(Rejection(FailureKind::BadContext, error.to_string(), 0)),
-        }
-    }
+#[inline]
+fn open_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Option<Box<Sealed>>, Rejection> {
+    if context.is_empty() { Ok(None) } else { verify_context(cluster, key, context).map(Some) }
+}
 
-    pub(super) fn not_formed(&self) -> Rejection {
-        let message = format!("{} belongs to no cluster yet: form one with `henge form ADDR…`", self.cluster.config().name);
-        Rejection(FailureKind::NotFormed, message, 0)
+fn verify_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Box<Sealed>, Rejection> {
+    if context.len() > CONTEXT_BYTES_MAX {
+        let message = format!("a context must be at most {CONTEXT_BYTES_MAX} bytes, got {}", context.len());
+        return Err(Rejection(FailureKind::TooLarge, message, 0));
     }
+    match Sealed::open(context, &cluster.seal_keys(), key) {
+        Ok(sealed) => Ok(Box::new(sealed)),
+        Err(error) => Err(Rejection(FailureKind::BadContext, error.to_string(), 0)),
+    }
+}
+
+pub(in crate::peer) fn not_formed(cluster: &Cluster) -> Rejection {
+    let message = format!("{} belongs to no cluster yet: form one with `henge form ADDR…`", cluster.config().name);
+    Rejection(FailureKind::NotFormed, message, 0)
 }
 
 #[cold]

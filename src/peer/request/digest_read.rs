@@ -8,13 +8,16 @@
 //! This is only a fast path. A read falls back to a regular quorum read (`read`) if the partition changed recently, a hash
 //! differs, the value is not in memory, or the request times out.
 
-use super::hedge::HEDGE_RETRY_MS;
-use super::operation::ReadParams;
+use super::Requests;
+use super::hedge::{HEDGE_RETRY_MS, probe_slow_owners};
+use super::operation::{ReadParams, send_reply};
 use crate::broken::mutant;
 use crate::coordinator::{Merged, Pace, found_or_missing, plain_found};
 use crate::limits::REST_MS;
 use crate::message::{Confirm, Confirmed, Message, OperationId, Position, Quorum};
-use crate::peer::{CHECK_MS, Now, Output, Peer};
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
+use crate::peer::{CHECK_MS, Now};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::Whereabouts;
 use smallvec::SmallVec;
@@ -99,54 +102,54 @@ impl DigestReads {
     }
 }
 
-impl Peer {
+impl Requests {
     /// Serves a read locally (R = 1), adds it to a digest round, or else starts a quorum read. `found` is the prefetched lookup, if
     /// any.
     #[inline]
-    pub(in crate::peer) fn read(&mut self, now: Now, params: ReadParams, found: Whereabouts, outbox: &mut Vec<Output>) {
-        if params.must_see.is_none() && self.cluster.is_owner(params.partition) {
+    pub fn read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams, found: Whereabouts) {
+        if params.must_see.is_none() && cx.cluster.is_owner(params.partition) {
             if params.r == 1 {
-                if self.reply_from_local(now, &params, found, outbox) {
+                if reply_from_local(cx, replica, &params, found) {
                     return;
                 }
-            } else if let Some((at, hash)) = self.round_for(now, &params) {
-                self.requests.resend_budget.earn();
-                self.requests.digest_reads.unsent[at].reads.push(Waiting { params, hash, is_confirmed: true });
-                self.requests.digest_reads.reads += 1;
+            } else if let Some((at, hash)) = self.round_for(cx, replica, &params) {
+                self.resend_budget.earn();
+                self.digest_reads.unsent[at].reads.push(Waiting { params, hash, is_confirmed: true });
+                self.digest_reads.reads += 1;
                 return;
             }
         }
-        self.begin_read(now, params, outbox);
+        self.begin_read(cx, replica, params);
     }
 
     /// The index of a round that the read can join, and the partition's hash. `None` if the partition changed recently or too few
     /// owners are responsive.
     #[inline]
-    fn round_for(&mut self, now: Now, params: &ReadParams) -> Option<(usize, u64)> {
+    fn round_for(&mut self, cx: &mut Cx<'_>, replica: &Replica, params: &ReadParams) -> Option<(usize, u64)> {
         let partition = params.partition;
-        let CachedHash { hash, since_ms, .. } = self.cached_hash(partition);
-        if now.monotonic_ms < since_ms + REST_MS {
+        let CachedHash { hash, since_ms, .. } = self.cached_hash(cx, replica, partition);
+        if cx.now.monotonic_ms < since_ms + REST_MS {
             return None;
         }
-        let owners = &self.cluster.owners()[usize::from(partition.0)];
+        let owners = &cx.cluster.owners()[usize::from(partition.0)];
         let is_for_it =
             |round: &Round| round.waits_for.len() == params.r - 1 && round.waits_for.iter().all(|other| owners.contains(other));
-        if let Some(at) = self.requests.digest_reads.unsent.iter().position(is_for_it) {
+        if let Some(at) = self.digest_reads.unsent.iter().position(is_for_it) {
             return Some((at, hash));
         }
-        let waits_for = self.digest_targets(now, params)?;
-        let reads = std::mem::take(&mut self.requests.digest_reads.spare);
-        self.requests.digest_reads.unsent.push(Round { waits_for, sent_ms: 0, due_ms: 0, reads });
-        Some((self.requests.digest_reads.unsent.len() - 1, hash))
+        let waits_for = self.digest_targets(cx, params)?;
+        let reads = std::mem::take(&mut self.digest_reads.spare);
+        self.digest_reads.unsent.push(Round { waits_for, sent_ms: 0, due_ms: 0, reads });
+        Some((self.digest_reads.unsent.len() - 1, hash))
     }
 
     /// Refreshes and returns a partition's cached hash. Requires: the partition exists.
-    fn cached_hash(&mut self, partition: PartitionId) -> CachedHash {
-        let (store, now_ms) = (self.replica.store(), self.now.monotonic_ms);
+    fn cached_hash(&mut self, cx: &Cx<'_>, replica: &Replica, partition: PartitionId) -> CachedHash {
+        let (store, now_ms) = (replica.store(), cx.now.monotonic_ms);
         let changed_at = store.changed_at(partition);
-        let hashes = &mut self.requests.digest_reads.hashes;
+        let hashes = &mut self.digest_reads.hashes;
         if hashes.is_empty() {
-            hashes.resize(self.cluster.owners().len(), CachedHash { changed_at: Position(u64::MAX), hash: 0, since_ms: now_ms });
+            hashes.resize(cx.cluster.owners().len(), CachedHash { changed_at: Position(u64::MAX), hash: 0, since_ms: now_ms });
         }
         let cached = &mut hashes[usize::from(partition.0)];
         if cached.changed_at != changed_at {
@@ -159,72 +162,66 @@ impl Peer {
     }
 
     /// True if a read of this partition is likely to join a digest round.
-    pub(in crate::peer) fn expects_digest_read(&self, partition: PartitionId, r: Quorum) -> bool {
+    pub fn expects_digest_read(&self, now: Now, replica: &Replica, partition: PartitionId, r: Quorum) -> bool {
         let is_unchanged = |cached: &CachedHash| {
-            cached.changed_at == self.replica.store().changed_at(partition) && self.now.monotonic_ms >= cached.since_ms + REST_MS
+            cached.changed_at == replica.store().changed_at(partition) && now.monotonic_ms >= cached.since_ms + REST_MS
         };
-        r != Quorum::Exactly(1) && self.requests.digest_reads.hashes.get(usize::from(partition.0)).is_some_and(is_unchanged)
+        r != Quorum::Exactly(1) && self.digest_reads.hashes.get(usize::from(partition.0)).is_some_and(is_unchanged)
     }
 
     /// Selects R - 1 other owners that are neither slow nor down. All reads of a batch select the same ones where possible.
-    fn digest_targets(&mut self, now: Now, params: &ReadParams) -> Option<Others> {
-        let mut owners = self.classify_owners(params.partition);
-        self.probe_slow_owners(now, &params.key, &owners);
+    fn digest_targets(&mut self, cx: &mut Cx<'_>, params: &ReadParams) -> Option<Others> {
+        let mut owners = cx.classify_owners(params.partition);
+        probe_slow_owners(cx, &params.key, &owners);
         self.shuffle(&mut owners);
-        let quick = owners.iter().filter(|(owner, pace)| *owner != self.cluster.me() && *pace == Pace::Quick);
+        let quick = owners.iter().filter(|(owner, pace)| *owner != cx.cluster.me() && *pace == Pace::Quick);
         let others: Others = quick.map(|(owner, _)| *owner).take(params.r - 1).collect();
         (others.len() == params.r - 1).then_some(others)
     }
 
     /// Sends the digest requests of this batch.
-    pub(in crate::peer) fn send_digest_requests(&mut self, now: Now) {
-        for mut round in std::mem::take(&mut self.requests.digest_reads.unsent) {
+    pub fn send_digest_requests(&mut self, cx: &mut Cx<'_>) {
+        for mut round in std::mem::take(&mut self.digest_reads.unsent) {
             let sums = round.reads.iter().map(|read| (read.params.partition, read.hash)).collect();
             let confirm = Message::Confirm(Confirm { operation: round.id(), sums });
-            self.outgoing.effects().send_to_all(round.waits_for.iter().copied().collect(), confirm);
-            round.sent_ms = now.monotonic_ms;
-            round.due_ms = self.latency.plan_shared_hedge(&round.waits_for, now.monotonic_ms);
-            self.requests.digest_reads.sent.push_back(round);
+            cx.outgoing.effects().send_to_all(round.waits_for.iter().copied().collect(), confirm);
+            round.sent_ms = cx.now.monotonic_ms;
+            round.due_ms = cx.latency.plan_shared_hedge(&round.waits_for, cx.now.monotonic_ms);
+            self.digest_reads.sent.push_back(round);
         }
     }
 
     /// Responds to a digest request with the indexes of the hashes that this peer cannot confirm.
-    pub(in crate::peer) fn on_digest_request(&mut self, from: MemberId, confirm: &Confirm, outbox: &mut Vec<Output>) {
+    pub fn on_digest_request(&mut self, cx: &mut Cx<'_>, replica: &Replica, from: MemberId, confirm: &Confirm) {
         let mut others = Vec::new();
         for (place, (partition, hash)) in (0..).zip(&confirm.sums) {
-            if !self.digest_matches(*partition, *hash) {
+            if !self.digest_matches(cx, replica, *partition, *hash) {
                 others.push(place);
             }
         }
         let confirmed = Confirmed { operation: confirm.operation, others };
-        self.respond(from, Message::Confirmed(confirmed), Position(0), outbox);
+        replica.respond(cx, from, Message::Confirmed(confirmed), Position(0));
     }
 
     /// True if this peer owns a complete copy of the partition whose hash is `hash` and whose last change is durable.
-    fn digest_matches(&mut self, partition: PartitionId, hash: u64) -> bool {
-        let is_known = usize::from(partition.0) < self.cluster.owners().len();
-        if !is_known || !self.cluster.is_owner(partition) || !self.replica.counts_as_complete(partition) {
+    fn digest_matches(&mut self, cx: &Cx<'_>, replica: &Replica, partition: PartitionId, hash: u64) -> bool {
+        let is_known = usize::from(partition.0) < cx.cluster.owners().len();
+        if !is_known || !cx.cluster.is_owner(partition) || !replica.counts_as_complete(partition) {
             return false;
         }
-        let cached = self.cached_hash(partition);
+        let cached = self.cached_hash(cx, replica, partition);
         let mut is_equal = cached.hash == hash;
         mutant!(SumsUnread, is_equal = true);
-        is_equal && self.replica.read_barrier(cached.changed_at) <= self.released()
+        is_equal && replica.read_barrier(cached.changed_at) <= replica.store().durable()
     }
 
     /// Handles a digest response, which lists the mismatches.
-    pub(in crate::peer) fn on_digest_response(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        confirmed: &Confirmed,
-        outbox: &mut Vec<Output>,
-    ) {
-        let at = self.requests.digest_reads.sent.iter().position(|round| round.id() == confirmed.operation);
-        let took_ms = at.map(|at| now.monotonic_ms.saturating_sub(self.requests.digest_reads.sent[at].sent_ms));
-        self.latency.on_read_response(from, confirmed.operation, took_ms, now.monotonic_ms);
+    pub fn on_digest_response(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, confirmed: &Confirmed) {
+        let at = self.digest_reads.sent.iter().position(|round| round.id() == confirmed.operation);
+        let took_ms = at.map(|at| cx.now.monotonic_ms.saturating_sub(self.digest_reads.sent[at].sent_ms));
+        cx.latency.on_read_response(from, confirmed.operation, took_ms, cx.now.monotonic_ms);
         let Some(at) = at else { return };
-        let round = &mut self.requests.digest_reads.sent[at];
+        let round = &mut self.digest_reads.sent[at];
         round.waits_for.retain(|other| *other != from);
         for place in &confirmed.others {
             if let Some(read) = round.reads.get_mut(*place as usize) {
@@ -232,78 +229,77 @@ impl Peer {
             }
         }
         if round.waits_for.is_empty() {
-            self.end_round(now, at, outbox);
+            self.end_round(cx, replica, at);
         }
     }
 
     /// Serves the reads that every queried owner confirmed, and starts quorum reads for the rest.
-    fn end_round(&mut self, now: Now, at: usize, outbox: &mut Vec<Output>) {
-        let Some(mut round) = self.requests.digest_reads.sent.remove(at) else { return };
+    fn end_round(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, at: usize) {
+        let Some(mut round) = self.digest_reads.sent.remove(at) else { return };
         for other in &round.waits_for {
-            self.latency.note_waited(*other, now.monotonic_ms.saturating_sub(round.sent_ms));
+            cx.latency.note_waited(*other, cx.now.monotonic_ms.saturating_sub(round.sent_ms));
         }
-        self.requests.digest_reads.reads -= round.reads.len();
+        self.digest_reads.reads -= round.reads.len();
         let has_all = round.waits_for.is_empty();
-        let store = self.replica.store();
+        let store = replica.store();
         let found = store.look_ahead(round.reads.iter().map(|read| Some((read.params.partition, &read.params.key[..], true))));
         for (Waiting { params, hash, is_confirmed }, found) in round.reads.drain(..).zip(found) {
             // Local changes made since the request are unconfirmed.
-            let is_confirmed = is_confirmed && has_all && self.cached_hash(params.partition).hash == hash;
-            if !(is_confirmed && self.reply_from_local(now, &params, found, outbox)) {
-                self.requests.digest_reads.back_off(params.partition, now.monotonic_ms);
-                self.begin_read(now, params, outbox);
+            let is_confirmed = is_confirmed && has_all && self.cached_hash(cx, replica, params.partition).hash == hash;
+            if !(is_confirmed && reply_from_local(cx, replica, &params, found)) {
+                self.digest_reads.back_off(params.partition, cx.now.monotonic_ms);
+                self.begin_read(cx, replica, params);
             }
         }
         if round.reads.capacity() <= READS_KEPT_MAX {
-            self.requests.digest_reads.spare = round.reads;
+            self.digest_reads.spare = round.reads;
         }
-    }
-
-    /// Serves a read from the local copy, which R owners are known to hold. Returns false if that is not possible immediately.
-    /// `found` is the prefetched lookup.
-    fn reply_from_local(&mut self, now: Now, params: &ReadParams, found: Whereabouts, outbox: &mut Vec<Output>) -> bool {
-        if !self.replica.counts_as_complete(params.partition) {
-            return false;
-        }
-        let answered = params.r as u8;
-        if params.path.is_root()
-            && !params.wants_context
-            && let Some((plain, value)) = self.read_local_plain(params.partition, &params.key, found)
-            && let Some(reply) = plain_found(&plain, value, answered, now.wall_ms)
-        {
-            self.reply(params.to, reply, Position(0), outbox);
-            return true;
-        }
-        let Some(own) = self.read_local(params.partition, &params.key) else { return false };
-        let merged = Merged { entry: own.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
-        let seal = params.wants_context.then(|| self.cluster.seal_keys());
-        let reply = found_or_missing(&merged, &params.key, &params.path, now.wall_ms, params.last_writer_wins, seal);
-        self.reply(params.to, reply, Position(0), outbox);
-        true
     }
 
     /// Checks rounds that have exceeded the usual latency. Their reads fall back to quorum reads if the hedging budget allows or a
     /// queried owner is unresponsive. Treating a request as lost is budgeted too: when everything is late, few requests are
     /// actually lost, and quorum reads would multiply the load on a busy cluster.
-    pub(in crate::peer) fn wake_digest_reads(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        while let Some(at) = self.requests.digest_reads.sent.iter().position(|round| round.due_ms <= now.monotonic_ms) {
-            let round = &self.requests.digest_reads.sent[at];
-            let waited_ms = now.monotonic_ms.saturating_sub(round.sent_ms);
-            let is_lost =
-                waited_ms >= WAIT_MS_MAX || (waited_ms >= CHECK_MS && self.requests.resend_budget.take_all(round.reads.len()));
-            let is_late = round.waits_for.iter().any(|other| self.latency.is_late(*other, now.monotonic_ms));
-            if is_lost || is_late || self.latency.may_hedge() {
-                self.end_round(now, at, outbox);
+    pub fn wake_digest_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        while let Some(at) = self.digest_reads.sent.iter().position(|round| round.due_ms <= cx.now.monotonic_ms) {
+            let round = &self.digest_reads.sent[at];
+            let waited_ms = cx.now.monotonic_ms.saturating_sub(round.sent_ms);
+            let is_lost = waited_ms >= WAIT_MS_MAX || (waited_ms >= CHECK_MS && self.resend_budget.take_all(round.reads.len()));
+            let is_late = round.waits_for.iter().any(|other| cx.latency.is_late(*other, cx.now.monotonic_ms));
+            if is_lost || is_late || cx.latency.may_hedge() {
+                self.end_round(cx, replica, at);
             } else {
-                self.requests.digest_reads.sent[at].due_ms = now.monotonic_ms + HEDGE_RETRY_MS;
+                self.digest_reads.sent[at].due_ms = cx.now.monotonic_ms + HEDGE_RETRY_MS;
             }
         }
     }
 
     /// Falls back to quorum reads for the rounds waiting on a member that has become unreachable.
-    pub(super) fn fail_over_digest_reads(&mut self, now: Now, member: MemberId, outbox: &mut Vec<Output>) {
-        while let Some(at) = self.requests.digest_reads.sent.iter().position(|round| round.waits_for.contains(&member)) {
-            self.end_round(now, at, outbox);
+    pub(super) fn fail_over_digest_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
+        while let Some(at) = self.digest_reads.sent.iter().position(|round| round.waits_for.contains(&member)) {
+            self.end_round(cx, replica, at);
         }
     }
+}
+
+/// Serves a read from the local copy, which R owners are known to hold. Returns false if that is not possible immediately.
+/// `found` is the prefetched lookup.
+fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams, found: Whereabouts) -> bool {
+    if !replica.counts_as_complete(params.partition) {
+        return false;
+    }
+    let answered = params.r as u8;
+    if params.path.is_root()
+        && !params.wants_context
+        && let Some((plain, value)) = replica.read_local_plain(cx.cluster, params.partition, &params.key, found)
+        && let Some(reply) = plain_found(&plain, value, answered, cx.now.wall_ms)
+    {
+        send_reply(cx, params.to, reply, Position(0));
+        return true;
+    }
+    let Some(own) = replica.read_local(cx.cluster, params.partition, &params.key) else { return false };
+    let merged = Merged { entry: own.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
+    let seal = params.wants_context.then(|| cx.cluster.seal_keys());
+    let reply = found_or_missing(&merged, &params.key, &params.path, cx.now.wall_ms, params.last_writer_wins, seal);
+    send_reply(cx, params.to, reply, Position(0));
+    true
 }

@@ -5,15 +5,19 @@
 //! tables, so two would apply it twice. The next owner is tried only after an `Unavailable` response, which means that nothing was
 //! written.
 
-use super::admit::{Rejection, deadline, deadline_of};
-use super::operation::{Machine, Operation, ReplyTo};
+use super::Requests;
+use super::admit::{Rejection, deadline, deadline_of, too_few};
+use super::drain::DRAIN_NOTICE;
+use super::hedge::probe_slow_owners;
+use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use super::write_request::WriteRequest;
 use crate::broken::mutant;
 use crate::coordinator::Pace;
 use crate::limits::RETRY_HINT_MS;
 use crate::message::{Attempt, FailureKind, Forward, Forwarded, Message, OperationId, Position, Reply, Request, Retry};
-use crate::peer::drain::DRAIN_NOTICE;
-use crate::peer::{Now, Output, Peer};
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
 use crate::ring::{MemberId, PartitionId};
 
 /// A forwarded request.
@@ -48,29 +52,31 @@ impl Forwarding {
     }
 }
 
-impl Peer {
+impl Requests {
     /// The first reachable owner. Slow ones are chosen only if there is no other, and draining ones last of all.
-    fn best_owner(&self, partition: PartitionId, counts: impl Fn(MemberId) -> bool) -> Option<MemberId> {
-        let paces = self.classify_owners(partition).into_iter();
+    fn best_owner(&self, cx: &Cx<'_>, partition: PartitionId, counts: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+        let paces = cx.classify_owners(partition).into_iter();
         let best = paces
             .filter(|(owner, pace)| *pace != Pace::Down && counts(*owner))
-            .min_by_key(|(owner, pace)| (self.is_draining(*owner), *pace));
+            .min_by_key(|(owner, pace)| (self.is_draining(cx.cluster, *owner), *pace));
         best.map(|(owner, _)| owner)
     }
 
     /// An owner that has not been asked yet.
-    pub(super) fn another_owner(&self, forwarding: &Forwarding) -> Option<MemberId> {
+    pub(super) fn another_owner(&self, cx: &Cx<'_>, forwarding: &Forwarding) -> Option<MemberId> {
         let key = match forwarding.request.as_deref()? {
             Request::Get(get) => &get.key,
             write => WriteRequest::of(write)?.key,
         };
         let is_new = |owner| forwarding.asked.iter().all(|(asked, _)| *asked != owner);
-        self.best_owner(self.cluster.partition_of(key), is_new)
+        self.best_owner(cx, cx.cluster.partition_of(key), is_new)
     }
 
     /// The member to forward a request to, or `None` to coordinate it here. A retry goes to the coordinator of its first attempt.
     pub(super) fn forward_to(
         &self,
+        cx: &Cx<'_>,
+        replica: &Replica,
         to: ReplyTo,
         partition: PartitionId,
         write: Option<&WriteRequest<'_>>,
@@ -78,49 +84,49 @@ impl Peer {
         let (retry, strict) = write.map_or((None, false), |write| (write.retry, write.strict));
         let is_write = write.is_some();
         let was_forwarded = matches!(to, ReplyTo::Peer(..));
-        let mut first = retry.and_then(|retry| self.first_coordinator(&retry));
+        let mut first = retry.and_then(|retry| self.first_coordinator(cx.cluster, replica, &retry));
         mutant!(RetryElsewhere, first = None);
         if let Some(first) = first
-            && first.member != self.cluster.me()
+            && first.member != cx.cluster.me()
             && (!was_forwarded || retry.and_then(|retry| retry.first) != Some(first))
         {
             if matches!(to, ReplyTo::Peer(from, _) if from == first.member) {
                 // The original coordinator would not have forwarded the retry if it still had the dedup entry.
                 let message = format!(
                     "{} no longer has a record of the first attempt: read the key to see whether it took effect",
-                    self.cluster.name_of(first.member)
+                    cx.cluster.name_of(first.member)
                 );
                 return Err(Rejection(FailureKind::Unknown, message, 0));
             }
-            if self.cluster.is_live(first.member) {
+            if cx.cluster.is_live(first.member) {
                 return Ok(Some(first.member));
             }
             let message = format!(
                 "{}, which received the first attempt, is unreachable: read the key to see whether the write took effect",
-                self.cluster.name_of(first.member)
+                cx.cluster.name_of(first.member)
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
-        if retry.is_some_and(|retry| self.requests.retries.get(retry.session, retry.number).is_some()) {
+        if retry.is_some_and(|retry| self.retries.get(retry.session, retry.number).is_some()) {
             // This peer has already started the write, as an owner or a fallback node, and no other coordinator could deduplicate
             // it. This also applies to a first attempt that arrives after its retry.
             return Ok(None);
         }
-        if self.cluster.is_owner(partition) {
+        if cx.cluster.is_owner(partition) {
             let was_tried = retry.is_some_and(|retry| retry.first.is_some());
-            return match self.has_space_for(write) {
+            return match has_space_for(replica, write) {
                 true => Ok(None),
-                false => self.other_coordinator(partition, was_forwarded || was_tried),
+                false => self.other_coordinator(cx, partition, was_forwarded || was_tried),
             };
         }
-        let live = self.best_owner(partition, |_| true);
+        let live = self.best_owner(cx, partition, |_| true);
         if is_write && !strict && live.is_none() {
-            return self.fallback_coordinator(partition, retry, was_forwarded);
+            return fallback_coordinator(cx.cluster, replica, partition, retry, was_forwarded);
         }
         if was_forwarded && (is_write || live.is_some()) {
             let message = format!(
                 "{} does not own partition {}: the peers disagree about the ring; try again",
-                self.cluster.config().name,
+                cx.cluster.config().name,
                 partition.0
             );
             return Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS));
@@ -129,26 +135,32 @@ impl Peer {
             Some(owner) => Ok(Some(owner)),
             // Any peer can coordinate a read from fallback nodes.
             None if !is_write => Ok(None),
-            None => Err(self.too_few(0, 1, "owner", partition)),
+            None => Err(too_few(cx.cluster, 0, 1, "owner", partition)),
         }
     }
 
     /// The coordinator of a write's first attempt, if the retry names the peer it was sent to. That peer may have forwarded it,
     /// possibly to this one.
-    fn first_coordinator(&self, retry: &Retry) -> Option<Attempt> {
+    fn first_coordinator(&self, cluster: &Cluster, replica: &Replica, retry: &Retry) -> Option<Attempt> {
         let first = retry.first?;
-        if self.requests.retries.get(retry.session, retry.number).is_some() {
-            return Some(Attempt { member: self.cluster.me(), start: self.replica.store().start() });
+        if self.retries.get(retry.session, retry.number).is_some() {
+            return Some(Attempt { member: cluster.me(), start: replica.store().start() });
         }
-        match self.requests.retries.handed_on(retry.session, retry.number) {
-            Some(to) if first.member == self.cluster.me() && first.start == self.replica.store().start() => Some(to),
+        match self.retries.handed_on(retry.session, retry.number) {
+            Some(to) if first.member == cluster.me() && first.start == replica.store().start() => Some(to),
             _ => Some(first),
         }
     }
 
     /// Tracks a write that an owner forwards. For a first attempt, records the target and returns the session and sequence number.
     /// For a retry, rewrites the request to name the original coordinator and its generation.
-    fn track_forwarded_write(&mut self, now: Now, target: MemberId, request: &mut Request) -> Option<(u64, u64)> {
+    fn track_forwarded_write(
+        &mut self,
+        cx: &Cx<'_>,
+        replica: &Replica,
+        target: MemberId,
+        request: &mut Request,
+    ) -> Option<(u64, u64)> {
         let (key, retry) = match request {
             Request::Put(put) => (&put.key, &mut put.retry),
             Request::Update(update) => (&update.key, &mut update.retry),
@@ -156,159 +168,118 @@ impl Peer {
             Request::Expire(expire) => (&expire.key, &mut expire.retry),
             _ => return None,
         };
-        if !self.cluster.is_owner(self.cluster.partition_of(key)) {
+        if !cx.cluster.is_owner(cx.cluster.partition_of(key)) {
             return None;
         }
         let retry = retry.as_mut()?;
-        match (self.first_coordinator(retry), self.cluster.links().get(&target)) {
+        match (self.first_coordinator(cx.cluster, replica, retry), cx.cluster.links().get(&target)) {
             (Some(first), _) => {
                 retry.first = Some(first);
                 None
             }
             (None, Some(linked)) => {
                 let to = Attempt { member: target, start: linked.start };
-                self.requests.retries.hand_on(now.monotonic_ms, retry, to);
+                self.retries.hand_on(cx.now.monotonic_ms, retry, to);
                 Some((retry.session, retry.number))
             }
             (None, None) => None,
         }
     }
 
-    /// Selects a write's coordinator when no owner is reachable: the first fallback node, which reads also query. Returns `None`
-    /// for this peer, which never forwards a request that was forwarded to it.
-    fn fallback_coordinator(
-        &self,
-        partition: PartitionId,
-        retry: Option<Retry>,
-        was_forwarded: bool,
-    ) -> Result<Option<MemberId>, Rejection> {
-        let name = &self.cluster.config().name;
-        if retry.is_some_and(|retry| retry.first.is_some()) {
-            let message = format!(
-                "{name} has no record of the first attempt, and no owner of the key is reachable: read the key later to \
-                     see whether it took effect"
-            );
-            return Err(Rejection(FailureKind::Unknown, message, 0));
-        }
-        match self.cluster.live_fallbacks(partition).next() {
-            Some(first) if first != self.cluster.me() && !was_forwarded => Ok(Some(first)),
-            _ if self.replica.store().is_full() => Err(self.disk_is_full()),
-            _ => Ok(None),
-        }
-    }
-
     /// Selects another owner to coordinate a write because the local disk is full.
-    fn other_coordinator(&self, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Rejection> {
-        match self.best_owner(partition, |owner| owner != self.cluster.me()).filter(|_| !was_forwarded) {
+    fn other_coordinator(&self, cx: &Cx<'_>, partition: PartitionId, was_forwarded: bool) -> Result<Option<MemberId>, Rejection> {
+        match self.best_owner(cx, partition, |owner| owner != cx.cluster.me()).filter(|_| !was_forwarded) {
             Some(other) => Ok(Some(other)),
-            None => Err(self.disk_is_full()),
+            None => Err(disk_is_full(cx.cluster)),
         }
     }
 
-    /// Whether there is disk space for the request. A full disk still accepts deletes for a while, since they free space.
-    fn has_space_for(&self, write: Option<&WriteRequest<'_>>) -> bool {
-        let store = self.replica.store();
-        write.is_none_or(|write| if write.is_removal { store.takes_removals() } else { !store.is_full() })
-    }
-
-    fn disk_is_full(&self) -> Rejection {
-        let message = format!(
-            "the disk of {} is full: writes are rejected until space is freed; reads still work, and so do deletes while they fit",
-            self.cluster.config().name
-        );
-        Rejection(FailureKind::Storage, message, RETRY_HINT_MS)
-    }
-
-    pub(in crate::peer) fn forward(&mut self, now: Now, to: ReplyTo, target: MemberId, mut request: Request) {
-        let id = self.next_operation_id();
-        let first_try = self.track_forwarded_write(now, target, &mut request);
-        let deadline_ms = deadline(now, deadline_of(&request));
+    pub fn forward(&mut self, cx: &mut Cx<'_>, replica: &Replica, to: ReplyTo, target: MemberId, mut request: Request) {
+        let id = cx.next_operation_id();
+        let first_try = self.track_forwarded_write(cx, replica, target, &mut request);
+        let deadline_ms = deadline(cx.now, deadline_of(&request));
         // A retry belongs to the coordinator of its first attempt, and an owner that forwards has recorded the target for retries.
         let is_tied = WriteRequest::of(&request).is_some_and(|write| {
-            write.retry.is_some_and(|retry| retry.first.is_some()) || self.cluster.is_owner(self.cluster.partition_of(write.key))
+            write.retry.is_some_and(|retry| retry.first.is_some()) || cx.cluster.is_owner(cx.cluster.partition_of(write.key))
         });
         let kept = (!is_tied).then(|| Box::new(request.clone()));
         if let Request::Get(get) = &request {
-            let owners = self.classify_owners(self.cluster.partition_of(&get.key));
-            self.probe_slow_owners(now, &get.key, &owners);
+            let owners = cx.classify_owners(cx.cluster.partition_of(&get.key));
+            probe_slow_owners(cx, &get.key, &owners);
         }
-        let forwarding = Forwarding { asked: vec![(target, Some(now.monotonic_ms))], request: kept, first_try };
+        let forwarding = Forwarding { asked: vec![(target, Some(cx.now.monotonic_ms))], request: kept, first_try };
         let is_read = !forwarding.is_write();
-        self.begin(now, id, Operation { to, deadline_ms, machine: Machine::Forward(forwarding), wants_context: false });
-        self.outgoing.effects().send(target, Message::Forward(Box::new(Forward { operation: id, request })));
+        self.begin(cx.now, id, Operation { to, deadline_ms, machine: Machine::Forward(forwarding), wants_context: false });
+        cx.outgoing.effects().send(target, Message::Forward(Box::new(Forward { operation: id, request })));
         if is_read {
-            self.plan_hedge(now, id);
+            self.plan_hedge(cx, id);
         }
     }
 
     /// Forwards a request to one more owner, if there is one. True if it did.
-    pub(super) fn forward_to_next(&mut self, now: Now, id: OperationId) -> bool {
-        let Some(Machine::Forward(forwarding)) = self.requests.operations.get(&id).map(|operation| &operation.machine) else {
+    pub(super) fn forward_to_next(&mut self, cx: &mut Cx<'_>, id: OperationId) -> bool {
+        let Some(Machine::Forward(forwarding)) = self.operations.get(&id).map(|operation| &operation.machine) else {
             return false;
         };
-        let Some(another) = self.another_owner(forwarding) else { return false };
-        let Some(Machine::Forward(forwarding)) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine)
-        else {
+        let Some(another) = self.another_owner(cx, forwarding) else { return false };
+        let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return false;
         };
         let Some(request) = forwarding.request.as_deref().cloned() else { return false };
-        forwarding.asked.push((another, Some(now.monotonic_ms)));
-        self.outgoing.effects().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
+        forwarding.asked.push((another, Some(cx.now.monotonic_ms)));
+        cx.outgoing.effects().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
         true
     }
 
-    /// Coordinates a request that another peer has forwarded.
-    pub(in crate::peer) fn on_forward(&mut self, now: Now, from: MemberId, mut forward: Forward, outbox: &mut Vec<Output>) {
-        match forward.operation {
-            DRAIN_NOTICE => self.on_drain_notice(from, outbox),
+    /// Updates the drain state for a request that another peer has forwarded.
+    pub fn on_forward(&mut self, cx: &mut Cx<'_>, from: MemberId, id: OperationId) {
+        match id {
+            DRAIN_NOTICE => self.on_drain_notice(cx, from),
             _ => self.drain.note_work(),
         }
-        self.on_request(now, ReplyTo::Peer(from, forward.operation), &mut forward.request, Default::default(), outbox);
     }
 
     /// Handles the response to a forwarded request. A failure is held back while another owner may still succeed.
-    pub(in crate::peer) fn on_forwarded(&mut self, now: Now, from: MemberId, forwarded: Forwarded, outbox: &mut Vec<Output>) {
+    pub fn on_forwarded(&mut self, cx: &mut Cx<'_>, from: MemberId, forwarded: Forwarded) {
         let id = forwarded.operation;
-        self.latency.on_forwarded(from);
+        cx.latency.on_forwarded(from);
         if id == DRAIN_NOTICE {
             return self.drain.on_acknowledged(from);
         }
-        let Some(Machine::Forward(forwarding)) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine)
-        else {
+        let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
         let Some(since) = forwarding.take(from) else { return };
         let is_last = forwarding.waits_for().next().is_none();
         if !forwarding.is_write() {
-            self.latency.note_forward(from, now.monotonic_ms.saturating_sub(since), true);
+            cx.latency.note_forward(from, cx.now.monotonic_ms.saturating_sub(since), true);
         }
         // An owner that has just restarted may be linked to this peer before it reaches a quorum.
         let is_unavailable = matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == FailureKind::Unavailable);
-        let has_time = self.requests.operations.get(&id).is_some_and(|operation| now.monotonic_ms < operation.deadline_ms);
-        if is_last && is_unavailable && has_time && self.forward_to_next(now, id) {
+        let has_time = self.operations.get(&id).is_some_and(|operation| cx.now.monotonic_ms < operation.deadline_ms);
+        if is_last && is_unavailable && has_time && self.forward_to_next(cx, id) {
             return;
         }
         if (is_last || !matches!(forwarded.reply, Reply::Failed(_)))
-            && let Some(operation) = self.requests.operations.remove(&id)
+            && let Some(operation) = self.operations.remove(&id)
         {
             if let Machine::Forward(forwarding) = &operation.machine {
                 let late = forwarding.waits_for();
-                late.for_each(|(member, since)| self.latency.note_forward(member, now.monotonic_ms.saturating_sub(since), false));
+                late.for_each(|(member, since)| cx.latency.note_forward(member, cx.now.monotonic_ms.saturating_sub(since), false));
                 if let (Some((session, number)), Reply::Failed(failure)) = (forwarding.first_try, &forwarded.reply)
                     && failure.kind != FailureKind::Unknown
                 {
                     // Nothing was written, so the next attempt counts as a first attempt at any coordinator.
-                    self.requests.retries.take_back(session, number);
+                    self.retries.take_back(session, number);
                 }
             }
-            self.reply(operation.to, forwarded.reply, Position(0), outbox);
+            send_reply(cx, operation.to, forwarded.reply, Position(0));
         }
     }
 
     /// Handles a target becoming unreachable. A read moves to another owner; a write ends with an unknown outcome.
-    pub(super) fn fail_over_forward(&mut self, id: OperationId, member: MemberId, outbox: &mut Vec<Output>) {
-        let Some(Machine::Forward(forwarding)) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine)
-        else {
+    pub(super) fn fail_over_forward(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, member: MemberId) {
+        let Some(Machine::Forward(forwarding)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
         let is_waiting = forwarding.take(member).is_none() || forwarding.waits_for().next().is_some();
@@ -318,8 +289,46 @@ impl Peer {
         // The member may have applied a write before it went down.
         let mut may_repeat = !forwarding.is_write();
         mutant!(ForwardTwice, may_repeat = true);
-        if !(may_repeat && self.forward_to_next(self.now, id)) {
-            self.end_without_quorum(id, outbox);
+        if !(may_repeat && self.forward_to_next(cx, id)) {
+            self.end_without_quorum(cx, replica, id);
         }
     }
+}
+
+/// Selects a write's coordinator when no owner is reachable: the first fallback node, which reads also query. Returns `None`
+/// for this peer, which never forwards a request that was forwarded to it.
+fn fallback_coordinator(
+    cluster: &Cluster,
+    replica: &Replica,
+    partition: PartitionId,
+    retry: Option<Retry>,
+    was_forwarded: bool,
+) -> Result<Option<MemberId>, Rejection> {
+    let name = &cluster.config().name;
+    if retry.is_some_and(|retry| retry.first.is_some()) {
+        let message = format!(
+            "{name} has no record of the first attempt, and no owner of the key is reachable: read the key later to \
+                 see whether it took effect"
+        );
+        return Err(Rejection(FailureKind::Unknown, message, 0));
+    }
+    match cluster.live_fallbacks(partition).next() {
+        Some(first) if first != cluster.me() && !was_forwarded => Ok(Some(first)),
+        _ if replica.store().is_full() => Err(disk_is_full(cluster)),
+        _ => Ok(None),
+    }
+}
+
+/// Whether there is disk space for the request. A full disk still accepts deletes for a while, since they free space.
+fn has_space_for(replica: &Replica, write: Option<&WriteRequest<'_>>) -> bool {
+    let store = replica.store();
+    write.is_none_or(|write| if write.is_removal { store.takes_removals() } else { !store.is_full() })
+}
+
+fn disk_is_full(cluster: &Cluster) -> Rejection {
+    let message = format!(
+        "the disk of {} is full: writes are rejected until space is freed; reads still work, and so do deletes while they fit",
+        cluster.config().name
+    );
+    Rejection(FailureKind::Storage, message, RETRY_HINT_MS)
 }

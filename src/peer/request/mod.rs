@@ -3,8 +3,9 @@
 //! Every write passes through `admit`, `forward` (routing), `prepare` and `write` (local apply, replication and reply). Every read
 //! passes through `admit`, `forward`, `digest_read` and, unless digests settle it, `read`.
 
-mod admit;
+pub(super) mod admit;
 mod digest_read;
+mod drain;
 mod forward;
 mod hedge;
 pub(super) mod operation;
@@ -19,14 +20,18 @@ mod write;
 mod write_request;
 
 use super::Now;
+use super::replica::Replica;
 use crate::coordinator::{Folding, RetryMemory};
 use crate::fetch::{fetch, fetch_bytes};
 use crate::hedging::Budget;
-use crate::limits::{ASKED_AGAIN_BURST, ASKED_AGAIN_PERCENT};
+use crate::limits::{ASKED_AGAIN_BURST, ASKED_AGAIN_PERCENT, REQUESTS_IN_FLIGHT_MAX};
 use crate::message::OperationId;
 use crate::storage::RetryNote;
 use digest_read::DigestReads;
+use drain::Drain;
 use operation::Machine;
+use rand::rngs::ChaCha8Rng;
+use rand::{RngExt, SeedableRng};
 use retry::remembered;
 use std::collections::VecDeque;
 use table::OperationTable;
@@ -44,11 +49,13 @@ pub(super) struct Requests {
     digest_reads: DigestReads,
     /// Random salt, drawn per batch, that selects the replicas its reads query.
     batch_salt: u128,
+    rng: ChaCha8Rng,
+    drain: Drain,
 }
 
 impl Requests {
     /// `persisted` holds the dedup entries recovered from the WAL.
-    pub fn new(persisted: impl IntoIterator<Item = RetryNote>, now: Now) -> Requests {
+    pub fn new(persisted: impl IntoIterator<Item = RetryNote>, seed: u64, now: Now) -> Requests {
         let mut retries = RetryMemory::default();
         for note in persisted {
             retries.insert(now.monotonic_ms, note.session, note.number, remembered(&note, 0));
@@ -61,6 +68,8 @@ impl Requests {
             counter_compaction: Folding::default(),
             digest_reads: DigestReads::default(),
             batch_salt: 0,
+            rng: ChaCha8Rng::seed_from_u64(seed),
+            drain: Drain::default(),
         }
     }
 
@@ -87,8 +96,14 @@ impl Requests {
         self.checks.front().map(|check| check.0).into_iter().chain(self.digest_reads.next_wake()).min()
     }
 
-    pub fn set_batch_salt(&mut self, salt: u128) {
-        self.batch_salt = salt;
+    pub fn draw_batch_salt(&mut self) {
+        self.batch_salt = self.rng.random();
+    }
+
+    /// True while new requests are rejected.
+    #[inline]
+    pub fn is_overloaded(&self, replica: &Replica) -> bool {
+        self.in_flight() >= REQUESTS_IN_FLIGHT_MAX || replica.store().has_much_to_write()
     }
 
     pub fn dedup_table(&self) -> &RetryMemory {

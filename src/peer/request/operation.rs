@@ -1,16 +1,20 @@
 //! A coordinator's in-flight operations: deadlines, retransmission and completion. `write`, `read` and `forward` advance
 //! them.
 
+use super::Requests;
 use super::forward::Forwarding;
 use super::read::read_failure;
 use super::retry::WriteId;
 use crate::coordinator::{Demand, Inquiry, Intent, Read, Remembered, Scan, Walk, Write};
 use crate::limits::RETRY_HINT_MS;
 use crate::message::{Failure, FailureKind, Forwarded, Message, OperationId, Position, Reply};
-use crate::peer::{CHECK_MS, Now, Origin, Output, Peer};
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
+use crate::peer::{CHECK_MS, Now, Origin, Output};
 use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{Path, Sealed, Seen};
 use bytes::Bytes;
+use smallvec::smallvec;
 
 /// Where an operation's result goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -132,87 +136,87 @@ pub(in crate::peer) struct ReplyOptions {
     pub last_writer_wins: bool,
 }
 
-impl Peer {
+impl Requests {
     /// Registers an operation and schedules its periodic check.
-    pub(in crate::peer) fn begin(&mut self, now: Now, id: OperationId, operation: Operation) {
-        self.requests.resend_budget.earn();
-        self.requests.checks.push_back((now.monotonic_ms + CHECK_MS, id));
-        self.requests.operations.insert(id, operation);
+    pub fn begin(&mut self, now: Now, id: OperationId, operation: Operation) {
+        self.resend_budget.earn();
+        self.checks.push_back((now.monotonic_ms + CHECK_MS, id));
+        self.operations.insert(id, operation);
     }
 
     /// Ends an operation at its deadline. Otherwise resends its unanswered requests, if the retransmission budget allows.
-    fn check(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.requests.operations.get(&id) else { return };
+    fn check(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+        let Some(operation) = self.operations.get(&id) else { return };
         let is_hopeless = matches!(&operation.machine, Machine::Write { write, .. } if write.is_hopeless());
-        if now.monotonic_ms >= operation.deadline_ms || is_hopeless {
-            return self.end_without_quorum(id, outbox);
+        if cx.now.monotonic_ms >= operation.deadline_ms || is_hopeless {
+            return self.end_without_quorum(cx, replica, id);
         }
         match &operation.machine {
-            Machine::PendingWrite(pending) if pending.waits_for_first_attempt() => self.reply_to_retried_delete(now, id, outbox),
+            Machine::PendingWrite(pending) if pending.waits_for_first_attempt() => self.reply_to_retried_delete(cx, replica, id),
             // These have no replica requests to resend.
             Machine::PendingWrite(_) | Machine::Forward(_) => {}
-            _ if self.requests.resend_budget.take() => self.resend(now, id),
+            _ if self.resend_budget.take() => self.resend(cx, id),
             _ => {}
         }
-        let Some(operation) = self.requests.operations.get(&id) else { return };
-        let next = (now.monotonic_ms + CHECK_MS).min(operation.deadline_ms);
-        let at = self.requests.checks.partition_point(|check| check.0 <= next);
-        self.requests.checks.insert(at, (next, id));
+        let Some(operation) = self.operations.get(&id) else { return };
+        let next = (cx.now.monotonic_ms + CHECK_MS).min(operation.deadline_ms);
+        let at = self.checks.partition_point(|check| check.0 <= next);
+        self.checks.insert(at, (next, id));
         // Reachability may have changed without any response arriving: a link came up, or a member was marked dead.
-        self.refresh_read_targets(now, id, outbox);
+        self.refresh_read_targets(cx, replica, id);
     }
 
     /// Resends an operation's unanswered requests.
-    fn resend(&mut self, now: Now, id: OperationId) {
-        let walk = match self.requests.operations.get(&id).map(|operation| &operation.machine) {
-            Some(Machine::Write { write, .. }) => self.cluster.preference_list(self.cluster.partition_of(write.key())),
+    fn resend(&mut self, cx: &mut Cx<'_>, id: OperationId) {
+        let walk = match self.operations.get(&id).map(|operation| &operation.machine) {
+            Some(Machine::Write { write, .. }) => cx.cluster.preference_list(cx.cluster.partition_of(write.key())),
             _ => Walk::default(),
         };
-        match self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-            Some(Machine::Write { write, .. }) => write.send(id, &walk, self.outgoing.effects()),
-            Some(Machine::Read { read, .. }) => read.again(id, now.monotonic_ms, self.outgoing.effects()),
-            Some(Machine::Scan(scan)) => scan.send(id, self.outgoing.effects()),
-            Some(Machine::Why { inquiry, .. }) => inquiry.send(id, self.outgoing.effects()),
+        match self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
+            Some(Machine::Write { write, .. }) => write.send(id, &walk, cx.outgoing.effects()),
+            Some(Machine::Read { read, .. }) => read.again(id, cx.now.monotonic_ms, cx.outgoing.effects()),
+            Some(Machine::Scan(scan)) => scan.send(id, cx.outgoing.effects()),
+            Some(Machine::Why { inquiry, .. }) => inquiry.send(id, cx.outgoing.effects()),
             Some(Machine::PendingWrite(_) | Machine::Forward(_)) | None => {}
         }
     }
 
     /// Resends unanswered requests when a link comes up. They may have been lost with the old link, or started while there was
     /// none.
-    pub(in crate::peer) fn on_new_link(&mut self, now: Now) {
-        let ids: Vec<OperationId> = self.requests.operations.iter().map(|(id, _)| id).collect();
-        ids.into_iter().for_each(|id| self.resend(now, id));
+    pub fn on_new_link(&mut self, cx: &mut Cx<'_>) {
+        let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
+        ids.into_iter().for_each(|id| self.resend(cx, id));
     }
 
     /// Updates all operations after a member has become unreachable.
-    pub(in crate::peer) fn on_link_lost(&mut self, member: MemberId, outbox: &mut Vec<Output>) {
-        self.fail_over_digest_reads(self.now, member, outbox);
-        let ids: Vec<OperationId> = self.requests.operations.iter().map(|(id, _)| id).collect();
+    pub fn on_link_lost(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
+        self.fail_over_digest_reads(cx, replica, member);
+        let ids: Vec<OperationId> = self.operations.iter().map(|(id, _)| id).collect();
         for id in ids {
-            let Some(operation) = self.requests.operations.get(&id) else { continue };
+            let Some(operation) = self.operations.get(&id) else { continue };
             match &operation.machine {
-                Machine::Read { .. } => self.refresh_read_targets(self.now, id, outbox),
-                Machine::Scan(scan) if scan.waits_for(member) => self.fail_over_scan(id, outbox),
-                Machine::Why { .. } => self.fail_over_why(id, member, outbox),
-                Machine::Forward(_) => self.fail_over_forward(id, member, outbox),
-                Machine::Write { .. } => self.replicate_to_fallbacks(id),
+                Machine::Read { .. } => self.refresh_read_targets(cx, replica, id),
+                Machine::Scan(scan) if scan.waits_for(member) => self.fail_over_scan(cx, replica, id),
+                Machine::Why { .. } => self.fail_over_why(cx, replica, id, member),
+                Machine::Forward(_) => self.fail_over_forward(cx, replica, id, member),
+                Machine::Write { .. } => self.replicate_to_fallbacks(cx, id),
                 _ => {}
             }
         }
     }
 
     /// Ends an operation that has not reached its quorum, with the best available result or an error.
-    pub(super) fn end_without_quorum(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
+    pub(super) fn end_without_quorum(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+        let Some(operation) = self.operations.get_mut(&id) else { return };
         if let Machine::Read { read, .. } = &mut operation.machine {
-            read.judge_at(self.now.wall_ms);
+            read.judge_at(cx.now.wall_ms);
             if let Some(merged) = read.settle() {
-                return self.finish_read(self.now, id, &merged, outbox);
+                return self.finish_read(cx, replica, id, &merged);
             }
         }
-        let Some(operation) = self.requests.operations.get(&id) else { return };
+        let Some(operation) = self.operations.get(&id) else { return };
         if matches!(operation.machine, Machine::Why { .. }) {
-            return self.finish_why(id, outbox);
+            return self.finish_why(cx, replica, id);
         }
         let (kind, message) = match &operation.machine {
             Machine::Why { .. } => unreachable!("the operation was already answered with a partial result"),
@@ -238,76 +242,76 @@ impl Peer {
                 (FailureKind::Unavailable, format!("{answered} of {asked} peers answered the scan in time: try again"))
             }
             Machine::Forward(forwarding) if forwarding.is_write() => {
-                let name = self.cluster.name_of(forwarding.target());
+                let name = cx.cluster.name_of(forwarding.target());
                 (FailureKind::Unknown, format!("{name}, which received the write, did not respond. It may or may not take effect"))
             }
             Machine::Forward(forwarding) => {
-                let name = self.cluster.name_of(forwarding.target());
+                let name = cx.cluster.name_of(forwarding.target());
                 (FailureKind::Unavailable, format!("{name}, an owner of the key, did not answer in time: try again"))
             }
         };
-        self.fail(id, kind, message, if kind == FailureKind::Unknown { 0 } else { RETRY_HINT_MS }, outbox);
+        self.fail(cx, replica, id, kind, message, if kind == FailureKind::Unknown { 0 } else { RETRY_HINT_MS });
     }
 
     /// Ends an operation with a failure.
-    pub(in crate::peer) fn fail(
+    pub fn fail(
         &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
         id: OperationId,
         kind: FailureKind,
         message: String,
         retry_after_ms: u32,
-        outbox: &mut Vec<Output>,
     ) {
-        let Some(operation) = self.requests.operations.remove(&id) else { return };
+        let Some(operation) = self.operations.remove(&id) else { return };
         let failure = Reply::Failed(Failure { kind, message, retry_after_ms });
         match operation.to {
             // A failed internal read also fails its parent scan or write.
-            ReplyTo::Scan(parent) => self.end_without_quorum(parent, outbox),
+            ReplyTo::Scan(parent) => self.end_without_quorum(cx, replica, parent),
             ReplyTo::Write(parent) => {
                 let message =
                     "too few owners of the key responded to the read that precedes this write: try again later".to_string();
-                self.fail(parent, FailureKind::Unavailable, message, RETRY_HINT_MS, outbox);
+                self.fail(cx, replica, parent, FailureKind::Unavailable, message, RETRY_HINT_MS);
             }
-            to => self.reply(to, failure, Position(0), outbox),
+            to => send_reply(cx, to, failure, Position(0)),
         }
     }
 
-    /// Sends an operation's result, and counts it if it is a failure.
-    pub(in crate::peer) fn reply(&mut self, to: ReplyTo, reply: Reply, after: Position, outbox: &mut Vec<Output>) {
-        if matches!(reply, Reply::Failed(_)) {
-            self.stats.counts_mut().failed += 1;
-        }
-        self.send_reply(to, reply, after, outbox);
-    }
-
-    /// Sends a reply without counting it.
-    #[inline]
-    pub(super) fn send_reply(&mut self, to: ReplyTo, reply: Reply, after: Position, outbox: &mut Vec<Output>) {
-        match to {
-            ReplyTo::Client(origin) => outbox.push(Output::Reply { to: origin, reply, after }),
-            ReplyTo::Peer(member, operation) => {
-                let message = Message::Forwarded(Box::new(Forwarded { operation, reply }));
-                self.respond(member, message, after, outbox);
-            }
-            ReplyTo::Scan(_) | ReplyTo::Write(_) => unreachable!("local operations are completed by their own handlers"),
-        }
-    }
-
-    pub(in crate::peer) fn end_overdue_operations(&mut self, outbox: &mut Vec<Output>) {
-        let is_over = |operation: &Operation| operation.deadline_ms <= self.now.monotonic_ms;
-        let over: Vec<OperationId> =
-            self.requests.operations.iter().filter(|(_, operation)| is_over(operation)).map(|(id, _)| id).collect();
+    pub fn end_overdue_operations(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        let is_over = |operation: &Operation| operation.deadline_ms <= cx.now.monotonic_ms;
+        let over: Vec<OperationId> = self.operations.iter().filter(|(_, operation)| is_over(operation)).map(|(id, _)| id).collect();
         if !over.is_empty() {
             tracing::warn!(operations = over.len(), "process pause detected; timing out in-flight operations");
         }
-        over.into_iter().for_each(|id| self.end_without_quorum(id, outbox));
+        over.into_iter().for_each(|id| self.end_without_quorum(cx, replica, id));
     }
 
     /// Runs the periodic checks that are due.
-    pub(in crate::peer) fn check_operations(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        while self.requests.checks.front().is_some_and(|check| check.0 <= now.monotonic_ms) {
-            let Some((_, id)) = self.requests.checks.pop_front() else { break };
-            self.check(now, id, outbox);
+    pub fn check_operations(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
+        while self.checks.front().is_some_and(|check| check.0 <= cx.now.monotonic_ms) {
+            let Some((_, id)) = self.checks.pop_front() else { break };
+            self.check(cx, replica, id);
         }
+    }
+}
+
+/// Sends an operation's result, and counts it if it is a failure.
+pub(in crate::peer) fn send_reply(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Position) {
+    if matches!(reply, Reply::Failed(_)) {
+        cx.stats.counts_mut().failed += 1;
+    }
+    send_uncounted(cx, to, reply, after);
+}
+
+/// Sends a reply without counting it.
+#[inline]
+pub(in crate::peer) fn send_uncounted(cx: &mut Cx<'_>, to: ReplyTo, reply: Reply, after: Position) {
+    match to {
+        ReplyTo::Client(origin) => cx.outbox.push(Output::Reply { to: origin, reply, after }),
+        ReplyTo::Peer(member, operation) => {
+            let message = Message::Forwarded(Box::new(Forwarded { operation, reply }));
+            cx.outbox.push(Output::Send { to: smallvec![member], message, after });
+        }
+        ReplyTo::Scan(_) | ReplyTo::Write(_) => unreachable!("local operations are completed by their own handlers"),
     }
 }

@@ -1,96 +1,95 @@
 //! Coordination of quorum reads and scans.
 
-use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo};
+use super::Requests;
+use super::hedge::{note_unanswered, probe_slow_owners, reach};
+use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo, send_reply};
 use crate::coordinator::{Merged, Outcome, Question, Read, ReadFailure, ScanStep, found_or_missing, repair};
 use crate::message::{Agreed, Apply, Fetched, Listed, Naming, OperationId, Position, Reply, ScanPage};
-use crate::peer::replica::Task;
-use crate::peer::{Now, Output, Peer};
+use crate::peer::env::Cx;
+use crate::peer::replica::Replica;
 use crate::ring::MemberId;
 use crate::vclock::{Path, pack};
 use bytes::Bytes;
 
-impl Peer {
+impl Requests {
     /// Starts a read.
-    pub(super) fn begin_read(&mut self, now: Now, params: ReadParams, outbox: &mut Vec<Output>) {
+    pub(super) fn begin_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams) {
         let ReadParams { id, to, deadline_ms, partition, key, r, must_see, path, last_writer_wins, wants_context } = params;
-        let mut reach = self.reach(partition, must_see.is_some());
-        self.probe_slow_owners(now, &key, &reach.owners);
+        let mut reach = reach(cx, partition, must_see.is_some());
+        probe_slow_owners(cx, &key, &reach.owners);
         self.shuffle(&mut reach.owners);
-        let own = self.read_local(partition, &key);
-        let question = Question { path: path.clone(), wall_ms: now.wall_ms };
-        let mut read = Read::new((key, question), reach, (r, must_see.map(|seen| *seen).unwrap_or_default()), self.cluster.me());
-        let outcome = read.begin(id, now.monotonic_ms, own, self.outgoing.effects());
+        let own = replica.read_local(cx.cluster, partition, &key);
+        let question = Question { path: path.clone(), wall_ms: cx.now.wall_ms };
+        let mut read = Read::new((key, question), reach, (r, must_see.map(|seen| *seen).unwrap_or_default()), cx.cluster.me());
+        let outcome = read.begin(id, cx.now.monotonic_ms, own, cx.outgoing.effects());
         let answer = ReplyOptions { path, last_writer_wins };
         let machine = Machine::Read { read, answer };
-        self.begin(now, id, Operation { to, deadline_ms, machine, wants_context });
+        self.begin(cx.now, id, Operation { to, deadline_ms, machine, wants_context });
         if let Outcome::Done(merged) = outcome {
-            return self.finish_read(now, id, &merged, outbox);
+            return self.finish_read(cx, replica, id, &merged);
         }
-        self.plan_hedge(now, id);
+        self.plan_hedge(cx, id);
     }
 
     /// Handles a replica's read response.
-    pub(in crate::peer) fn on_fetched(&mut self, now: Now, from: MemberId, fetched: &Fetched, outbox: &mut Vec<Output>) {
+    pub fn on_fetched(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, fetched: &Fetched) {
         let id = fetched.operation;
-        if self.on_repair_response(now, from, fetched, outbox) {
-            return;
-        }
-        self.record_latency(now, from, id);
-        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
+        self.record_latency(cx, from, id);
+        let Some(operation) = self.operations.get_mut(&id) else { return };
         if let Machine::Why { inquiry, .. } = &mut operation.machine {
             if inquiry.on_fetched(from, fetched) == Outcome::Done(()) {
-                self.end_without_quorum(id, outbox);
+                self.end_without_quorum(cx, replica, id);
             }
             return;
         }
         let Machine::Read { read, .. } = &mut operation.machine else { return };
-        read.judge_at(now.wall_ms);
-        let outcome = read.on_fetched(id, now.monotonic_ms, (from, fetched), self.outgoing.effects());
-        self.advance_read(now, id, outcome, outbox);
+        read.judge_at(cx.now.wall_ms);
+        let outcome = read.on_fetched(id, cx.now.monotonic_ms, (from, fetched), cx.outgoing.effects());
+        self.advance_read(cx, replica, id, outcome);
     }
 
     /// Handles a digest match: the replica holds the same state as this one.
-    pub(in crate::peer) fn on_agreed(&mut self, now: Now, from: MemberId, agreed: Agreed, outbox: &mut Vec<Output>) {
+    pub fn on_agreed(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, agreed: Agreed) {
         let id = agreed.operation;
-        self.record_latency(now, from, id);
-        let Some(Machine::Read { read, .. }) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+        self.record_latency(cx, from, id);
+        let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
-        read.judge_at(now.wall_ms);
-        let outcome = read.on_agreed(now.monotonic_ms, (from, agreed), self.outgoing.effects());
-        self.advance_read(now, id, outcome, outbox);
+        read.judge_at(cx.now.wall_ms);
+        let outcome = read.on_agreed(cx.now.monotonic_ms, (from, agreed), cx.outgoing.effects());
+        self.advance_read(cx, replica, id, outcome);
     }
 
     /// Records the latency of a replica's response.
-    fn record_latency(&mut self, now: Now, from: MemberId, id: OperationId) {
-        if from == self.cluster.me() {
+    fn record_latency(&mut self, cx: &mut Cx<'_>, from: MemberId, id: OperationId) {
+        if from == cx.cluster.me() {
             return;
         }
-        let took_ms = match self.requests.operations.get(&id).map(|operation| &operation.machine) {
-            Some(Machine::Read { read, .. }) => read.took_ms(from, now.monotonic_ms),
+        let took_ms = match self.operations.get(&id).map(|operation| &operation.machine) {
+            Some(Machine::Read { read, .. }) => read.took_ms(from, cx.now.monotonic_ms),
             _ => None,
         };
-        self.latency.on_read_response(from, id, took_ms, now.monotonic_ms);
+        cx.latency.on_read_response(from, id, took_ms, cx.now.monotonic_ms);
     }
 
-    fn advance_read(&mut self, now: Now, id: OperationId, outcome: Outcome<Merged>, outbox: &mut Vec<Output>) {
+    fn advance_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, outcome: Outcome<Merged>) {
         match outcome {
-            Outcome::Done(merged) => self.finish_read(now, id, &merged, outbox),
-            Outcome::Pending | Outcome::Again => self.end_if_exhausted(id, outbox),
+            Outcome::Done(merged) => self.finish_read(cx, replica, id, &merged),
+            Outcome::Pending | Outcome::Again => self.end_if_exhausted(cx, replica, id),
         }
     }
 
-    pub(super) fn finish_read(&mut self, now: Now, id: OperationId, merged: &Merged, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.requests.operations.remove(&id) else { return };
+    pub(super) fn finish_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, merged: &Merged) {
+        let Some(operation) = self.operations.remove(&id) else { return };
         let Machine::Read { read, answer } = &operation.machine else { return };
-        self.stats.record_read(merged.behind.len(), merged.stood_in > 0);
-        self.note_unanswered(now, read);
-        repair(read.key(), merged, OperationId(0), self.outgoing.effects());
+        cx.stats.record_read(merged.behind.len(), merged.stood_in > 0);
+        note_unanswered(cx, read);
+        repair(read.key(), merged, OperationId(0), cx.outgoing.effects());
         match operation.to {
             ReplyTo::Scan(scan) => {
-                let everything = Question { path: Path::ROOT, wall_ms: now.wall_ms };
+                let everything = Question { path: Path::ROOT, wall_ms: cx.now.wall_ms };
                 let is_visible = everything.shows_any(&merged.entry);
-                self.on_scan_key(scan, read.key(), is_visible, outbox);
+                self.on_scan_key(cx, scan, read.key(), is_visible);
             }
             ReplyTo::Write(write) => {
                 // Apply the merged versions and context locally before preparing the write.
@@ -103,68 +102,68 @@ impl Peer {
                     owed: Vec::new(),
                     relief: false,
                 };
-                self.apply_all(now, self.cluster.me(), (&[apply], &[]), outbox);
-                self.run_in_order(now, self.cluster.partition_of(read.key()), Task::Prepare(read.key().clone(), write), outbox);
+                replica.apply_all(cx, cx.cluster.me(), (&[apply], &[]));
+                self.resume_write(cx, replica, cx.cluster.partition_of(read.key()), read.key().clone(), write);
             }
             to => {
                 let lww = answer.last_writer_wins;
-                let seal = operation.wants_context.then(|| self.cluster.seal_keys());
-                let reply = found_or_missing(merged, read.key(), &answer.path, now.wall_ms, lww, seal);
-                self.reply(to, reply, Position(0), outbox);
+                let seal = operation.wants_context.then(|| cx.cluster.seal_keys());
+                let reply = found_or_missing(merged, read.key(), &answer.path, cx.now.wall_ms, lww, seal);
+                send_reply(cx, to, reply, Position(0));
             }
         }
     }
 
     /// Handles a replica's page of scan results.
-    pub(in crate::peer) fn on_scan_page(&mut self, now: Now, from: MemberId, page: ScanPage, outbox: &mut Vec<Output>) {
+    pub fn on_scan_page(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, page: ScanPage) {
         let id = page.operation;
-        let Some(placement) = self.cluster.placement() else { return };
-        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
+        let Some(placement) = cx.cluster.placement() else { return };
+        let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Scan(scan) = &mut operation.machine else { return };
-        let outcome = scan.on_page(from, page, &|key| placement.partition(key).0, now.wall_ms);
-        self.advance_scan(now, id, outcome, outbox);
+        let outcome = scan.on_page(from, page, &|key| placement.partition(key).0, cx.now.wall_ms);
+        self.advance_scan(cx, replica, id, outcome);
     }
 
     /// Continues a scan at other owners after a member that it waits for went down.
-    pub(super) fn fail_over_scan(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(Machine::Scan(scan)) = self.requests.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+    pub(super) fn fail_over_scan(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+        let Some(Machine::Scan(scan)) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
-        match scan.fail_over(|owner| owner == self.cluster.me() || self.cluster.gossip().is_reachable(owner)) {
-            true => self.advance_scan(self.now, id, Outcome::Again, outbox),
-            false => self.end_without_quorum(id, outbox),
+        match scan.fail_over(|owner| owner == cx.cluster.me() || cx.cluster.gossip().is_reachable(owner)) {
+            true => self.advance_scan(cx, replica, id, Outcome::Again),
+            false => self.end_without_quorum(cx, replica, id),
         }
     }
 
-    fn on_scan_key(&mut self, id: OperationId, key: &Bytes, is_live: bool, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
+    fn on_scan_key(&mut self, cx: &mut Cx<'_>, id: OperationId, key: &Bytes, is_live: bool) {
+        let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Scan(scan) = &mut operation.machine else { return };
         let outcome = scan.on_read(key, is_live);
         if let Outcome::Done(ScanStep::Page { keys, resume_after }) = outcome {
-            self.finish_scan(id, keys, resume_after, outbox);
+            self.finish_scan(cx, id, keys, resume_after);
         }
     }
 
-    fn advance_scan(&mut self, now: Now, id: OperationId, outcome: Outcome<ScanStep>, outbox: &mut Vec<Output>) {
+    fn advance_scan(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, outcome: Outcome<ScanStep>) {
         match outcome {
             Outcome::Pending => {}
             Outcome::Again => {
-                let Some(operation) = self.requests.operations.remove(&id) else { return };
-                let new_id = self.next_operation_id();
+                let Some(operation) = self.operations.remove(&id) else { return };
+                let new_id = cx.next_operation_id();
                 if let Machine::Scan(scan) = &operation.machine {
-                    scan.send(new_id, self.outgoing.effects());
+                    scan.send(new_id, cx.outgoing.effects());
                 }
-                self.begin(now, new_id, operation);
+                self.begin(cx.now, new_id, operation);
             }
-            Outcome::Done(ScanStep::Page { keys, resume_after }) => self.finish_scan(id, keys, resume_after, outbox),
+            Outcome::Done(ScanStep::Page { keys, resume_after }) => self.finish_scan(cx, id, keys, resume_after),
             Outcome::Done(ScanStep::Read(keys)) => {
-                let Some(operation) = self.requests.operations.get(&id) else { return };
+                let Some(operation) = self.operations.get(&id) else { return };
                 let deadline_ms = operation.deadline_ms;
                 for key in keys {
-                    let partition = self.cluster.partition_of(&key);
-                    let r = self.cluster.owners_of(partition).len() / 2 + 1;
+                    let partition = cx.cluster.partition_of(&key);
+                    let r = cx.cluster.owners_of(partition).len() / 2 + 1;
                     let params = ReadParams {
-                        id: self.next_operation_id(),
+                        id: cx.next_operation_id(),
                         to: ReplyTo::Scan(id),
                         deadline_ms,
                         partition,
@@ -175,35 +174,35 @@ impl Peer {
                         last_writer_wins: false,
                         wants_context: false,
                     };
-                    self.begin_read(now, params, outbox);
+                    self.begin_read(cx, replica, params);
                 }
             }
         }
     }
 
-    fn finish_scan(&mut self, id: OperationId, keys: Vec<Bytes>, resume_after: Option<Bytes>, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.requests.operations.remove(&id) else { return };
+    fn finish_scan(&mut self, cx: &mut Cx<'_>, id: OperationId, keys: Vec<Bytes>, resume_after: Option<Bytes>) {
+        let Some(operation) = self.operations.remove(&id) else { return };
         let listed = Listed { keys, more: resume_after.is_some(), resume_after: resume_after.unwrap_or_default() };
-        self.reply(operation.to, Reply::Listed(listed), Position(0), outbox);
+        send_reply(cx, operation.to, Reply::Listed(listed), Position(0));
     }
 
     /// Updates a read with the currently reachable replicas.
-    pub(super) fn refresh_read_targets(&mut self, now: Now, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(Machine::Read { read, .. }) = self.requests.operations.get(&id).map(|operation| &operation.machine) else {
+    pub(super) fn refresh_read_targets(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+        let Some(Machine::Read { read, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else {
             return;
         };
-        let reach = self.reach(self.cluster.partition_of(read.key()), read.has_session());
-        let Some(operation) = self.requests.operations.get_mut(&id) else { return };
+        let reach = reach(cx, cx.cluster.partition_of(read.key()), read.has_session());
+        let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Read { read, .. } = &mut operation.machine else { return };
-        read.judge_at(now.wall_ms);
-        let outcome = read.look(id, now.monotonic_ms, &reach, self.outgoing.effects());
-        self.advance_read(now, id, outcome, outbox);
+        read.judge_at(cx.now.wall_ms);
+        let outcome = read.look(id, cx.now.monotonic_ms, &reach, cx.outgoing.effects());
+        self.advance_read(cx, replica, id, outcome);
     }
 
-    fn end_if_exhausted(&mut self, id: OperationId, outbox: &mut Vec<Output>) {
-        let Some(operation) = self.requests.operations.get(&id) else { return };
+    fn end_if_exhausted(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
+        let Some(operation) = self.operations.get(&id) else { return };
         if matches!(&operation.machine, Machine::Read { read, .. } if read.is_exhausted()) {
-            self.end_without_quorum(id, outbox);
+            self.end_without_quorum(cx, replica, id);
         }
     }
 }

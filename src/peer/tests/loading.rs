@@ -69,7 +69,7 @@ fn anti_entropy_repairs_an_unloaded_partition() {
     assert_eq!(cluster.loaded(2), 0);
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(130_000);
-    let partition = cluster.peer(0).cluster.partition_of(b"k5");
+    let partition = cluster.peer(0).env.cluster.partition_of(b"k5");
     let summaries = [0, 1, 2].map(|at| cluster.peer(at).store().summary(partition));
     assert_eq!(summaries, [summaries[0]; 3]);
 }

@@ -32,7 +32,7 @@ fn read_is_hedged_when_an_owner_is_unresponsive() {
 fn without_hedging_a_read_waits_for_retransmission() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    cluster.machines[owners[0]].peer.as_mut().expect("it is up").latency = LatencyTracker::new(false);
+    cluster.machines[owners[0]].peer.as_mut().expect("it is up").env.latency = LatencyTracker::new(false);
     hold_back(&mut cluster, owners[1]);
     let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).collect();
     pass(&mut cluster, 60, &[]);
@@ -111,7 +111,7 @@ fn finished_read_leaves_no_hedge_timer() {
         cluster.found(at, "k");
     }
     for at in 0..3 {
-        assert_eq!(cluster.peer(at).latency.next_wake(), None);
+        assert_eq!(cluster.peer(at).env.latency.next_wake(), None);
     }
 }
 
@@ -127,7 +127,7 @@ fn forwarded_read_is_hedged_unless_hedging_is_off() {
         let mut cluster = TestCluster::new(5);
         let owners = cluster.owners("k");
         cluster.put(owners[0], "k", "1", &NONE);
-        cluster.machines[owners[3]].peer.as_mut().expect("it is up").latency = LatencyTracker::new(hedges);
+        cluster.machines[owners[3]].peer.as_mut().expect("it is up").env.latency = LatencyTracker::new(hedges);
         hold_back(&mut cluster, owners[0]);
         let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[3], get("k", ""))).collect();
         pass(&mut cluster, 60, &[]);
@@ -168,7 +168,7 @@ fn forwarded_read_fails_over_but_a_forwarded_write_does_not() {
     let written = cluster.begin(owners[3], put("k", "2", &NONE));
     pass(&mut cluster, 1_000, &[]);
     assert_eq!(handed_to(&mut cluster), [owners[0]], "a second coordinator would make a second write of it");
-    cluster.machines[owners[3]].peer.as_mut().expect("it is up").latency = LatencyTracker::new(false);
+    cluster.machines[owners[3]].peer.as_mut().expect("it is up").env.latency = LatencyTracker::new(false);
     let read = cluster.begin(owners[3], get("k", ""));
     cluster.kill(owners[0]);
     assert_eq!(failed(cluster.replies.remove(&written).expect("it ends")).kind, FailureKind::Unknown);
@@ -183,7 +183,8 @@ fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
     let (first, second) = (owners[0], owners[1]);
     let slow = |cluster: &TestCluster| {
         let peer = cluster.peer(first);
-        let paces = peer.classify_owners(peer.cluster.partition_of(b"k"));
+        let paces =
+            peer.env.latency.classify_owners(&peer.env.cluster, peer.env.cluster.partition_of(b"k"), peer.env.now.monotonic_ms);
         paces.into_iter().filter(|(_, pace)| *pace == crate::coordinator::Pace::Slow).map(|(owner, _)| owner).collect::<Vec<_>>()
     };
     cluster.filter = Box::new(move |to, message| to != second || !matches!(message, Message::Apply(_)));

@@ -84,7 +84,7 @@ fn a_retry_that_was_evicted_under_load_is_not_applied_twice() {
 #[test]
 fn old_alarms_do_not_hide_new_ones() {
     let mut cluster = TestCluster::new(1);
-    (0..100).for_each(|n| cluster.peer_mut(0).stats.alarm(format!("alarm {n}")));
+    (0..100).for_each(|n| cluster.peer_mut(0).env.stats.alarm(format!("alarm {n}")));
     let alarms = cluster.peer(0).status(cluster.now).member.alarms;
     assert_eq!((alarms.len(), alarms.last().unwrap().as_str()), (32, "alarm 99"));
 }

@@ -44,13 +44,13 @@ fn peer_that_receives_nothing_is_down_despite_its_link_until_traffic_resumes() {
     let mut cluster = TestCluster::new(4);
     let deaf = cluster.id(3);
     cluster.wait(3_000);
-    assert!((0..3).all(|at| cluster.peer(at).cluster.is_live(deaf)));
+    assert!((0..3).all(|at| cluster.peer(at).env.cluster.is_live(deaf)));
     cluster.filter = Box::new(|to, _| to != 3);
     cluster.wait(30_000);
-    assert!((0..3).all(|at| !cluster.peer(at).cluster.is_live(deaf)));
+    assert!((0..3).all(|at| !cluster.peer(at).env.cluster.is_live(deaf)));
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(5_000);
-    assert!((0..4).all(|at| (0..4).all(|other| cluster.peer(at).cluster.is_live(cluster.id(other)))));
+    assert!((0..4).all(|at| (0..4).all(|other| cluster.peer(at).env.cluster.is_live(cluster.id(other)))));
     cluster.put(0, "key", "1", &NONE);
 }
 
@@ -139,7 +139,7 @@ fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
     cluster.start(0);
     assert_eq!(places(&cluster), "10.0.0.9:1 127.0.0.1:7402", "where it was founded counts too");
     assert_eq!(cluster.peer(0).places().join(" "), "10.0.0.9:1 127.0.0.1:7402 127.0.0.1:7403", "nowhere is it itself");
-    let remembered = cluster.peer(0).cluster.gossip().record(other.member).expect("it is remembered");
+    let remembered = cluster.peer(0).env.cluster.gossip().record(other.member).expect("it is remembered");
     assert_eq!((remembered.start, remembered.nonce, remembered.incarnation), (other.start, other.nonce, 5));
     // An older record does not replace the persisted one.
     link(&mut cluster, 0, 2);
@@ -157,7 +157,7 @@ fn former_actors_survive_a_restart() {
     cluster.kill(0);
     cluster.now.wall_ms += 5_000;
     cluster.start(0);
-    let record = cluster.peer(0).cluster.gossip().own_record();
+    let record = cluster.peer(0).env.cluster.gossip().own_record();
     assert_eq!((&record.ended, record.incarnation), (&vec![EndedActor { actor: Actor(99), last: Start(7) }], 0));
     assert!(record.start > me.start);
 }

@@ -1,5 +1,6 @@
 //! Clock-gap sealing and recovery of lost stores, using real anti-entropy pulls.
 
+use super::is_fenced;
 use super::*;
 use crate::storage::{OpenOptions, StoreOptions, replace};
 use crate::vclock::{Actor, Dot, Seen};
@@ -95,10 +96,10 @@ fn gaps_of_an_actor_denied_by_all_members_are_sealed() {
     }
     for (at, other) in [(0, 1), (1, 2), (2, 0)] {
         let told = cluster.peer(other).introduction();
-        assert!(!cluster.peer(at).is_fenced(told.member, told.start));
+        assert!(!is_fenced(cluster.peer(at), told.member, told.start));
         assert_eq!(cluster.peer(at).check_introduction(&told), Ok(()));
         // A message from a generation without a link could come from the orphan.
-        assert!(cluster.peer(at).is_fenced(told.member, Start(told.start.0 - 1)));
+        assert!(is_fenced(cluster.peer(at), told.member, Start(told.start.0 - 1)));
     }
 }
 
@@ -155,7 +156,7 @@ fn actor_known_to_be_in_use_is_never_denied() {
     // The link closes, and then the actor's gossip record arrives.
     cluster.step(0, Input::LinkDown { member: third });
     assert!(answer(&mut cluster, 0).is_some());
-    let mut record = cluster.peer(2).cluster.gossip().own_record().clone();
+    let mut record = cluster.peer(2).env.cluster.gossip().own_record().clone();
     (record.actor, record.start) = (STRANGER, back);
     let news = crate::message::Gossip::Tell { news: vec![crate::message::News::Record(Box::new(record))] };
     let (from, start) = (cluster.id(1), cluster.peer(1).introduction().start);

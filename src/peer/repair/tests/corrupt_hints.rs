@@ -69,7 +69,7 @@ fn superseded_corrupt_hint_is_delivered_as_a_context_only() {
     cluster.filter = old;
     cluster.put(owners[0], "key", "\"new\"", &NONE);
     let dots = |cluster: &mut TestCluster, at: usize| {
-        let partition = cluster.peer(at).cluster.partition_of(b"key");
+        let partition = cluster.peer(at).env.cluster.partition_of(b"key");
         let store = cluster.machines[at].peer.as_mut().expect("the peer is up").replica.store_mut();
         store.clock(partition).dots().collect::<Vec<_>>()
     };
@@ -79,7 +79,7 @@ fn superseded_corrupt_hint_is_delivered_as_a_context_only() {
     start_later(&mut cluster, owners[2]);
     cluster.wait(3_000);
     assert_eq!((cluster.peer(stand_in).store().hints(), held(&mut cluster, owners[2], "key")), (0, 0));
-    let partition = cluster.peer(owners[2]).cluster.partition_of(b"key");
+    let partition = cluster.peer(owners[2]).env.cluster.partition_of(b"key");
     let store = cluster.machines[owners[2]].peer.as_mut().expect("the peer is up").replica.store_mut();
     let (entry, _) = store.read(partition, b"key").expect("it can be read");
     assert!(seen.len() == 2 && entry.has_seen(seen[0]) && !entry.has_seen(seen[1]), "{entry:?}");
@@ -99,7 +99,7 @@ fn unreplicated_corrupt_hint_raises_an_alarm_only_after_all_owners_respond() {
     damage_value(&mut cluster, stand_in, "needle");
     let keeps = |cluster: &TestCluster| {
         let peer = cluster.peer(stand_in);
-        peer.store().hint_owed(peer.cluster.partition_of(b"key"), b"key").len()
+        peer.store().hint_owed(peer.env.cluster.partition_of(b"key"), b"key").len()
     };
     let owed = keeps(&cluster);
     assert!(owed >= 2, "the other one would have stood in for the rest");

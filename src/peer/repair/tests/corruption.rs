@@ -1,5 +1,6 @@
 //! Recovery from a corrupt or lost WAL.
 
+use super::is_fenced;
 use super::*;
 use crate::storage::{OpenOptions, Standing, StoreOptions, replace, store_refusal};
 
@@ -36,7 +37,7 @@ fn start_with_quarantine(cluster: &mut TestCluster, at: usize) {
 }
 
 pub(super) fn held(cluster: &mut TestCluster, at: usize, key: &str) -> usize {
-    let partition = cluster.peer(at).cluster.partition_of(key.as_bytes());
+    let partition = cluster.peer(at).env.cluster.partition_of(key.as_bytes());
     let store = cluster.machines[at].peer.as_mut().expect("the peer is up").replica.store_mut();
     store.read(partition, key.as_bytes()).map_or(0, |(entry, _)| entry.versions().len())
 }
@@ -151,7 +152,7 @@ fn quarantine_empties_a_data_directory_rejected_as_a_stale_copy() {
     assert_eq!((store.keys(), store.is_complete(PartitionId(3))), (0, false));
     assert_ne!(store.member(), member);
     let given_up: Vec<_> = store.fences().filter(|(_, fence)| fence.member == store.member()).map(|(actor, _)| actor).collect();
-    let ended: Vec<_> = cluster.peer(0).cluster.gossip().own_record().ended.iter().map(|ended| ended.actor).collect();
+    let ended: Vec<_> = cluster.peer(0).env.cluster.gossip().own_record().ended.iter().map(|ended| ended.actor).collect();
     assert_eq!((given_up.len(), &ended), (1, &given_up), "nobody has to tell it which actor it has given up");
     let moved = cluster.machines[0].disk.files("quarantine/");
     assert_eq!(moved.len(), before + 1, "the log, and the note of the refusal");
@@ -209,7 +210,15 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
     let peer = cluster.machines[0].peer.as_mut().expect("it is up");
     for (partition, partners) in [(0, vec![(one, true)]), (1, vec![(one, true), (two, true)]), (2, vec![(one, true), (two, false)])]
     {
-        partners.into_iter().for_each(|(partner, complete)| peer.on_pull_finished(now, PartitionId(partition), partner, complete));
+        partners.into_iter().for_each(|(partner, complete)| {
+            peer.repair.anti_entropy.on_pull_finished(
+                &mut peer.env.cx(now, &mut Vec::new()),
+                &mut peer.replica,
+                PartitionId(partition),
+                partner,
+                complete,
+            )
+        });
     }
     let complete =
         |cluster: &TestCluster| (0..3).map(|of| cluster.peer(0).store().is_complete(PartitionId(of))).collect::<Vec<_>>();
@@ -242,8 +251,8 @@ fn fence_survives_a_restart_and_rejects_older_generations() {
     assert_eq!(cluster.peer(2).store().fence(actor), Some(Start(start.0 + 1)));
     cluster.kill(2);
     cluster.start(2);
-    assert!(cluster.peer(2).is_fenced(member, start) && !cluster.peer(2).is_fenced(member, Start(start.0 + 1)));
-    assert!(!cluster.peer(2).is_fenced(from.0, from.1));
+    assert!(is_fenced(cluster.peer(2), member, start) && !is_fenced(cluster.peer(2), member, Start(start.0 + 1)));
+    assert!(!is_fenced(cluster.peer(2), from.0, from.1));
 }
 
 /// Restarts a peer to empty its caches, and flips a bit of a value in its WAL.
@@ -276,12 +285,12 @@ fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
         let mut cluster = TestCluster::new(3);
         cluster.put(0, key, value, &NONE);
         damage_value(&mut cluster, 0, "needle");
-        let before = cluster.peer(0).store().summary(cluster.peer(0).cluster.partition_of(key.as_bytes()));
+        let before = cluster.peer(0).store().summary(cluster.peer(0).env.cluster.partition_of(key.as_bytes()));
         assert_eq!(held(&mut cluster, 0, key), 0, "it is cold");
         let answer = read_at_one(&mut cluster, 0, key);
         assert!(matches!(&answer, Reply::Found(found) if found.value.is_some()), "{key}: {answer:?}");
         assert_eq!(
-            cluster.peer(0).store().summary(cluster.peer(0).cluster.partition_of(key.as_bytes())),
+            cluster.peer(0).store().summary(cluster.peer(0).env.cluster.partition_of(key.as_bytes())),
             before,
             "the same dots and bytes"
         );

@@ -30,7 +30,7 @@ impl TestCluster {
         let up: Vec<usize> = (0..self.machines.len()).filter(|at| self.machines[*at].peer.is_some()).collect();
         let mut differences = Vec::new();
         for partition in partitions() {
-            let owners = self.peer(up[0]).cluster.owners_of(partition).to_vec();
+            let owners = self.peer(up[0]).env.cluster.owners_of(partition).to_vec();
             let owners: Vec<usize> = up.iter().copied().filter(|at| owners.contains(&self.id(*at))).collect();
             let state = |at: usize| (self.peer(at).store().summary(partition), self.peer(at).store().clock(partition).clone());
             if owners.iter().any(|at| state(*at) != state(owners[0])) {
@@ -64,7 +64,7 @@ fn responses_that_depend_on_a_pulled_clock_wait_until_it_is_durable() {
     let key = bytes("held");
     cluster.put(0, "held", "1", &NONE);
     cluster.wait(1_000);
-    let partition = cluster.peer(0).cluster.partition_of(&key);
+    let partition = cluster.peer(0).env.cluster.partition_of(&key);
     let peer = cluster.machines[0].peer.as_mut().expect("it is up");
     let store = peer.replica.store_mut();
     assert!(store.read_dots(partition, &key).expect("it is held").1 <= store.durable());
@@ -101,8 +101,8 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
     assert_eq!(cluster.differences(), [""; 0]);
     for at in 0..3 {
         assert_eq!(cluster.peer(at).store().keys(), 70, "the deleted ones are gone, and did not come back");
-        assert_eq!(cluster.peer(at).stats.read_repairs(), 0, "no read has repaired anything");
-        let (partitions, in_step) = cluster.peer(at).repair.rounds.in_step();
+        assert_eq!(cluster.peer(at).env.stats.read_repairs(), 0, "no read has repaired anything");
+        let (partitions, in_step) = cluster.peer(at).repair.anti_entropy.rounds.in_step();
         assert_eq!((partitions, in_step), (8, 8), "and all know that they agree");
     }
 }
@@ -129,21 +129,21 @@ fn pull_request_is_satisfied_only_by_a_pull_that_starts_later() {
     cluster.wait(1_000);
     let (partition, partner) = (PartitionId(3), cluster.id(1));
     let peer = cluster.machines[0].peer.as_mut().expect("it is up");
-    let first = peer.repair.rounds.want(partition, partner);
-    assert!(peer.repair.rounds.finished(partition, partner) < first);
+    let first = peer.repair.anti_entropy.rounds.want(partition, partner);
+    assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) < first);
     cluster.wait(2_000);
     let peer = cluster.machines[0].peer.as_mut().expect("it is up");
-    assert!(peer.repair.rounds.finished(partition, partner) >= first);
-    let second = peer.repair.rounds.want(partition, partner);
-    assert!(second > first && peer.repair.rounds.finished(partition, partner) < second);
+    assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) >= first);
+    let second = peer.repair.anti_entropy.rounds.want(partition, partner);
+    assert!(second > first && peer.repair.anti_entropy.rounds.finished(partition, partner) < second);
     cluster.kill(1);
     cluster.wait(3_000);
     let peer = cluster.machines[0].peer.as_mut().expect("it is up");
-    assert!(peer.repair.rounds.finished(partition, partner) < second, "the partner is away");
+    assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) < second, "the partner is away");
     cluster.start(1);
     cluster.connect(1);
     cluster.wait(2_000);
-    assert!(cluster.peer(0).repair.rounds.finished(partition, partner) >= second);
+    assert!(cluster.peer(0).repair.anti_entropy.rounds.finished(partition, partner) >= second);
 }
 
 /// A key is written and deleted at `b` without reaching `a`. A delayed copy of the write arrives at `a` while it pulls from `b`.
@@ -165,19 +165,19 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
     let context = cluster.found(b, "{g}k").context;
     written(cluster.ask(b, remove("{g}k", "", &context)));
     cluster.put(b, "{g}different", "1", &NONE);
-    let partition = cluster.peer(a).cluster.partition_of(b"{g}k");
+    let partition = cluster.peer(a).env.cluster.partition_of(b"{g}k");
     let (from, start) = (cluster.id(b), cluster.peer(b).introduction().start);
     // Drop `b`'s responses to the Merkle tree walk.
     cluster.filter =
         Box::new(move |to, message| !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, Comparing::Walked(_)))));
     let peer = cluster.machines[a].peer.as_mut().expect("it is up");
-    let wanted = peer.repair.rounds.want(partition, from);
+    let wanted = peer.repair.anti_entropy.rounds.want(partition, from);
     cluster.wait(1_200);
     cluster.step(a, Input::Message { from, start, message: late });
     assert!(cluster.entry_at(a, "{g}k").versions().len() == 1, "it has come");
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(4_000);
-    assert!(cluster.peer(a).repair.rounds.finished(partition, from) >= wanted);
+    assert!(cluster.peer(a).repair.anti_entropy.rounds.finished(partition, from) >= wanted);
     assert_eq!(cluster.entry_at(a, "{g}k").versions(), [], "and is gone again");
 }
 
@@ -190,10 +190,10 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
         cluster.put(b, &format!("{{g}}{n}"), "1", &NONE);
     }
     cluster.wait(62_000);
-    let partition = cluster.peer(a).cluster.partition_of(b"{g}");
+    let partition = cluster.peer(a).env.cluster.partition_of(b"{g}");
     let all = cluster.peer(b).store().keys();
     assert_eq!(
-        (cluster.peer(a).repair.rounds.in_step(), cluster.peer(a).store().keys()),
+        (cluster.peer(a).repair.anti_entropy.rounds.in_step(), cluster.peer(a).store().keys()),
         ((8, 8), all),
         "else this test shows nothing"
     );
@@ -204,7 +204,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
         Box::new(move |to, message| !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, Comparing::Entries(_)))));
     for partner in [b, 2] {
         let partner = cluster.id(partner);
-        cluster.machines[a].peer.as_mut().expect("it is up").repair.rounds.want(partition, partner);
+        cluster.machines[a].peer.as_mut().expect("it is up").repair.anti_entropy.rounds.want(partition, partner);
     }
     cluster.wait(1_200);
     cluster.machines[a].peer.as_mut().expect("it is up").begin_anew(partition);
@@ -215,14 +215,14 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
     }
     assert_eq!(cluster.peer(a).store().keys(), all + 1);
     cluster.wait(5_000);
-    assert_eq!((cluster.differences(), cluster.peer(a).repair.rounds.in_step()), (vec![], (8, 8)));
+    assert_eq!((cluster.differences(), cluster.peer(a).repair.anti_entropy.rounds.in_step()), (vec![], (8, 8)));
 }
 
 #[test]
 fn contexts_that_exceed_one_response_are_paged() {
     let mut cluster = TestCluster::new(3);
     let (a, b) = (0, 1);
-    let partition = cluster.peer(b).cluster.partition_of(b"{g}");
+    let partition = cluster.peer(b).env.cluster.partition_of(b"{g}");
     let (from, start) = (cluster.id(2), cluster.peer(2).introduction().start);
     let stranger = |n: u64| Dot { actor: Actor(77), counter: Start(5).base() + 2 * n + 1 };
     for n in 0..9_000 {
@@ -242,9 +242,9 @@ fn contexts_that_exceed_one_response_are_paged() {
         true
     });
     let from = cluster.id(b);
-    let wanted = cluster.machines[a].peer.as_mut().expect("it is up").repair.rounds.want(partition, from);
+    let wanted = cluster.machines[a].peer.as_mut().expect("it is up").repair.anti_entropy.rounds.want(partition, from);
     cluster.wait(2_000);
-    assert!(cluster.peer(a).repair.rounds.finished(partition, from) >= wanted);
+    assert!(cluster.peer(a).repair.anti_entropy.rounds.finished(partition, from) >= wanted);
     assert_eq!(cluster.peer(a).store().contexts(), 9_000);
     let pages = tapped.take().into_iter().filter(|(_, message)| {
         matches!(message, Message::Comparing(c) if matches!(&**c, Comparing::Compared(compared) if !compared.contexts.is_empty()))
@@ -330,8 +330,8 @@ fn storm(seed: u64) {
             84..86 => {
                 let (at, partner) = (rng.random_range(0..3), rng.random_range(0..3));
                 let (key, partner) = (&keys[rng.random_range(0..2)], cluster.id(partner));
-                let partition = cluster.peer(at).cluster.partition_of(key.as_bytes());
-                cluster.machines[at].peer.as_mut().expect("it is up").repair.rounds.want(partition, partner);
+                let partition = cluster.peer(at).env.cluster.partition_of(key.as_bytes());
+                cluster.machines[at].peer.as_mut().expect("it is up").repair.anti_entropy.rounds.want(partition, partner);
             }
             _ => {
                 cluster.now.monotonic_ms += rng.random_range(1..400);

@@ -37,7 +37,7 @@ impl TestCluster {
 
     /// The number of live versions of a key at an owner.
     fn live_dots(&mut self, at: usize, key: &str) -> usize {
-        let partition = self.peer(at).cluster.partition_of(key.as_bytes());
+        let partition = self.peer(at).env.cluster.partition_of(key.as_bytes());
         let peer = self.machines[at].peer.as_mut().expect("the peer is up");
         peer.replica.store_mut().read_dots(partition, key.as_bytes()).map_or(0, |held| held.0.versions().len())
     }
@@ -198,7 +198,7 @@ fn hint_updated_during_delivery_is_not_lost() {
     cluster.start_again(away);
     assert_eq!((cluster.live_dots(away, "k"), cluster.owes(stand_in)), (1, vec![(away, 1)]));
     let owed = vec![cluster.id(away)];
-    let (partition, key) = (cluster.peer(stand_in).cluster.partition_of(b"k"), bytes("k"));
+    let (partition, key) = (cluster.peer(stand_in).env.cluster.partition_of(b"k"), bytes("k"));
     let entry = {
         let peer = cluster.machines[stand_in].peer.as_mut().expect("it is up");
         let dot = peer.replica.store_mut().mint(partition, 1);
@@ -225,8 +225,12 @@ fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
         peer.replica.store_mut().set_bounds(bounds);
     };
     cluster.kill(owners[1]);
-    let walk =
-        cluster.peer(owners[0]).cluster.live_fallbacks(cluster.peer(owners[0]).cluster.partition_of(b"k")).collect::<Vec<_>>();
+    let walk = cluster
+        .peer(owners[0])
+        .env
+        .cluster
+        .live_fallbacks(cluster.peer(owners[0]).env.cluster.partition_of(b"k"))
+        .collect::<Vec<_>>();
     let first = if cluster.id(owners[3]) == walk[0] { owners[3] } else { owners[4] };
     let second = owners[3] + owners[4] - first;
     bound(&mut cluster, first, 0);

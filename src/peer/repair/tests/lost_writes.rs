@@ -63,7 +63,7 @@ fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
         cluster.kill(0);
         cluster.start(0);
         if is_alone {
-            let partition = cluster.peer(0).cluster.partition_of(b"key");
+            let partition = cluster.peer(0).env.cluster.partition_of(b"key");
             cluster.machines[0].peer.as_mut().expect("it is up").begin_anew(partition);
             cluster.step(0, Input::Wake);
         }

@@ -8,3 +8,11 @@ mod handoff;
 mod lost_writes;
 
 use crate::peer::testing::*;
+
+use crate::peer::Peer;
+use crate::ring::MemberId;
+use crate::vclock::Start;
+
+fn is_fenced(peer: &Peer, member: MemberId, generation: Start) -> bool {
+    super::clock_gaps::is_fenced(&peer.env.cluster, &peer.replica, member, generation)
+}

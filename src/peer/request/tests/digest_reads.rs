@@ -108,7 +108,7 @@ fn wrong_hashes_and_unknown_partitions_are_not_confirmed() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     let (from, start) = (cluster.id(0), cluster.peer(0).introduction().start);
-    let partition = cluster.peer(1).cluster.partition_of(b"k");
+    let partition = cluster.peer(1).env.cluster.partition_of(b"k");
     let sum = cluster.peer(1).store().summary(partition).1;
     let sums = vec![(partition, sum), (partition, sum ^ 1), (PartitionId(8), 0), (PartitionId(u16::MAX), 0)];
     cluster.offered = Some(Vec::new());

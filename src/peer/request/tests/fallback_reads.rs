@@ -83,7 +83,7 @@ fn hint_is_read_repaired_to_the_coordinating_owner() {
     cluster.kill(order[2]);
     let Reply::Found(found) = ask_with_hints(&mut cluster, order[0], get("k", ""), &hint()) else { panic!("it is found") };
     assert_eq!((found.value, found.stood_in), (json("7"), 1));
-    let partition = cluster.peer(order[0]).cluster.partition_of(b"k");
+    let partition = cluster.peer(order[0]).env.cluster.partition_of(b"k");
     assert_eq!(cluster.peer(order[0]).store().summary(partition).0, 1, "it was behind, and is repaired");
     assert_eq!(cluster.peer(order[3]).store().keys(), 0, "a stand-in is not");
 }

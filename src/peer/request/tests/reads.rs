@@ -12,7 +12,7 @@ fn read_repairs_stale_replicas() {
     let Request::Get(all) = get("k", "") else { unreachable!() };
     let Reply::Found(found) = cluster.ask(owners[0], Request::Get(Get { r: Quorum::All, ..all })) else { panic!("it is there") };
     assert_eq!((found.answered, found.agreed), (3, 2));
-    let partition = cluster.peer(behind).cluster.partition_of(b"k");
+    let partition = cluster.peer(behind).env.cluster.partition_of(b"k");
     let sums: Vec<_> = (0..3).map(|at| cluster.peer(at).store().summary(partition)).collect();
     assert!(sums[0].0 == 1 && sums.iter().all(|sum| *sum == sums[0]), "{sums:?}");
 }
@@ -65,7 +65,7 @@ fn session_reads_its_own_writes() {
     assert_eq!(found.value, json("1"));
     cluster.kill(owners[1]);
     cluster.kill(owners[2]);
-    let partition = cluster.peer(behind).cluster.partition_of(b"k");
+    let partition = cluster.peer(behind).env.cluster.partition_of(b"k");
     if cluster.peer(behind).store().summary(partition).0 == 0 {
         assert_eq!(failed(cluster.ask(behind, session(&receipt.context))).kind, FailureKind::Unavailable);
     }

@@ -100,7 +100,7 @@ fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
     assert_eq!((found.value, found.expiry_ms, found.dots), (json(r#"{"a":1,"b":{"c":[1]}}"#), at, receipt.dots));
     // Setting an expiry keeps the versions' timestamps, so values written after the original still sort later.
     let mine = cluster.owners("k")[0];
-    let partition = cluster.peer(mine).cluster.partition_of(b"k");
+    let partition = cluster.peer(mine).env.cluster.partition_of(b"k");
     let entry = cluster.machines[mine].peer.as_mut().expect("up").replica.store_mut().read(partition, b"k").expect("it is read").0;
     assert!(entry.versions().iter().all(|version| version.time.wall_ms() + 1_000 <= cluster.now.wall_ms));
     written(cluster.ask(0, set("k", "a", "2", &NONE)));

@@ -19,7 +19,7 @@ fn any_peer_explains_a_key_with_its_owners_and_their_versions() {
     cluster.put(order[0], "k", "1", &NONE);
     for at in 0..5 {
         let told = explained(cluster.ask(at, why("k", "")));
-        assert_eq!((told.partition, told.partitions), (cluster.peer(0).cluster.partition_of(b"k").0, 8));
+        assert_eq!((told.partition, told.partitions), (cluster.peer(0).env.cluster.partition_of(b"k").0, 8));
         let owners: Vec<MemberId> = told.replicas.iter().filter(|replica| replica.is_owner).map(|replica| replica.member).collect();
         assert_eq!(owners, order[..3].iter().map(|at| cluster.id(*at)).collect::<Vec<_>>());
         assert_eq!((told.replicas.len(), told.versions.len()), (5, 1));

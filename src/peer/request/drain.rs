@@ -6,9 +6,11 @@
 //!
 //! The notice is a forwarded `Ring` request with operation id 0. A peer that predates draining answers it like any other request.
 
-use super::{Output, Peer};
+use super::Requests;
 use crate::broken::mutant;
 use crate::message::{Forward, Message, OperationId, Request};
+use crate::peer::cluster::Cluster;
+use crate::peer::env::Cx;
 use crate::ring::MemberId;
 use crate::vclock::Start;
 use std::collections::BTreeMap;
@@ -46,59 +48,54 @@ impl Drain {
     }
 }
 
-impl Peer {
-    /// Asks the other members, from the next step on, to stop forwarding requests here. The peer keeps serving. Its driver calls
-    /// [`Peer::stop`] once [`Peer::is_ready_to_stop`], or after a timeout.
-    pub fn begin_drain(&mut self) {
+impl Requests {
+    /// See [`Peer::begin_drain`](crate::peer::Peer::begin_drain).
+    pub fn start_draining(&mut self) {
         self.drain.round.get_or_insert_default();
     }
 
-    /// True after [`Peer::begin_drain`] once closing the links would fail no request.
-    pub fn is_ready_to_stop(&self) -> bool {
+    /// See [`Peer::is_ready_to_stop`](crate::peer::Peer::is_ready_to_stop).
+    pub fn is_drain_complete(&self, cluster: &Cluster) -> bool {
         mutant!(DrainSkipped, return true);
-        self.drain.round.as_ref().is_some_and(|round| self.is_finished(round) && !round.had_work)
+        self.drain.round.as_ref().is_some_and(|round| self.is_round_finished(cluster, round) && !round.had_work)
     }
 
-    fn is_finished(&self, round: &Round) -> bool {
+    fn is_round_finished(&self, cluster: &Cluster, round: &Round) -> bool {
         let has_acknowledged = |member| round.acknowledged.get(member) == Some(&true);
-        self.requests.in_flight() == 0
-            && self.cluster.links().keys().filter(|member| self.cluster.is_live(**member)).all(has_acknowledged)
+        self.in_flight() == 0 && cluster.links().keys().filter(|member| cluster.is_live(**member)).all(has_acknowledged)
     }
 
     /// Sends the notices that are due.
-    pub(super) fn drive_drain(&mut self, outbox: &mut Vec<Output>) {
+    pub fn drive_drain(&mut self, cx: &mut Cx<'_>) {
         let Some(mut round) = self.drain.round.take() else { return };
-        if round.had_work && self.is_finished(&round) {
+        if round.had_work && self.is_round_finished(cx.cluster, &round) {
             round = Round::default();
         }
-        round.had_work |= self.requests.in_flight() > 0;
+        round.had_work |= self.in_flight() > 0;
         // A notice may have been lost with its link.
-        round.acknowledged.retain(|member, _| self.cluster.links().contains_key(member));
-        for member in self.cluster.links().keys() {
+        round.acknowledged.retain(|member, _| cx.cluster.links().contains_key(member));
+        for member in cx.cluster.links().keys() {
             round.acknowledged.entry(*member).or_insert_with(|| {
-                self.outgoing
+                cx.outgoing
                     .effects()
                     .send(*member, Message::Forward(Box::new(Forward { operation: DRAIN_NOTICE, request: Request::Ring })));
                 false
             });
         }
         self.drain.round = Some(round);
-        self.flush_effects(outbox);
+        cx.flush_effects();
     }
 
-    pub(super) fn on_drain_notice(&mut self, from: MemberId, outbox: &mut Vec<Output>) {
+    pub(super) fn on_drain_notice(&mut self, cx: &mut Cx<'_>, from: MemberId) {
         // The acknowledgement must follow the forwards of this batch.
-        self.flush_effects(outbox);
-        if let Some(link) = self.cluster.links().get(&from) {
+        cx.flush_effects();
+        if let Some(link) = cx.cluster.links().get(&from) {
             self.drain.others.insert(from, link.start);
         }
     }
 
     /// True if another member has announced that it is stopping, and has not restarted since.
-    pub(super) fn is_draining(&self, member: MemberId) -> bool {
-        self.drain
-            .others
-            .get(&member)
-            .is_some_and(|start| self.cluster.links().get(&member).is_some_and(|link| link.start == *start))
+    pub(super) fn is_draining(&self, cluster: &Cluster, member: MemberId) -> bool {
+        self.drain.others.get(&member).is_some_and(|start| cluster.links().get(&member).is_some_and(|link| link.start == *start))
     }
 }

@@ -1,0 +1,167 @@
+//! Tracks a peer's pulls from their start until their results are durable, within the concurrency and rate limits.
+
+use super::{Ended, Next, Pull, Rounds, Throttle};
+use crate::broken::mutant;
+use crate::limits::{PULL_QUESTIONS_MAX, PULL_YIELDS_FROM_OPERATIONS, PULLS_MAX, PULLS_SETTLING_MAX};
+use crate::message::{Comparing, OperationId, Position, SyncMode};
+use crate::ring::{MemberId, PartitionId};
+use crate::storage::Store;
+use crate::vclock::Start;
+use std::collections::{BTreeMap, VecDeque};
+
+/// The pulls that this peer has started.
+#[derive(Default, Debug)]
+pub(crate) struct Pulls {
+    in_flight: BTreeMap<OperationId, Pull>,
+    /// Round-robin queue of pulls that may have a request to send.
+    ready: VecDeque<OperationId>,
+    /// Finished pulls whose results are not yet durable.
+    pending_sync: VecDeque<FinishedPull>,
+    throttle: Throttle,
+}
+
+#[derive(Debug)]
+pub(crate) struct FinishedPull {
+    after: Position,
+    pub partition: PartitionId,
+    pub partner: MemberId,
+    pub began: u64,
+    pub partner_is_complete: bool,
+}
+
+impl Pulls {
+    pub fn mark_ready(&mut self, pull: OperationId) {
+        if !self.ready.contains(&pull) {
+            self.ready.push_back(pull);
+        }
+    }
+
+    /// The number of running pulls.
+    pub fn in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    /// The number of finished pulls whose results are not yet durable.
+    pub fn settling(&self) -> usize {
+        self.pending_sync.len()
+    }
+
+    /// The next timeout or end of throttling (monotonic milliseconds).
+    pub fn next_wake(&self) -> Option<u64> {
+        let resume = (!self.ready.is_empty() && self.requests_in_flight() < PULL_QUESTIONS_MAX).then(|| self.throttle.resume_ms());
+        self.in_flight.values().filter_map(Pull::due_ms).chain(resume).min()
+    }
+
+    pub fn requests_in_flight(&self) -> usize {
+        self.in_flight.values().filter(|pull| pull.is_asking()).count()
+    }
+
+    pub fn partition_of(&self, pull: OperationId) -> Option<PartitionId> {
+        self.in_flight.get(&pull).map(Pull::partition)
+    }
+
+    pub fn finish(&mut self, now_ms: u64, store: &mut Store, rounds: &mut Rounds, id: OperationId) {
+        let Some(pull) = self.in_flight.remove(&id) else { return };
+        let (partition, partner) = (pull.partition(), pull.partner());
+        let mut after = pull.finish(store);
+        let ended = Ended::TakenOver { digest: pull.digest(), was_equal: pull.was_equal() };
+        let began = rounds.end(now_ms, partition, partner, ended, pull.figures());
+        if store.sync_mode() == SyncMode::Never {
+            // Nothing else would ever sync it.
+            match rounds.is_wanted(partition, partner) {
+                true => store.want_durable(after),
+                false => after = Position(0),
+            }
+        }
+        let partner_is_complete = pull.partner_is_complete();
+        self.pending_sync.push_back(FinishedPull { after, partition, partner, began, partner_is_complete });
+    }
+
+    pub fn abandon(&mut self, now_ms: u64, store: &mut Store, rounds: &mut Rounds, id: OperationId, reason: &str) {
+        let Some(pull) = self.in_flight.remove(&id) else { return };
+        let (partition, partner) = (pull.partition(), pull.partner());
+        store.unwatch(id.0);
+        tracing::debug!(partition = partition.0, from = ?partner, reason, "anti-entropy exchange did not complete");
+        rounds.end(now_ms, partition, partner, Ended::Unfinished, pull.figures());
+    }
+
+    pub fn abandon_all(
+        &mut self,
+        now_ms: u64,
+        store: &mut Store,
+        rounds: &mut Rounds,
+        matches: impl Fn(&&Pull) -> bool,
+        reason: &str,
+    ) {
+        mutant!(StaleTakeover, return);
+        let stale: Vec<OperationId> = self.in_flight.iter().filter(|(_, pull)| matches(pull)).map(|(id, _)| *id).collect();
+        stale.into_iter().for_each(|id| self.abandon(now_ms, store, rounds, id, reason));
+    }
+
+    pub fn is_pulling(&self, partition: PartitionId, partner: MemberId) -> bool {
+        self.in_flight.values().any(|pull| (pull.partition(), pull.partner()) == (partition, partner))
+    }
+
+    pub fn get_mut(&mut self, id: OperationId) -> Option<&mut Pull> {
+        self.in_flight.get_mut(&id)
+    }
+
+    /// How many more pulls may start.
+    pub fn free_slots(&self) -> usize {
+        PULLS_MAX.min(PULLS_SETTLING_MAX.saturating_sub(self.pending_sync.len())).saturating_sub(self.in_flight.len())
+    }
+
+    pub fn insert(&mut self, id: OperationId, pull: Pull) {
+        self.in_flight.insert(id, pull);
+        self.mark_ready(id);
+    }
+
+    /// Throttles pulls while many client requests are in flight.
+    pub fn set_client_load(&mut self, requests: usize) {
+        self.throttle.set_busy(requests >= PULL_YIELDS_FROM_OPERATIONS);
+    }
+
+    /// Advances the next ready pull, if the limits allow. `outstanding` counts the requests in flight.
+    pub fn poll(&mut self, now_ms: u64, store: &mut Store, outstanding: &mut usize) -> Option<(OperationId, Next)> {
+        while *outstanding < PULL_QUESTIONS_MAX && self.throttle.resume_ms() <= now_ms {
+            let id = self.ready.pop_front()?;
+            let Some(pull) = self.in_flight.get_mut(&id) else { continue };
+            let next = pull.next(now_ms, store);
+            if let Next::Ask(_, items) = next {
+                *outstanding += 1;
+                self.throttle.charge(now_ms, items, 0);
+            }
+            return Some((id, next));
+        }
+        None
+    }
+
+    /// Returns the pull that a response belongs to, and charges the rate limit. `None` if the sender or its generation differs.
+    pub fn accept_response(&mut self, now_ms: u64, from: MemberId, generation: Start, response: &Comparing) -> Option<&mut Pull> {
+        let pull = self.in_flight.get_mut(&response.pull())?;
+        let mut is_stale = pull.start() != generation;
+        mutant!(StaleTakeover, is_stale = false);
+        if pull.partner() != from || is_stale {
+            return None;
+        }
+        self.throttle.charge(now_ms, 0, response.bytes_about());
+        Some(pull)
+    }
+
+    /// The pulls whose request has timed out.
+    pub fn overdue(&self, now_ms: u64) -> Vec<OperationId> {
+        let is_due = |pull: &Pull| pull.due_ms().is_some_and(|due_ms| due_ms <= now_ms);
+        self.in_flight.iter().filter(|(_, pull)| is_due(pull)).map(|(id, _)| *id).collect()
+    }
+
+    /// Removes a finished pull whose results are durable.
+    pub fn pop_durable(&mut self, durable: Position) -> Option<FinishedPull> {
+        let index = self.pending_sync.iter().position(|pull| pull.after <= durable)?;
+        self.pending_sync.remove(index)
+    }
+
+    /// Discards a partition's finished pulls that are not yet durable.
+    pub fn discard_finished(&mut self, partition: PartitionId) {
+        self.pending_sync.retain(|pull| pull.partition != partition);
+    }
+}

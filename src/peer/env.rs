@@ -1,0 +1,77 @@
+//! The services that all components share, and the context through which a handler borrows them.
+
+use super::cluster::Cluster;
+use super::cluster::latency::LatencyTracker;
+use super::outgoing::Outgoing;
+use super::sequence::Sequences;
+use super::stats::Stats;
+use super::{Now, Output, PeerConfig};
+use crate::coordinator::OwnerPaces;
+use crate::message::OperationId;
+use crate::ring::PartitionId;
+use crate::storage::Store;
+use crate::vclock::HybridClock;
+
+/// The shared services.
+#[derive(Debug)]
+pub(super) struct Env {
+    /// The time of the latest input.
+    pub now: Now,
+    pub clock: HybridClock,
+    pub sequences: Sequences,
+    pub cluster: Cluster,
+    pub latency: LatencyTracker,
+    pub outgoing: Outgoing,
+    pub stats: Stats,
+}
+
+/// The context of a handler: the time, the shared services and the driver's outbox. Only `Peer` changes the cluster view.
+pub(super) struct Cx<'a> {
+    pub now: Now,
+    pub clock: &'a mut HybridClock,
+    sequences: &'a mut Sequences,
+    pub cluster: &'a Cluster,
+    pub latency: &'a mut LatencyTracker,
+    pub outgoing: &'a mut Outgoing,
+    pub stats: &'a mut Stats,
+    pub outbox: &'a mut Vec<Output>,
+}
+
+impl Env {
+    pub fn new(store: &Store, config: PeerConfig, seed: u64, now: Now) -> Env {
+        Env {
+            now,
+            clock: HybridClock::default(),
+            sequences: Sequences::new(store.start(), seed),
+            latency: LatencyTracker::new(config.hedges),
+            cluster: Cluster::new(store, config, seed),
+            outgoing: Outgoing::default(),
+            stats: Stats::new(now),
+        }
+    }
+
+    #[inline]
+    pub fn cx<'a>(&'a mut self, now: Now, outbox: &'a mut Vec<Output>) -> Cx<'a> {
+        let Env { clock, sequences, cluster, latency, outgoing, stats, .. } = self;
+        Cx { now, clock, sequences, cluster, latency, outgoing, stats, outbox }
+    }
+}
+
+impl Cx<'_> {
+    #[inline]
+    pub fn next_operation_id(&mut self) -> OperationId {
+        self.sequences.next_operation_id()
+    }
+
+    /// Sends the messages queued by the state machines.
+    #[inline]
+    pub fn flush_effects(&mut self) {
+        self.outgoing.flush(self.cluster, self.latency, self.now.monotonic_ms, self.outbox);
+    }
+
+    /// Classifies each owner as quick, slow or down, in preference order.
+    #[inline]
+    pub fn classify_owners(&self, partition: PartitionId) -> OwnerPaces {
+        self.latency.classify_owners(self.cluster, partition, self.now.monotonic_ms)
+    }
+}

@@ -1,0 +1,56 @@
+//! Periodic store maintenance and memory accounting.
+
+use super::Replica;
+use crate::peer::Now;
+
+/// Minimum interval between passes that shrink explicit contexts by removing dots the partition clock now contains.
+const STRIP_MS: u64 = 1_000;
+
+/// Memory is recounted immediately when the driver's overhead changes by more than `1 / OVERHEAD_SHARE` of the memory limit.
+const OVERHEAD_SHARE: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct Maintenance {
+    stripped_ms: u64,
+    /// Process memory used outside this peer (bytes), as reported by the driver.
+    overhead: usize,
+    /// The value of `overhead` at the last memory accounting.
+    overhead_accounted: usize,
+}
+
+impl Maintenance {
+    pub fn new(now: Now) -> Maintenance {
+        Maintenance { stripped_ms: now.monotonic_ms, overhead: 0, overhead_accounted: 0 }
+    }
+}
+
+impl Replica {
+    /// Runs the maintenance that is due. `is_repairing` is true while a corrupt record awaits repair.
+    pub fn on_wake(&mut self, now: Now, dedup_bytes: usize, is_repairing: bool) {
+        self.store.on_wake();
+        if now.monotonic_ms >= self.maintenance.stripped_ms + STRIP_MS {
+            self.maintenance.stripped_ms = now.monotonic_ms;
+            self.store.strip_contexts();
+            // A hint in a corrupt range may have been delivered in the meantime.
+            self.store.close_gaps();
+            self.account_memory(dedup_bytes);
+        }
+        let is_idle = !self.has_waiting() && !is_repairing;
+        self.store.unload_unused(now.monotonic_ms, is_idle);
+        self.expiry.on_wake(now);
+    }
+
+    /// Records the process memory used outside this peer (bytes).
+    pub fn set_overhead(&mut self, bytes: usize, dedup_bytes: usize) {
+        self.maintenance.overhead = bytes;
+        if bytes.abs_diff(self.maintenance.overhead_accounted) > self.store.memory().bytes_max / OVERHEAD_SHARE {
+            self.account_memory(dedup_bytes);
+        }
+    }
+
+    /// Recounts memory use, including the dedup table's, and assigns the rest of the budget to the cache.
+    pub fn account_memory(&mut self, dedup_bytes: usize) {
+        self.maintenance.overhead_accounted = self.maintenance.overhead;
+        self.store.weigh(self.maintenance.overhead + dedup_bytes);
+    }
+}
