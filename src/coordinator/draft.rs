@@ -1,7 +1,7 @@
 //! Prepares a write: the leaves it creates, the dots it supersedes, and the scope in which replicas report siblings.
 
 use super::write::{Plan, Shown};
-use crate::broken::{Rule, is_broken, mutant};
+use crate::broken::mutant;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX, VALUE_BYTES_MAX};
 use crate::message::{Body, Naming, PatchBody, Scope, Uncovered};
 use crate::vclock::{
@@ -207,11 +207,10 @@ fn draw_up_whole(leaves: &[Leaf], view: View<'_>, sealed: Option<&Sealed>) -> Dr
         None => view.clock.clone(),
     };
     match sealed {
-        Some(sealed) if is_broken(Rule::CoversUnseen) => {
+        Some(sealed) => {
             context.union_with(&sealed.live);
-            context.union_with(view.clock);
+            mutant!(CoversUnseen, context.union_with(view.clock));
         }
-        Some(sealed) => context.union_with(&sealed.live),
         None => {
             context.union_with(view.entry.context());
             view.entry.dots().for_each(|dot| context.insert(dot));
@@ -230,9 +229,9 @@ fn draw_up_whole(leaves: &[Leaf], view: View<'_>, sealed: Option<&Sealed>) -> Dr
 }
 
 fn draw_up_patch(changes: &[Change], view: View<'_>, sealed: Option<&Sealed>) -> Result<Draft, DraftError> {
-    if !is_broken(Rule::BlindPatch) {
-        check_seen(view, sealed)?;
-    }
+    let mut freshness = check_seen(view, sealed);
+    mutant!(BlindPatch, freshness = Ok(()));
+    freshness?;
     let drawn = draft(view.entry, changes);
     let allowed = |dot: &Dot| sealed.is_none_or(|sealed| sealed.context.contains(*dot) || sealed.live.contains(*dot));
     let covered: Dots = drawn.covers.into_iter().filter(allowed).collect();
@@ -272,11 +271,10 @@ fn draw_up_increment((path, amount): (&Path, i64), ends: bool, view: View<'_>, s
     let left: Vec<Version> = if ends { over } else { terms(here()).cloned().collect() };
     let ends_with_it = |version: &Version| term_of(&left, path, version.time) == term_of(&left, path, view.time);
     let is_own = |dot: Dot| {
-        let is_behind = |began: Dot| match dot.actor == began.actor {
-            true => dot.counter > began.counter || is_broken(Rule::FoldsOlder),
-            false => is_broken(Rule::FoldsOthers),
-        };
-        view.folds.is_some_and(is_behind)
+        let Some(bound) = view.folds else { return false };
+        mutant!(FoldsOlder, return dot.actor == bound.actor);
+        mutant!(FoldsOthers, return dot.actor != bound.actor || dot.counter > bound.counter);
+        dot.actor == bound.actor && dot.counter > bound.counter
     };
     for version in here().filter(|version| version.kind == Kind::Amount && is_own(version.dot) && ends_with_it(version)) {
         // An amount that would overflow the sum stays separate.
@@ -456,11 +454,12 @@ impl Draft {
             leaf.into_version(*dot, times.next().flatten().unwrap_or(time), expiry_ms)
         });
         let mut context = self.context;
-        if is_broken(Rule::VvOnly)
-            && let Some(last) = dots.last()
-        {
-            context.insert_interval(Interval { actor: last.actor, first: 1, last: last.counter });
-        }
+        mutant!(
+            VvOnly,
+            if let Some(last) = dots.last() {
+                context.insert_interval(Interval { actor: last.actor, first: 1, last: last.counter })
+            }
+        );
         let entry = pack(&Entry::new(versions.collect::<Versions>(), context));
         let shown = Some(Box::new(Shown { context: self.receipt, left: self.left }));
         let before = if dots.is_empty() { Timestamp(u64::MAX) } else { time };

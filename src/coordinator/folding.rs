@@ -8,7 +8,7 @@
 //! * An unacknowledged fold is itself absorbed. A replica that missed the first fold would keep the original amounts alongside the
 //!   second. So absorbing an unacknowledged fold also supersedes every dot that it superseded.
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::FOLDS_MAX;
 use crate::vclock::{Dot, Seen};
 use bytes::Bytes;
@@ -41,7 +41,8 @@ impl Folding {
         if let Some(folds) = self.keys.get_mut(key) {
             folds.on_their_way.retain(|dot| !has_seen(*dot));
             if !folds.on_their_way.is_empty() {
-                return is_broken(Rule::FoldsUnseen);
+                mutant!(FoldsUnseen, return true);
+                return false;
             }
         }
         if self.count >= FOLDS_MAX {
@@ -70,8 +71,9 @@ impl Folding {
 
     /// The dots superseded by any unacknowledged folds among `folded`.
     pub fn below(&self, key: &[u8], folded: &[Dot]) -> Seen {
+        mutant!(FoldsAlone, return Seen::new());
         let mut below = Seen::new();
-        if let Some(folds) = self.keys.get(key).filter(|_| !is_broken(Rule::FoldsAlone)) {
+        if let Some(folds) = self.keys.get(key) {
             folded.iter().filter_map(|dot| folds.open.get(dot)).for_each(|covers| below.union_with(covers));
         }
         below

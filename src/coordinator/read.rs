@@ -9,7 +9,7 @@
 //! the replicas that matched are then queried again for their contexts.
 
 use super::{Effects, Outcome};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::{Agreed, Apply, Fetch, FetchMode, Fetched, Message, Naming, OperationId};
 use crate::ring::MemberId;
 use crate::vclock::{Dot, Entry, Kind, Path, Seen, Version, pack, pack_bare, unpack};
@@ -184,7 +184,7 @@ pub(super) fn is_plain_version(version: &Version) -> bool {
 impl Read {
     /// Creates a read that needs `needed` responses from owners or fallback nodes. `me` is queried first if it is an owner, then
     /// the others by responsiveness, with ties in the given order.
-    pub fn new((key, question): (Bytes, Question), reach: Reach, (needed, must_see): (usize, Seen), me: MemberId) -> Read {
+    pub fn new((key, question): (Bytes, Question), reach: Reach, (mut needed, must_see): (usize, Seen), me: MemberId) -> Read {
         let Reach { mut owners, stand_ins } = reach;
         owners.sort_by_key(|(owner, pace)| (*pace == Pace::Down, *owner != me, *pace));
         let mut replicas = Vec::with_capacity(owners.len() + stand_ins.len());
@@ -192,7 +192,7 @@ impl Read {
             replicas.push(Replica { member, is_owner: true, pace, asked: None, answer: None });
         }
         replicas.extend(stand_ins.into_iter().map(stand_in));
-        let needed = if is_broken(Rule::ReadOneLess) { needed.max(2) - 1 } else { needed };
+        mutant!(ReadOneLess, needed = needed.max(2) - 1);
         Read { key, question, needed, replicas, must_see, hash: 0 }
     }
 
@@ -296,10 +296,9 @@ impl Read {
             }
             return self.advance(id, now_ms, effects);
         };
-        let complete = match is_broken(Rule::StandInAbsence) {
-            true => !replica.is_owner || fetched.complete,
-            false => replica.is_owner && (fetched.complete || is_broken(Rule::IncompleteCounts)),
-        };
+        let mut complete = replica.is_owner && fetched.complete;
+        mutant!(IncompleteCounts, complete = replica.is_owner);
+        mutant!(StandInAbsence, complete = !replica.is_owner || fetched.complete);
         let answer = Answer { entry: Some(Box::new(entry)), mode: fetched.mode, complete };
         match &mut replica.answer {
             // A late dots-only response must not replace a full one.
@@ -483,7 +482,13 @@ impl Read {
     /// Live dots whose values have not been received.
     fn without_value(&self, merged: &Entry) -> Vec<Dot> {
         let full = || self.answers().map(|(_, answer)| answer).filter(|answer| answer.mode == FetchMode::Full);
-        if full().any(|answer| same_dots(self.entry_of(answer), merged) || is_broken(Rule::ValuesMissing)) {
+        mutant!(
+            ValuesMissing,
+            if full().next().is_some() {
+                return Vec::new();
+            }
+        );
+        if full().any(|answer| same_dots(self.entry_of(answer), merged)) {
             return Vec::new();
         }
         let valued: Seen = full().flat_map(|answer| self.entry_of(answer).dots()).collect();
@@ -517,7 +522,8 @@ impl Read {
     }
 
     fn session_is_seen(&self, merged: &Entry) -> bool {
-        !self.has_session() || is_seen(&self.must_see, merged) || is_broken(Rule::SessionUnchecked)
+        mutant!(SessionUnchecked, return true);
+        !self.has_session() || is_seen(&self.must_see, merged)
     }
 
     fn finish(&self, merged: Entry) -> Merged {
@@ -561,15 +567,16 @@ pub fn repair(key: &Bytes, merged: &Merged, operation: OperationId, effects: &mu
     if merged.behind.is_empty() {
         return;
     }
-    let entry = match merged.entry.versions().iter().max_by_key(|version| version.time) {
-        _ if is_broken(Rule::RepairBare) => pack_bare(&merged.entry),
-        Some(newest) if is_broken(Rule::RepairPicks) => {
+    let mut entry = pack(&merged.entry);
+    mutant!(RepairBare, entry = pack_bare(&merged.entry));
+    mutant!(
+        RepairPicks,
+        if let Some(newest) = merged.entry.versions().iter().max_by_key(|version| version.time) {
             let mut context = merged.entry.context().clone();
             merged.entry.dots().for_each(|dot| context.insert(dot));
-            pack(&Entry::new(vec![newest.clone()], context))
+            entry = pack(&Entry::new(vec![newest.clone()], context));
         }
-        _ => pack(&merged.entry),
-    };
+    );
     let apply = Apply { operation, key: key.clone(), entry, naming: Naming::Nothing, owed: Vec::new(), relief: false };
     effects.send_to_all(merged.behind.iter().copied().collect(), Message::Apply(apply));
 }

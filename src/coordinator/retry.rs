@@ -1,7 +1,7 @@
 //! The dedup table, which keeps a retried write from being applied twice.
 
 use super::write::Demand;
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{REQUEST_DEADLINE_MS_MAX, RETRY_MEMORY_MAX, RETRY_MEMORY_MS, RETRY_NUMBERS_MAX};
 use crate::message::{Attempt, Receipt, Retry};
 use crate::vclock::{Dot, Dots, Seen};
@@ -82,7 +82,8 @@ pub struct RetryMemory {
 impl RetryMemory {
     /// Looks up a write by session and request number.
     pub fn get(&self, session: u64, number: u64) -> Option<&Remembered> {
-        let writes = self.sessions.get(&session).filter(|_| !is_broken(Rule::RetryForgotten))?;
+        mutant!(RetryForgotten, return None);
+        let writes = self.sessions.get(&session)?;
         place_of(writes, number).ok().map(|at| &writes[at].1)
     }
 
@@ -145,7 +146,8 @@ impl RetryMemory {
 
     /// The owner to which a write was forwarded.
     pub fn handed_on(&self, session: u64, number: u64) -> Option<Attempt> {
-        self.handed_on.get(&(session, number)).copied().filter(|_| !is_broken(Rule::HandedOnForgotten))
+        mutant!(HandedOnForgotten, return None);
+        self.handed_on.get(&(session, number)).copied()
     }
 
     fn forget_oldest(&mut self) {

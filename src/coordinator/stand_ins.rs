@@ -1,7 +1,7 @@
 //! Chooses fallback nodes for owners that are down: the next live members of the preference list (Dynamo, SOSP 2007, §4.6, "sloppy
 //! quorum").
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::StoodIn;
 use crate::ring::MemberId;
 use std::collections::BTreeMap;
@@ -104,7 +104,8 @@ impl StandIns {
     /// Number of fallback acks that count in addition to the owners' acks. A hint that may target only owners that have
     /// acknowledged does not count: it is dropped after delivery, leaving one copy instead of two.
     pub fn acks_beside(&self, has_acked: impl Fn(MemberId) -> bool) -> usize {
-        let is_needed = |owed: &[MemberId]| !owed.iter().all(|owner| has_acked(*owner)) || is_broken(Rule::StandInBeside);
+        mutant!(StandInBeside, return self.chosen.iter().filter(|chosen| chosen.acked).count());
+        let is_needed = |owed: &[MemberId]| !owed.iter().all(|owner| has_acked(*owner));
         let surely = |chosen: &StandIn| self.told_of(chosen).iter().all(|owed| is_needed(owed));
         self.chosen.iter().filter(|chosen| chosen.acked && surely(chosen)).count()
     }

@@ -1,6 +1,6 @@
 //! Counts responses towards a quorum.
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::Quorum;
 use crate::ring::MemberId;
 use smallvec::SmallVec;
@@ -39,7 +39,8 @@ impl Tally {
         let Some(at) = self.group.iter().position(|member| *member == from) else { return false };
         let new = self.answered & (1 << at) == 0;
         self.answered |= 1 << at;
-        new || is_broken(Rule::AckTwice)
+        mutant!(AckTwice, return true);
+        new
     }
 
     /// True once the quorum is met.

@@ -12,7 +12,7 @@
 use super::stand_ins::{StandIns, Walk};
 use super::tally::Tally;
 use super::{Effects, Outcome};
-use crate::broken::{Rule, is_broken, mutant};
+use crate::broken::mutant;
 use crate::fetch::fetch;
 use crate::message::{Ack, Acks, Applied, Apply, Message, Naming, OperationId, Recipients, StoodIn, SyncMode};
 use crate::ring::MemberId;
@@ -233,7 +233,8 @@ impl Write {
 
     fn is_met(&self) -> bool {
         let Demand { w, needs_owners, .. } = self.demand;
-        self.answers() >= w && (!needs_owners || self.complete >= w || is_broken(Rule::StandInRemoval))
+        mutant!(StandInRemoval, return self.answers() >= w);
+        self.answers() >= w && (!needs_owners || self.complete >= w)
     }
 
     /// Number of copies that remain after hint delivery: a fallback node and its hint target count as one.
@@ -264,7 +265,8 @@ impl Write {
         // the new one.
         let (mut versions, mut context) = unpack(&self.plan.entry).expect("a locally packed entry is valid").into_parts();
         // A retry replicates the key's whole current state, which may include versions that are now superseded.
-        versions.retain(|version| !named.contains(version.dot) && !is_broken(Rule::CoverAlone));
+        versions.retain(|version| !named.contains(version.dot));
+        mutant!(CoverAlone, versions.clear());
         context.union_with(&named);
         self.plan.entry = pack(&Entry::new(versions, context));
         self.plan.naming = Naming::Nothing;
