@@ -5,27 +5,27 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod answer;
+mod counter_compaction;
+mod dedup;
 mod draft;
-mod folding;
+mod fallback;
 mod plain;
 mod prepare;
 mod read;
-mod retry;
+mod reply;
 mod scan;
-mod stand_ins;
 mod tally;
 mod why;
 mod write;
 
-pub use answer::{found_or_missing, plain_found, receipt};
+pub use counter_compaction::Folding;
+pub use dedup::{Acknowledged, FirstTry, Remembered, RetryMemory};
 pub use draft::{Draft, DraftError, Intent, View};
-pub use folding::Folding;
+pub use fallback::Walk;
 pub(crate) use prepare::PrepareError;
 pub use read::{Merged, Own, OwnerPaces, Pace, Question, Reach, Read, ReadFailure, Verdict, repair};
-pub use retry::{Acknowledged, FirstTry, Remembered, RetryMemory};
+pub use reply::{found_or_missing, plain_found, receipt};
 pub use scan::{Scan, ScanStep};
-pub use stand_ins::Walk;
 pub use tally::{Tally, quorum_size};
 pub use why::{Finding, Inquiry};
 pub use write::{Demand, Plan, Shown, Write, Written};

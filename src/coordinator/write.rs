@@ -9,7 +9,7 @@
 //! fallback node lacks the key's state and reports no siblings, so a delete without a context needs W complete owners (owners that
 //! have lost no data).
 
-use super::stand_ins::{StandIns, Walk};
+use super::fallback::{StandIns, Walk};
 use super::tally::Tally;
 use super::{Effects, Outcome};
 use crate::broken::mutant;
