@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 
 /// A coordinator's pending counter compactions (folds) in the current generation.
 #[derive(Debug, Default)]
-pub struct Folding {
-    keys: BTreeMap<Bytes, Folds>,
+pub struct CounterCompaction {
+    keys: BTreeMap<Bytes, KeyCompactions>,
     /// Number of unacknowledged folds in `keys`.
     count: usize,
     /// Increments left until the next sweep.
@@ -28,25 +28,25 @@ pub struct Folding {
 const SWEEP_INTERVAL_MIN: usize = 256;
 
 #[derive(Debug, Default)]
-struct Folds {
+struct KeyCompactions {
     /// Folds that the local replica may not have applied.
-    on_their_way: Vec<Dot>,
+    unapplied: Vec<Dot>,
     /// Unacknowledged folds, each with the dots it supersedes.
-    open: BTreeMap<Dot, Seen>,
+    unacked: BTreeMap<Dot, Seen>,
 }
 
-impl Folding {
+impl CounterCompaction {
     /// True if this key's amounts may be compacted. `has_seen` tests whether the local replica has seen a dot.
-    pub fn may_fold(&mut self, key: &[u8], has_seen: impl Fn(Dot) -> bool) -> bool {
-        if let Some(folds) = self.keys.get_mut(key) {
-            folds.on_their_way.retain(|dot| !has_seen(*dot));
-            if !folds.on_their_way.is_empty() {
+    pub fn may_compact(&mut self, key: &[u8], has_seen: impl Fn(Dot) -> bool) -> bool {
+        if let Some(compactions) = self.keys.get_mut(key) {
+            compactions.unapplied.retain(|dot| !has_seen(*dot));
+            if !compactions.unapplied.is_empty() {
                 mutant!(FoldsUnseen, return true);
                 return false;
             }
         }
         if self.count >= FOLDS_MAX {
-            self.forget_the_seen();
+            self.evict_applied();
         }
         self.count < FOLDS_MAX
     }
@@ -55,9 +55,9 @@ impl Folding {
     /// incremented again would be tracked forever. The interval grows with the table, so the amortized cost is constant.
     pub(crate) fn sweep(&mut self, is_applied: impl Fn(&[u8], Dot) -> bool) {
         if self.sweep_in == 0 {
-            self.keys.retain(|key, folds| {
-                folds.on_their_way.retain(|dot| !is_applied(key, *dot));
-                !folds.on_their_way.is_empty() || !folds.open.is_empty()
+            self.keys.retain(|key, compactions| {
+                compactions.unapplied.retain(|dot| !is_applied(key, *dot));
+                !compactions.unapplied.is_empty() || !compactions.unacked.is_empty()
             });
             self.sweep_in = self.keys.len().max(SWEEP_INTERVAL_MIN);
         }
@@ -69,45 +69,48 @@ impl Folding {
         self.keys.len()
     }
 
-    /// The dots superseded by any unacknowledged folds among `folded`.
-    pub fn below(&self, key: &[u8], folded: &[Dot]) -> Seen {
+    /// The dots superseded by any unacknowledged folds among `compacted`.
+    pub fn superseded_by(&self, key: &[u8], compacted: &[Dot]) -> Seen {
         mutant!(FoldsAlone, return Seen::new());
         let mut below = Seen::new();
-        if let Some(folds) = self.keys.get(key) {
-            folded.iter().filter_map(|dot| folds.open.get(dot)).for_each(|covers| below.union_with(covers));
+        if let Some(compactions) = self.keys.get(key) {
+            compacted
+                .iter()
+                .filter_map(|dot| compactions.unacked.get(dot))
+                .for_each(|superseded_dots| below.union_with(superseded_dots));
         }
         below
     }
 
-    /// Registers a fold that supersedes `covers`.
-    pub fn begin(&mut self, key: &Bytes, fold: Dot, covers: Seen) {
+    /// Registers a fold that supersedes `context`.
+    pub fn begin(&mut self, key: &Bytes, fold: Dot, superseded_dots: Seen) {
         // A copy, because the key may be a slice of a large receive buffer.
-        let folds = self.keys.entry(Bytes::copy_from_slice(key)).or_default();
-        folds.on_their_way.push(fold);
-        folds.open.insert(fold, covers);
+        let compactions = self.keys.entry(Bytes::copy_from_slice(key)).or_default();
+        compactions.unapplied.push(fold);
+        compactions.unacked.insert(fold, superseded_dots);
         self.count += 1;
     }
 
     /// Records that a write was acknowledged. If it is a fold, neither it nor the folds it absorbed remain open.
     pub fn acknowledge(&mut self, key: &[u8], dots: &[Dot]) {
-        let Some(folds) = self.keys.get_mut(key) else { return };
-        let before = folds.open.len();
+        let Some(compactions) = self.keys.get_mut(key) else { return };
+        let before = compactions.unacked.len();
         for dot in dots {
-            if let Some(covers) = folds.open.remove(dot) {
-                folds.open.retain(|other, _| !covers.contains(*other));
+            if let Some(superseded_dots) = compactions.unacked.remove(dot) {
+                compactions.unacked.retain(|other, _| !superseded_dots.contains(*other));
             }
         }
-        self.count -= before - folds.open.len();
-        if folds.open.is_empty() && folds.on_their_way.is_empty() {
+        self.count -= before - compactions.unacked.len();
+        if compactions.unacked.is_empty() && compactions.unapplied.is_empty() {
             self.keys.remove(key);
         }
     }
 
     /// Evicts folds that the local replica has applied. At worst, a read that reaches no replica with such a fold overcounts
     /// temporarily.
-    fn forget_the_seen(&mut self) {
-        self.keys.retain(|_, folds| !folds.on_their_way.is_empty());
-        self.count = self.keys.values().map(|folds| folds.open.len()).sum();
+    fn evict_applied(&mut self) {
+        self.keys.retain(|_, compactions| !compactions.unapplied.is_empty());
+        self.count = self.keys.values().map(|compactions| compactions.unacked.len()).sum();
     }
 }
 
@@ -128,40 +131,40 @@ mod tests {
 
     #[test]
     fn compaction_waits_until_the_previous_one_is_applied_locally() {
-        let mut folding = Folding::default();
-        assert!(folding.may_fold(&KEY, |_| false), "there is none");
-        folding.begin(&KEY, dot(2), seen(&[1]));
-        assert!(!folding.may_fold(&KEY, |_| false));
-        folding.acknowledge(&KEY, &[dot(2)]);
-        assert!(!folding.may_fold(&KEY, |_| false), "others have it, this replica may not");
-        assert!(folding.may_fold(b"other", |_| false));
-        assert!(folding.may_fold(&KEY, |seen| seen == dot(2)));
+        let mut tracker = CounterCompaction::default();
+        assert!(tracker.may_compact(&KEY, |_| false), "there is none");
+        tracker.begin(&KEY, dot(2), seen(&[1]));
+        assert!(!tracker.may_compact(&KEY, |_| false));
+        tracker.acknowledge(&KEY, &[dot(2)]);
+        assert!(!tracker.may_compact(&KEY, |_| false), "others have it, this replica may not");
+        assert!(tracker.may_compact(b"other", |_| false));
+        assert!(tracker.may_compact(&KEY, |seen| seen == dot(2)));
     }
 
     #[test]
     fn compaction_inherits_superseded_dots_until_acknowledged() {
-        let mut folding = Folding::default();
-        folding.begin(&KEY, dot(2), seen(&[1]));
-        assert_eq!(folding.below(&KEY, &[dot(2)]), seen(&[1]));
-        folding.begin(&KEY, dot(3), seen(&[1, 2]));
-        assert_eq!(folding.below(&KEY, &[dot(3)]), seen(&[1, 2]));
-        assert_eq!(folding.below(&KEY, &[dot(9)]), Seen::new());
-        folding.acknowledge(&KEY, &[dot(3)]);
-        assert_eq!(folding.below(&KEY, &[dot(2), dot(3)]), Seen::new());
-        assert_eq!(folding.count, 0);
+        let mut tracker = CounterCompaction::default();
+        tracker.begin(&KEY, dot(2), seen(&[1]));
+        assert_eq!(tracker.superseded_by(&KEY, &[dot(2)]), seen(&[1]));
+        tracker.begin(&KEY, dot(3), seen(&[1, 2]));
+        assert_eq!(tracker.superseded_by(&KEY, &[dot(3)]), seen(&[1, 2]));
+        assert_eq!(tracker.superseded_by(&KEY, &[dot(9)]), Seen::new());
+        tracker.acknowledge(&KEY, &[dot(3)]);
+        assert_eq!(tracker.superseded_by(&KEY, &[dot(2), dot(3)]), Seen::new());
+        assert_eq!(tracker.count, 0);
     }
 
     #[test]
     fn full_table_evicts_applied_entries_or_disables_compaction() {
-        let mut folding = Folding::default();
+        let mut tracker = CounterCompaction::default();
         for n in 0..FOLDS_MAX as u64 {
-            folding.begin(&Bytes::from(n.to_be_bytes().to_vec()), dot(n + 1), Seen::new());
+            tracker.begin(&Bytes::from(n.to_be_bytes().to_vec()), dot(n + 1), Seen::new());
         }
-        assert!(!folding.may_fold(&KEY, |_| true), "none of them is known to be seen");
-        assert!(folding.may_fold(&0u64.to_be_bytes(), |_| true), "that of this key is");
-        assert_eq!(folding.count, FOLDS_MAX - 1);
-        assert!(folding.may_fold(&KEY, |_| false));
-        folding.begin(&KEY, dot(9), Seen::new());
-        assert!(!folding.may_fold(b"other", |_| true));
+        assert!(!tracker.may_compact(&KEY, |_| true), "none of them is known to be seen");
+        assert!(tracker.may_compact(&0u64.to_be_bytes(), |_| true), "that of this key is");
+        assert_eq!(tracker.count, FOLDS_MAX - 1);
+        assert!(tracker.may_compact(&KEY, |_| false));
+        tracker.begin(&KEY, dot(9), Seen::new());
+        assert!(!tracker.may_compact(b"other", |_| true));
     }
 }

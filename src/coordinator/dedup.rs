@@ -1,6 +1,6 @@
 //! The dedup table, which keeps a retried write from being applied twice.
 
-use super::write::Demand;
+use super::write::WriteConcern;
 use crate::broken::mutant;
 use crate::limits::{REQUEST_DEADLINE_MS_MAX, RETRY_MEMORY_MAX, RETRY_MEMORY_MS, RETRY_NUMBERS_MAX};
 use crate::message::{Attempt, Receipt, Retry};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// A dedup table entry for a write coordinated by this peer.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Remembered {
+pub struct DedupEntry {
     /// Request digest, to check that a retry is the same request.
     pub digest: u64,
     /// The first of the write's consecutive dots. Meaningless if `count` is 0.
@@ -29,7 +29,7 @@ pub struct Remembered {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Acknowledged {
     /// The write concern it satisfied.
-    pub demand: Demand,
+    pub demand: WriteConcern,
     /// The receipt sent to the client.
     pub receipt: Receipt,
 }
@@ -40,7 +40,7 @@ pub struct Acknowledged {
 /// distinguished from later ones, either by dot or, given clock skew, by timestamp. So only the first attempt executes. A retry
 /// could delete a write acknowledged after the delete, or keep one acknowledged before it.
 #[derive(Clone, PartialEq, Debug)]
-pub enum FirstTry {
+pub enum FirstAttempt {
     /// Still in flight. The retry shares its result.
     UnderWay,
     /// Acknowledged with at least the retry's write concern.
@@ -49,42 +49,42 @@ pub enum FirstTry {
     Unknown,
 }
 
-impl Remembered {
+impl DedupEntry {
     /// The dots of the write.
     pub fn dots(&self) -> Dots {
         (0..u64::from(self.count)).map(|n| Dot { actor: self.first.actor, counter: self.first.counter + n }).collect()
     }
 
     /// The status of the first attempt, for a delete without a context.
-    pub fn first_try(&self, monotonic_ms: u64, demand: Demand) -> FirstTry {
+    pub fn first_attempt(&self, monotonic_ms: u64, concern: WriteConcern) -> FirstAttempt {
         match &self.acknowledged {
-            Some(acknowledged) if acknowledged.demand.is_at_least(demand) => FirstTry::Acknowledged(acknowledged.clone()),
-            None if monotonic_ms < self.until_ms => FirstTry::UnderWay,
-            _ => FirstTry::Unknown,
+            Some(acknowledged) if acknowledged.demand.is_at_least(concern) => FirstAttempt::Acknowledged(acknowledged.clone()),
+            None if monotonic_ms < self.until_ms => FirstAttempt::UnderWay,
+            _ => FirstAttempt::Unknown,
         }
     }
 }
 
 /// The dedup table: each client session's recent writes, kept for a few minutes.
 #[derive(Debug, Default)]
-pub struct RetryMemory {
-    sessions: BTreeMap<u64, VecDeque<(u64, Remembered)>>,
+pub struct DedupTable {
+    sessions: BTreeMap<u64, VecDeque<(u64, DedupEntry)>>,
     /// Eviction queue of (monotonic time, session, request number), oldest first.
     order: VecDeque<(u64, u64, u64)>,
     /// Forwarded writes by session and request number. A retry must reach the same coordinator as the first attempt.
-    handed_on: BTreeMap<(u64, u64), Attempt>,
-    /// Eviction queue for `handed_on`, laid out like `order`.
-    handed_order: VecDeque<(u64, u64, u64)>,
+    forwarded: BTreeMap<(u64, u64), Attempt>,
+    /// Eviction queue for `forwarded_to`, laid out like `order`.
+    forward_order: VecDeque<(u64, u64, u64)>,
     /// When the most recently evicted write began (monotonic milliseconds).
     evicted_ms: Option<u64>,
 }
 
-impl RetryMemory {
+impl DedupTable {
     /// Looks up a write by session and request number.
-    pub fn get(&self, session: u64, number: u64) -> Option<&Remembered> {
+    pub fn get(&self, session: u64, number: u64) -> Option<&DedupEntry> {
         mutant!(RetryForgotten, return None);
         let writes = self.sessions.get(&session)?;
-        place_of(writes, number).ok().map(|at| &writes[at].1)
+        index_of(writes, number).ok().map(|index| &writes[index].1)
     }
 
     /// True if a write that is not in the table may have been evicted under load while its client can still retry it. Its absence
@@ -99,63 +99,63 @@ impl RetryMemory {
     }
 
     /// Records a write that starts now.
-    pub fn insert(&mut self, monotonic_ms: u64, session: u64, number: u64, write: Remembered) {
+    pub fn insert(&mut self, monotonic_ms: u64, session: u64, number: u64, write: DedupEntry) {
         let writes = self.sessions.entry(session).or_default();
-        match place_of(writes, number) {
-            Ok(at) => writes[at].1 = write,
-            Err(at) => {
+        match index_of(writes, number) {
+            Ok(index) => writes[index].1 = write,
+            Err(index) => {
                 // Evict before inserting, or the deque would double its capacity.
                 let is_full = writes.len() >= RETRY_NUMBERS_MAX && writes.pop_front().is_some();
-                writes.insert(at.saturating_sub(usize::from(is_full)), (number, write));
+                writes.insert(index.saturating_sub(usize::from(is_full)), (number, write));
             }
         }
         self.order.push_back((monotonic_ms, session, number));
         while self.order.len() > RETRY_MEMORY_MAX
             || self.order.front().is_some_and(|first| first.0.saturating_add(RETRY_MEMORY_MS) < monotonic_ms)
         {
-            self.forget_oldest();
+            self.evict_oldest();
         }
     }
 
     /// Stores the result of a write.
     pub fn acknowledge(&mut self, session: u64, number: u64, acknowledged: Acknowledged) {
         if let Some(writes) = self.sessions.get_mut(&session)
-            && let Ok(at) = place_of(writes, number)
+            && let Ok(index) = index_of(writes, number)
         {
-            writes[at].1.acknowledged = Some(Arc::new(acknowledged));
+            writes[index].1.acknowledged = Some(Arc::new(acknowledged));
         }
     }
 
     /// Records that a write was forwarded to another owner to coordinate.
-    pub fn hand_on(&mut self, monotonic_ms: u64, retry: &Retry, to: Attempt) {
-        self.handed_on.insert((retry.session, retry.number), to);
-        self.handed_order.push_back((monotonic_ms, retry.session, retry.number));
-        while self.handed_order.len() > RETRY_MEMORY_MAX
-            || self.handed_order.front().is_some_and(|first| first.0.saturating_add(RETRY_MEMORY_MS) < monotonic_ms)
+    pub fn record_forward(&mut self, monotonic_ms: u64, retry: &Retry, to: Attempt) {
+        self.forwarded.insert((retry.session, retry.number), to);
+        self.forward_order.push_back((monotonic_ms, retry.session, retry.number));
+        while self.forward_order.len() > RETRY_MEMORY_MAX
+            || self.forward_order.front().is_some_and(|first| first.0.saturating_add(RETRY_MEMORY_MS) < monotonic_ms)
         {
-            let Some((began_ms, session, number)) = self.handed_order.pop_front() else { break };
+            let Some((began_ms, session, number)) = self.forward_order.pop_front() else { break };
             self.evicted_ms = self.evicted_ms.max(Some(began_ms));
-            self.handed_on.remove(&(session, number));
+            self.forwarded.remove(&(session, number));
         }
     }
 
     /// Removes a forwarded write that the other owner rejected without applying it.
-    pub fn take_back(&mut self, session: u64, number: u64) {
-        self.handed_on.remove(&(session, number));
+    pub fn cancel_forward(&mut self, session: u64, number: u64) {
+        self.forwarded.remove(&(session, number));
     }
 
     /// The owner to which a write was forwarded.
-    pub fn handed_on(&self, session: u64, number: u64) -> Option<Attempt> {
+    pub fn forwarded_to(&self, session: u64, number: u64) -> Option<Attempt> {
         mutant!(HandedOnForgotten, return None);
-        self.handed_on.get(&(session, number)).copied()
+        self.forwarded.get(&(session, number)).copied()
     }
 
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         let Some((began_ms, session, number)) = self.order.pop_front() else { return };
         self.evicted_ms = self.evicted_ms.max(Some(began_ms));
         let Some(writes) = self.sessions.get_mut(&session) else { return };
-        if let Ok(at) = place_of(writes, number) {
-            writes.remove(at);
+        if let Ok(index) = index_of(writes, number) {
+            writes.remove(index);
         }
         if writes.is_empty() {
             self.sessions.remove(&session);
@@ -164,9 +164,9 @@ impl RetryMemory {
 
     /// Approximate memory use (bytes), assuming 50% spare capacity in the queues.
     pub fn bytes(&self) -> usize {
-        let each = size_of::<(u64, Remembered)>() + size_of::<(u64, u64, u64)>();
-        let handed = size_of::<((u64, u64), Attempt)>() + size_of::<(u64, u64, u64)>();
-        (self.order.len() * each + self.handed_order.len() * handed) * 3 / 2
+        let each = size_of::<(u64, DedupEntry)>() + size_of::<(u64, u64, u64)>();
+        let per_forward = size_of::<((u64, u64), Attempt)>() + size_of::<(u64, u64, u64)>();
+        (self.order.len() * each + self.forward_order.len() * per_forward) * 3 / 2
     }
 
     /// Number of writes in the table.
@@ -181,7 +181,7 @@ impl RetryMemory {
 }
 
 /// Binary search by request number, with shortcuts for the common cases: a new highest number, and the oldest entry.
-fn place_of(writes: &VecDeque<(u64, Remembered)>, number: u64) -> Result<usize, usize> {
+fn index_of(writes: &VecDeque<(u64, DedupEntry)>, number: u64) -> Result<usize, usize> {
     match (writes.front(), writes.back()) {
         (_, Some(newest)) if newest.0 < number => Err(writes.len()),
         (Some(oldest), _) if oldest.0 == number => Ok(0),
@@ -197,22 +197,22 @@ mod tests {
     use crate::vclock::{Actor, Start};
     use bytes::Bytes;
 
-    fn write(n: u64) -> Remembered {
+    fn write(n: u64) -> DedupEntry {
         let first = Dot { actor: Actor(1), counter: n };
-        Remembered { digest: n, first, count: 2, covered: Seen::new(), until_ms: 0, acknowledged: None }
+        DedupEntry { digest: n, first, count: 2, covered: Seen::new(), until_ms: 0, acknowledged: None }
     }
 
-    fn demand(w: usize, strict: bool) -> Demand {
-        Demand { w, strict, needs_owners: true }
+    fn write_concern(w: usize, strict: bool) -> WriteConcern {
+        WriteConcern { w, strict, needs_owners: true }
     }
 
     #[test]
     fn delete_status_depends_on_deadline_and_write_concern() {
-        let mut memory = RetryMemory::default();
-        memory.insert(1_000, 7, 1, Remembered { until_ms: 6_000, count: 0, ..write(1) });
-        let first_try = |memory: &RetryMemory, at, demand| memory.get(7, 1).map(|write| write.first_try(at, demand));
-        assert_eq!(first_try(&memory, 5_999, demand(2, false)), Some(FirstTry::UnderWay));
-        assert_eq!(first_try(&memory, 6_000, demand(2, false)), Some(FirstTry::Unknown));
+        let mut table = DedupTable::default();
+        table.insert(1_000, 7, 1, DedupEntry { until_ms: 6_000, count: 0, ..write(1) });
+        let first_attempt = |table: &DedupTable, index, concern| table.get(7, 1).map(|write| write.first_attempt(index, concern));
+        assert_eq!(first_attempt(&table, 5_999, write_concern(2, false)), Some(FirstAttempt::UnderWay));
+        assert_eq!(first_attempt(&table, 6_000, write_concern(2, false)), Some(FirstAttempt::Unknown));
         let coordinator = Attempt { member: MemberId(1), start: Start(1) };
         let receipt = Receipt {
             coordinator,
@@ -222,64 +222,64 @@ mod tests {
             context: Bytes::new(),
             stood_in: Vec::new(),
         };
-        memory.acknowledge(7, 2, Acknowledged { demand: demand(2, false), receipt: receipt.clone() });
-        assert_eq!(first_try(&memory, 5_999, demand(2, false)), Some(FirstTry::UnderWay), "another number");
-        memory.acknowledge(7, 1, Acknowledged { demand: demand(2, false), receipt });
-        for (at, asked, is_answered) in [
-            (5_999, demand(2, false), true),
-            (9_000, demand(2, false), true),
-            (9_000, demand(1, false), true),
-            (9_000, demand(3, false), false),
-            (9_000, demand(2, true), false),
+        table.acknowledge(7, 2, Acknowledged { demand: write_concern(2, false), receipt: receipt.clone() });
+        assert_eq!(first_attempt(&table, 5_999, write_concern(2, false)), Some(FirstAttempt::UnderWay), "another number");
+        table.acknowledge(7, 1, Acknowledged { demand: write_concern(2, false), receipt });
+        for (index, asked, is_answered) in [
+            (5_999, write_concern(2, false), true),
+            (9_000, write_concern(2, false), true),
+            (9_000, write_concern(1, false), true),
+            (9_000, write_concern(3, false), false),
+            (9_000, write_concern(2, true), false),
         ] {
-            let first_try = first_try(&memory, at, asked);
-            assert_eq!(matches!(first_try, Some(FirstTry::Acknowledged(_))), is_answered, "{asked:?} at {at}");
-            assert!(is_answered || first_try == Some(FirstTry::Unknown));
+            let first_attempt = first_attempt(&table, index, asked);
+            assert_eq!(matches!(first_try, Some(FirstAttempt::Acknowledged(_))), is_answered, "{asked:?} at {index}");
+            assert!(is_answered || first_try == Some(FirstAttempt::Unknown));
         }
     }
 
     #[test]
     fn keeps_only_the_latest_writes_of_a_session() {
-        let mut memory = RetryMemory::default();
+        let mut table = DedupTable::default();
         for n in 0..RETRY_NUMBERS_MAX as u64 + 5 {
-            memory.insert(1_000, 7, n, write(n));
+            table.insert(1_000, 7, n, write(n));
         }
-        assert_eq!(memory.len(), RETRY_NUMBERS_MAX);
-        assert!(memory.get(7, 4).is_none() && memory.get(7, 5).is_some() && memory.get(8, 5).is_none());
-        assert_eq!(memory.get(7, 5).map(|write| write.dots().len()), Some(2));
+        assert_eq!(table.len(), RETRY_NUMBERS_MAX);
+        assert!(table.get(7, 4).is_none() && table.get(7, 5).is_some() && table.get(8, 5).is_none());
+        assert_eq!(table.get(7, 5).map(|write| write.dots().len()), Some(2));
     }
 
     #[test]
     fn old_entries_expire() {
-        let mut memory = RetryMemory::default();
-        memory.insert(1_000, 7, 1, write(1));
-        memory.insert(1_001 + RETRY_MEMORY_MS, 8, 1, write(2));
-        assert!(memory.get(7, 1).is_none() && memory.get(8, 1).is_some());
-        assert_eq!(memory.len(), 1);
+        let mut table = DedupTable::default();
+        table.insert(1_000, 7, 1, write(1));
+        table.insert(1_001 + RETRY_MEMORY_MS, 8, 1, write(2));
+        assert!(table.get(7, 1).is_none() && table.get(8, 1).is_some());
+        assert_eq!(table.len(), 1);
     }
 
     #[test]
     fn a_full_table_reports_which_writes_it_may_have_evicted() {
-        let mut memory = RetryMemory::default();
-        memory.insert(1_000, 7, 1, write(1));
-        assert!(!memory.may_have_evicted(1_000, 6, 1));
-        (0..RETRY_MEMORY_MAX as u64).for_each(|n| memory.insert(1_500, 8, n, write(n)));
-        assert!(memory.get(7, 1).is_none() && memory.may_have_evicted(2_000, 7, 1));
-        assert!(!memory.may_have_evicted(2_000, 8, u64::MAX), "newer than writes that are still known");
-        assert!(!memory.may_have_evicted(2_000 + REQUEST_DEADLINE_MS_MAX, 6, 1));
+        let mut table = DedupTable::default();
+        table.insert(1_000, 7, 1, write(1));
+        assert!(!table.may_have_evicted(1_000, 6, 1));
+        (0..RETRY_MEMORY_MAX as u64).for_each(|n| table.insert(1_500, 8, n, write(n)));
+        assert!(table.get(7, 1).is_none() && table.may_have_evicted(2_000, 7, 1));
+        assert!(!table.may_have_evicted(2_000, 8, u64::MAX), "newer than writes that are still known");
+        assert!(!table.may_have_evicted(2_000 + REQUEST_DEADLINE_MS_MAX, 6, 1));
     }
 
     #[test]
     fn request_numbers_may_arrive_out_of_order() {
-        let mut memory = RetryMemory::default();
-        [5, 1, 3, 1].into_iter().for_each(|n| memory.insert(0, 7, n, write(n)));
-        assert!([1, 3, 5].into_iter().all(|n| memory.get(7, n) == Some(&write(n))));
+        let mut table = DedupTable::default();
+        [5, 1, 3, 1].into_iter().for_each(|n| table.insert(0, 7, n, write(n)));
+        assert!([1, 3, 5].into_iter().all(|n| table.get(7, n) == Some(&write(n))));
         let last = RETRY_NUMBERS_MAX as u64 + 5;
-        (6..=last).chain([4]).for_each(|n| memory.insert(0, 7, n, write(n)));
+        (6..=last).chain([4]).for_each(|n| table.insert(0, 7, n, write(n)));
         assert!(
-            (7..=last).chain([4]).all(|n| memory.get(7, n) == Some(&write(n))),
+            (7..=last).chain([4]).all(|n| table.get(7, n) == Some(&write(n))),
             "what begins now is remembered, however old its number"
         );
-        assert!([1, 3, 5].into_iter().all(|n| memory.get(7, n).is_none()));
+        assert!([1, 3, 5].into_iter().all(|n| table.get(7, n).is_none()));
     }
 }

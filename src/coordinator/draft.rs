@@ -1,6 +1,6 @@
 //! Prepares a write: the leaves it creates, the dots it supersedes, and the scope in which replicas report siblings.
 
-use super::write::{Plan, Shown};
+use super::write::{Plan, ReceiptContext};
 use crate::broken::mutant;
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_LEAVES_MAX, KEY_STATE_BYTES_MAX, SIBLINGS_MAX, VALUE_BYTES_MAX};
 use crate::message::{Body, Naming, PatchBody, Scope, Uncovered};
@@ -188,27 +188,27 @@ impl Intent {
     /// With a context, the write supersedes the dots in that context. Without one, it supersedes the local versions and the
     /// replicas report any others. A whole-value write carries the filled context; a patch carries only the dots it replaces
     /// (mutant `filled_patch`).
-    pub fn draw_up(&self, view: View<'_>, sealed: Option<&Sealed>) -> Result<Draft, DraftError> {
-        let drawn = match self {
-            Intent::Whole(leaves) => draw_up_whole(leaves, view, sealed),
-            Intent::Changes(changes) => draw_up_patch(changes, view, sealed)?,
-            Intent::Increment { path, amount, ends } => draw_up_increment((path, *amount), *ends, view, sealed),
+    pub fn draft(&self, view: View<'_>, signed: Option<&Sealed>) -> Result<Draft, DraftError> {
+        let drafted = match self {
+            Intent::Whole(leaves) => draft_whole(leaves, view, signed),
+            Intent::Changes(changes) => draft_patch(changes, view, signed)?,
+            Intent::Increment { path, amount, ends: has_ttl } => draft_increment((path, *amount), *has_ttl, view, signed),
             // The value does not grow, so the size checks are skipped.
-            Intent::Expire { never } => return draw_up_expiry(*never, view, sealed),
+            Intent::Expire { never } => return draft_expiry(*never, view, signed),
         };
-        drawn.check(view, !matches!(self, Intent::Whole(_)))?;
-        Ok(drawn)
+        drafted.check(view, !matches!(self, Intent::Whole(_)))?;
+        Ok(drafted)
     }
 }
 
-fn draw_up_whole(leaves: &[Leaf], view: View<'_>, sealed: Option<&Sealed>) -> Draft {
-    let mut context = match sealed {
-        Some(sealed) => sealed.context.clone(),
+fn draft_whole(leaves: &[Leaf], view: View<'_>, signed: Option<&Sealed>) -> Draft {
+    let mut context = match signed {
+        Some(signed) => signed.context.clone(),
         None => view.clock.clone(),
     };
-    match sealed {
-        Some(sealed) => {
-            context.union_with(&sealed.live);
+    match signed {
+        Some(signed) => {
+            context.union_with(&signed.live);
             mutant!(CoversUnseen, context.union_with(view.clock));
         }
         None => {
@@ -220,7 +220,7 @@ fn draw_up_whole(leaves: &[Leaf], view: View<'_>, sealed: Option<&Sealed>) -> Dr
         leaves: leaves.into(),
         times: Vec::new(),
         covered: view.entry.dots().filter(|dot| context.contains(*dot)).collect(),
-        naming: sealed.is_none().then(Scope::whole),
+        naming: signed.is_none().then(Scope::whole),
         receipt: context.clone(),
         context,
         left: Seen::new(),
@@ -228,30 +228,30 @@ fn draw_up_whole(leaves: &[Leaf], view: View<'_>, sealed: Option<&Sealed>) -> Dr
     }
 }
 
-fn draw_up_patch(changes: &[Change], view: View<'_>, sealed: Option<&Sealed>) -> Result<Draft, DraftError> {
-    let mut freshness = check_seen(view, sealed);
+fn draft_patch(changes: &[Change], view: View<'_>, signed: Option<&Sealed>) -> Result<Draft, DraftError> {
+    let mut freshness = check_seen(view, signed);
     mutant!(BlindPatch, freshness = Ok(()));
     freshness?;
-    let drawn = draft(view.entry, changes);
-    let allowed = |dot: &Dot| sealed.is_none_or(|sealed| sealed.context.contains(*dot) || sealed.live.contains(*dot));
-    let covered: Dots = drawn.covers.into_iter().filter(allowed).collect();
-    let mut context: Seen = covered.iter().copied().collect();
+    let drafted = draft(view.entry, changes);
+    let allowed = |dot: &Dot| signed.is_none_or(|signed| signed.context.contains(*dot) || signed.live.contains(*dot));
+    let superseded: Dots = drafted.covers.into_iter().filter(allowed).collect();
+    let mut context: Seen = superseded.iter().copied().collect();
     mutant!(FilledPatch, context.union_with(view.clock));
-    let scope = Scope { set: drawn.paths.into(), removed: drawn.removed, objects: drawn.objects };
+    let scope = Scope { set: drafted.paths.into(), removed: drafted.removed, objects: drafted.objects };
     let mut receipt = context.clone();
-    if let Some(sealed) = sealed {
-        receipt.union_with(&sealed.context);
-        receipt.union_with(&sealed.live);
+    if let Some(signed) = signed {
+        receipt.union_with(&signed.context);
+        receipt.union_with(&signed.live);
     }
-    let left = sealed.map(|sealed| left_alone(view.entry, sealed, &context)).unwrap_or_default();
-    let (leaves, naming) = (drawn.leaves.into(), sealed.is_none().then_some(scope));
-    Ok(Draft { leaves, times: Vec::new(), context, covered, naming, receipt, left, expiry_ms: None })
+    let remaining = signed.map(|signed| surviving_dots(view.entry, signed, &context)).unwrap_or_default();
+    let (leaves, naming) = (drafted.leaves.into(), signed.is_none().then_some(scope));
+    Ok(Draft { leaves, times: Vec::new(), context, covered: superseded, naming, receipt, left: remaining, expiry_ms: None })
 }
 
 /// This replica must have seen every dot that the client saw live.
-pub(super) fn check_seen(view: View<'_>, sealed: Option<&Sealed>) -> Result<(), DraftError> {
-    let Some(sealed) = sealed else { return Ok(()) };
-    let mut unseen = sealed.live.clone();
+pub(super) fn check_seen(view: View<'_>, signed: Option<&Sealed>) -> Result<(), DraftError> {
+    let Some(signed) = signed else { return Ok(()) };
+    let mut unseen = signed.live.clone();
     unseen.subtract(view.clock);
     unseen.subtract(view.entry.context());
     if unseen.is_empty() { Ok(()) } else { Err(DraftError::Behind) }
@@ -260,88 +260,89 @@ pub(super) fn check_seen(view: View<'_>, sealed: Option<&Sealed>) -> Result<(), 
 /// Prepares a new amount that absorbs the live amounts issued by this copy of the partition. Only those are safe to compact,
 /// because no other peer or earlier generation can have reissued them under new dots (mutants `folds_others`, `folds_older`). No
 /// other amount is superseded, and replicas report no siblings.
-fn draw_up_increment((path, amount): (&Path, i64), ends: bool, view: View<'_>, sealed: Option<&Sealed>) -> Draft {
+fn draft_increment((path, amount): (&Path, i64), has_ttl: bool, view: View<'_>, signed: Option<&Sealed>) -> Draft {
     let here = || versions_at(view.entry, path);
-    let (mut sum, mut covered) = (amount, Dots::new());
-    let (over, running): (Vec<Version>, Vec<Version>) = terms(here()).cloned().partition(|term| term.expiry_ms <= view.wall_ms);
-    if ends {
-        covered.extend(running.iter().map(|term| term.dot));
+    let (mut sum, mut superseded) = (amount, Dots::new());
+    let (expired, running): (Vec<Version>, Vec<Version>) =
+        counter_ttls(here()).cloned().partition(|ttl| ttl.expiry_ms <= view.wall_ms);
+    if has_ttl {
+        superseded.extend(running.iter().map(|ttl| ttl.dot));
     }
     // Amounts with different expiry times must not be compacted together.
-    let left: Vec<Version> = if ends { over } else { terms(here()).cloned().collect() };
-    let ends_with_it = |version: &Version| term_of(&left, path, version.time) == term_of(&left, path, view.time);
+    let remaining: Vec<Version> = if has_ttl { expired } else { counter_ttls(here()).cloned().collect() };
+    let has_same_ttl = |version: &Version| term_of(&remaining, path, version.time) == term_of(&remaining, path, view.time);
     let is_own = |dot: Dot| {
         let Some(bound) = view.folds else { return false };
         mutant!(FoldsOlder, return dot.actor == bound.actor);
         mutant!(FoldsOthers, return dot.actor != bound.actor || dot.counter > bound.counter);
         dot.actor == bound.actor && dot.counter > bound.counter
     };
-    for version in here().filter(|version| version.kind == Kind::Amount && is_own(version.dot) && ends_with_it(version)) {
+    for version in here().filter(|version| version.kind == Kind::Amount && is_own(version.dot) && has_same_ttl(version)) {
         // An amount that would overflow the sum stays separate.
         let amount = version.value[..].try_into().map(i64::from_le_bytes).ok();
         if let Some(total) = amount.and_then(|amount| sum.checked_add(amount)) {
             sum = total;
-            covered.push(version.dot);
+            superseded.push(version.dot);
         }
     }
     let amount = Leaf { path: path.clone(), kind: Kind::Amount, value: Bytes::copy_from_slice(&sum.to_le_bytes()) };
-    let term = ends.then(|| term_leaf(path));
-    let context: Seen = covered.iter().copied().collect();
+    let ttl = has_ttl.then(|| ttl_leaf(path));
+    let context: Seen = superseded.iter().copied().collect();
     let mut receipt = context.clone();
-    let mut left = Seen::new();
-    if let Some(sealed) = sealed {
+    let mut remaining = Seen::new();
+    if let Some(signed) = signed {
         // An increment does not depend on the client's context, which is only passed through to the receipt.
-        receipt.union_with(&sealed.context);
-        receipt.union_with(&sealed.live);
-        left = sealed.live.clone();
-        left.subtract(&context);
+        receipt.union_with(&signed.context);
+        receipt.union_with(&signed.live);
+        remaining = signed.live.clone();
+        remaining.subtract(&context);
     }
     Draft {
-        leaves: std::iter::once(amount).chain(term).collect(),
+        leaves: std::iter::once(amount).chain(ttl).collect(),
         times: Vec::new(),
         context,
-        covered,
+        covered: superseded,
         naming: None,
         receipt,
-        left,
+        left: remaining,
         expiry_ms: None,
     }
 }
 
 /// Rewrites all live versions with new dots and their original timestamps. Counters get a TTL version (`Kind::Term`) instead,
 /// because other actors' amounts must keep their dots.
-fn draw_up_expiry(never: bool, view: View<'_>, sealed: Option<&Sealed>) -> Result<Draft, DraftError> {
-    check_seen(view, sealed)?;
+fn draft_expiry(never: bool, view: View<'_>, signed: Option<&Sealed>) -> Result<Draft, DraftError> {
+    check_seen(view, signed)?;
     let is_live = |version: &&Version| {
         let expiry_ms = view.entry.expiry_of(version);
         expiry_ms == 0 || expiry_ms > view.wall_ms
     };
-    let (mut leaves, mut times, mut covered) = (Leaves::new(), Vec::new(), Dots::new());
+    let (mut leaves, mut times, mut superseded) = (Leaves::new(), Vec::new(), Dots::new());
     for version in view.entry.versions().iter().filter(is_live) {
         match version.kind {
             Kind::Amount => {
-                let is_ended = leaves.last().is_some_and(|last: &Leaf| last.path == version.path && last.kind == Kind::Term);
-                if !never && !is_ended {
-                    leaves.push(term_leaf(&version.path));
+                let has_ttl = leaves.last().is_some_and(|last: &Leaf| last.path == version.path && last.kind == Kind::Term);
+                if !never && !has_ttl {
+                    leaves.push(ttl_leaf(&version.path));
                     times.push(None);
                 }
             }
-            Kind::Term => covered.push(version.dot),
+            Kind::Term => superseded.push(version.dot),
             kind => {
                 leaves.push(Leaf { path: version.path.clone(), kind, value: version.value.clone() });
                 times.push(Some(version.time));
-                covered.push(version.dot);
+                superseded.push(version.dot);
             }
         }
     }
-    let context: Seen = covered.iter().copied().collect();
+    let context: Seen = superseded.iter().copied().collect();
     let mut receipt = context.clone();
-    if let Some(sealed) = sealed {
-        receipt.union_with(&sealed.context);
-        receipt.union_with(&sealed.live);
+    if let Some(signed) = signed {
+        receipt.union_with(&signed.context);
+        receipt.union_with(&signed.live);
     }
-    let left = sealed.map(|sealed| left_alone(view.entry, sealed, &context)).unwrap_or_default();
-    Ok(Draft { leaves, times, context, covered, naming: None, receipt, left, expiry_ms: None })
+    let remaining = signed.map(|signed| surviving_dots(view.entry, signed, &context)).unwrap_or_default();
+    Ok(Draft { leaves, times, context, covered: superseded, naming: None, receipt, left: remaining, expiry_ms: None })
 }
 
 fn versions_at<'a>(entry: &'a Entry, path: &'a Path) -> impl Iterator<Item = &'a Version> {
@@ -349,18 +350,18 @@ fn versions_at<'a>(entry: &'a Entry, path: &'a Path) -> impl Iterator<Item = &'a
     entry.versions()[from..].iter().take_while(move |version| version.path == *path)
 }
 
-fn terms<'a>(versions: impl Iterator<Item = &'a Version>) -> impl Iterator<Item = &'a Version> {
+fn counter_ttls<'a>(versions: impl Iterator<Item = &'a Version>) -> impl Iterator<Item = &'a Version> {
     versions.filter(|version| version.kind == Kind::Term)
 }
 
-fn term_leaf(path: &Path) -> Leaf {
+fn ttl_leaf(path: &Path) -> Leaf {
     Leaf { path: path.clone(), kind: Kind::Term, value: Bytes::new() }
 }
 
 /// The client's live dots that a patch does not supersede. The receipt repeats them, because the coordinator of the next patch with
 /// that context must be able to map each to its leaf (mutant `blind_patch`).
-fn left_alone(entry: &Entry, sealed: &Sealed, covered: &Seen) -> Seen {
-    entry.dots().filter(|dot| sealed.live.contains(*dot) && !covered.contains(*dot)).collect()
+fn surviving_dots(entry: &Entry, signed: &Sealed, superseded: &Seen) -> Seen {
+    entry.dots().filter(|dot| signed.live.contains(*dot) && !superseded.contains(*dot)).collect()
 }
 
 impl Draft {
@@ -370,20 +371,20 @@ impl Draft {
     }
 
     /// The explicit context sent with the write.
-    pub fn covers(&self) -> &Seen {
+    pub fn context(&self) -> &Seen {
         &self.context
     }
 
     /// Also supersedes these dots, which were absorbed by earlier counter compactions that may not have reached the replicas.
-    pub fn cover_too(&mut self, folded: &Seen) {
-        self.context.union_with(folded);
-        self.receipt.union_with(folded);
+    pub fn extend_context(&mut self, compacted: &Seen) {
+        self.context.union_with(compacted);
+        self.receipt.union_with(compacted);
     }
 
     /// Also supersedes the dots that an earlier attempt superseded.
-    pub fn cover_again(&mut self, covered: &Seen) {
-        self.cover_too(covered);
-        let more: Dots = covered.dots().filter(|dot| !self.covered.contains(dot)).collect();
+    pub fn supersede(&mut self, superseded: &Seen) {
+        self.extend_context(superseded);
+        let more: Dots = superseded.dots().filter(|dot| !self.covered.contains(dot)).collect();
         self.covered.extend(more);
     }
 
@@ -396,11 +397,11 @@ impl Draft {
     }
 
     /// Carries the client's context over to the receipt of a write that was prepared under a narrower one.
-    pub(super) fn continuing(mut self, entry: &Entry, sealed: Option<&Sealed>) -> Draft {
-        if let Some(sealed) = sealed {
-            self.receipt.union_with(&sealed.context);
-            self.receipt.union_with(&sealed.live);
-            self.left = left_alone(entry, sealed, &self.context);
+    pub(super) fn with_client_context(mut self, entry: &Entry, signed: Option<&Sealed>) -> Draft {
+        if let Some(signed) = signed {
+            self.receipt.union_with(&signed.context);
+            self.receipt.union_with(&signed.live);
+            self.left = surviving_dots(entry, signed, &self.context);
         }
         self
     }
@@ -411,7 +412,7 @@ impl Draft {
     }
 
     /// The local versions that the write supersedes.
-    pub fn covered(&self) -> &[Dot] {
+    pub fn superseded(&self) -> &[Dot] {
         &self.covered
     }
 
@@ -461,7 +462,7 @@ impl Draft {
             }
         );
         let entry = pack(&Entry::new(versions.collect::<Versions>(), context));
-        let shown = Some(Box::new(Shown { context: self.receipt, left: self.left }));
+        let shown = Some(Box::new(ReceiptContext { context: self.receipt, left: self.left }));
         let before = if dots.is_empty() { Timestamp(u64::MAX) } else { time };
         let naming = match self.naming {
             None => Naming::Nothing,

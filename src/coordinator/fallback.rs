@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// The reachability of a partition's preference list.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Walk {
+pub struct PreferenceList {
     /// Owners that are down. Slow owners are not included.
     pub down: Vec<MemberId>,
     /// Live non-owners in preference list order. Filled only if an owner is down.
@@ -17,52 +17,53 @@ pub struct Walk {
 
 /// The fallback nodes of one write.
 #[derive(Debug, Default)]
-pub(super) struct StandIns {
-    chosen: Vec<StandIn>,
+pub(super) struct Fallbacks {
+    chosen: Vec<Fallback>,
     /// Members that rejected the hint.
-    unwilling: Vec<MemberId>,
+    rejected: Vec<MemberId>,
     /// Every list of hint targets sent to each member. An ack may belong to any one of these messages; the others may be in flight
     /// or lost.
     sent: BTreeMap<MemberId, Vec<Vec<MemberId>>>,
 }
 
 #[derive(Debug)]
-struct StandIn {
+struct Fallback {
     member: MemberId,
     /// Hint targets, sorted.
     owed: Vec<MemberId>,
     acked: bool,
     /// True if the current hint targets have been sent.
-    told: bool,
+    is_sent: bool,
 }
 
-impl StandIns {
+impl Fallbacks {
     /// Assigns a fallback node to every owner that is down and has not acknowledged. A fallback node that has not acknowledged is
     /// dropped if it went down or all its targets are back.
-    pub fn arrange(&mut self, walk: &Walk, has_acked: impl Fn(MemberId) -> bool) {
-        if walk.down.is_empty() && self.chosen.is_empty() {
+    pub fn assign(&mut self, preference_list: &PreferenceList, has_acked: impl Fn(MemberId) -> bool) {
+        if preference_list.down.is_empty() && self.chosen.is_empty() {
             return;
         }
         self.chosen.retain(|chosen| {
-            let is_needed = chosen.owed.iter().any(|owner| walk.down.contains(owner));
-            chosen.acked || (is_needed && walk.stand_ins.contains(&chosen.member))
+            let is_needed = chosen.owed.iter().any(|owner| preference_list.down.contains(owner));
+            chosen.acked || (is_needed && preference_list.stand_ins.contains(&chosen.member))
         });
-        for owner in walk.down.iter().copied().filter(|owner| !has_acked(*owner)) {
+        for owner in preference_list.down.iter().copied().filter(|owner| !has_acked(*owner)) {
             if !self.chosen.iter().any(|chosen| chosen.owed.contains(&owner)) {
-                self.choose_for(owner, walk);
+                self.choose_for(owner, preference_list);
             }
         }
     }
 
     /// Picks the next unused member of the preference list. If there is none, adds `owner` to an existing fallback node's targets.
-    fn choose_for(&mut self, owner: MemberId, walk: &Walk) {
-        let is_free = |member: &&MemberId| !self.unwilling.contains(member) && !self.chosen.iter().any(|at| at.member == **member);
-        if let Some(member) = walk.stand_ins.iter().find(is_free) {
-            self.chosen.push(StandIn { member: *member, owed: vec![owner], acked: false, told: false });
-        } else if let Some(chosen) = self.chosen.iter_mut().find(|chosen| walk.stand_ins.contains(&chosen.member)) {
+    fn choose_for(&mut self, owner: MemberId, preference_list: &PreferenceList) {
+        let is_free =
+            |member: &&MemberId| !self.rejected.contains(member) && !self.chosen.iter().any(|index| index.member == **member);
+        if let Some(member) = preference_list.stand_ins.iter().find(is_free) {
+            self.chosen.push(Fallback { member: *member, owed: vec![owner], acked: false, is_sent: false });
+        } else if let Some(chosen) = self.chosen.iter_mut().find(|chosen| preference_list.stand_ins.contains(&chosen.member)) {
             chosen.owed.push(owner);
             chosen.owed.sort_unstable();
-            chosen.told = false;
+            chosen.is_sent = false;
         }
     }
 
@@ -71,8 +72,8 @@ impl StandIns {
     pub fn due(&mut self, only_new: bool) -> impl Iterator<Item = (MemberId, &[MemberId])> {
         let sent = &mut self.sent;
         self.chosen.iter_mut().filter_map(move |chosen| {
-            let is_due = !chosen.told || (!only_new && !chosen.acked);
-            chosen.told = true;
+            let is_due = !chosen.is_sent || (!only_new && !chosen.acked);
+            chosen.is_sent = true;
             if !is_due {
                 return None;
             }
@@ -91,38 +92,38 @@ impl StandIns {
     }
 
     /// Records a rejection. Returns false unless it is from a fallback node whose ack is pending.
-    pub fn refuse(&mut self, from: MemberId) -> bool {
+    pub fn on_rejected(&mut self, from: MemberId) -> bool {
         let before = self.chosen.len();
         self.chosen.retain(|chosen| chosen.member != from || chosen.acked);
         let has_refused = self.chosen.len() < before;
         if has_refused {
-            self.unwilling.push(from);
+            self.rejected.push(from);
         }
         has_refused
     }
 
     /// Number of fallback acks that count in addition to the owners' acks. A hint that may target only owners that have
     /// acknowledged does not count: it is dropped after delivery, leaving one copy instead of two.
-    pub fn acks_beside(&self, has_acked: impl Fn(MemberId) -> bool) -> usize {
+    pub fn additional_acks(&self, has_acked: impl Fn(MemberId) -> bool) -> usize {
         mutant!(StandInBeside, return self.chosen.iter().filter(|chosen| chosen.acked).count());
-        let is_needed = |owed: &[MemberId]| !owed.iter().all(|owner| has_acked(*owner));
-        let surely = |chosen: &StandIn| self.told_of(chosen).iter().all(|owed| is_needed(owed));
-        self.chosen.iter().filter(|chosen| chosen.acked && surely(chosen)).count()
+        let is_needed = |hint_targets: &[MemberId]| !hint_targets.iter().all(|owner| has_acked(*owner));
+        let confirmed = |chosen: &Fallback| self.sent_targets(chosen).iter().all(|hint_targets| is_needed(hint_targets));
+        self.chosen.iter().filter(|chosen| chosen.acked && confirmed(chosen)).count()
     }
 
     /// The fallback nodes that have acknowledged, each with the hint targets common to all messages sent to it. If none of those
     /// targets lacks the write (the messages differed, and any one may have arrived), reports the latest targets instead.
-    pub fn stood_in(&self, has_acked: impl Fn(MemberId) -> bool) -> Vec<StoodIn> {
+    pub fn acked_fallbacks(&self, has_acked: impl Fn(MemberId) -> bool) -> Vec<StoodIn> {
         let acked = self.chosen.iter().filter(|chosen| chosen.acked);
-        let surely = |chosen: &StandIn| {
-            let mut owed = chosen.owed.clone();
-            owed.retain(|owner| self.told_of(chosen).iter().all(|told| told.contains(owner)));
-            if owed.iter().all(|owner| has_acked(*owner)) { chosen.owed.clone() } else { owed }
+        let confirmed = |chosen: &Fallback| {
+            let mut hint_targets = chosen.owed.clone();
+            hint_targets.retain(|owner| self.sent_targets(chosen).iter().all(|targets| targets.contains(owner)));
+            if hint_targets.iter().all(|owner| has_acked(*owner)) { chosen.owed.clone() } else { hint_targets }
         };
-        acked.map(|chosen| StoodIn { member: chosen.member, owed: surely(chosen) }).collect()
+        acked.map(|chosen| StoodIn { member: chosen.member, owed: confirmed(chosen) }).collect()
     }
 
-    fn told_of(&self, chosen: &StandIn) -> &[Vec<MemberId>] {
+    fn sent_targets(&self, chosen: &Fallback) -> &[Vec<MemberId>] {
         self.sent.get(&chosen.member).map_or(&[], Vec::as_slice)
     }
 
@@ -130,7 +131,7 @@ impl StandIns {
     pub fn clear(&mut self) {
         self.sent.clear();
         for chosen in &mut self.chosen {
-            (chosen.acked, chosen.told) = (false, false);
+            (chosen.acked, chosen.is_sent) = (false, false);
         }
     }
 }
@@ -143,58 +144,58 @@ mod tests {
         ids.iter().map(|id| MemberId(*id)).collect()
     }
 
-    fn walk(down: &[u128], stand_ins: &[u128]) -> Walk {
-        Walk { down: members(down), stand_ins: members(stand_ins) }
+    fn preference_list(down: &[u128], fallbacks: &[u128]) -> PreferenceList {
+        PreferenceList { down: members(down), stand_ins: members(fallbacks) }
     }
 
-    fn told(stand_ins: &mut StandIns, only_new: bool) -> Vec<(u128, Vec<u128>)> {
-        let plain = |owed: &[MemberId]| owed.iter().map(|owner| owner.0).collect();
-        stand_ins.due(only_new).map(|(member, owed)| (member.0, plain(owed))).collect()
+    fn is_sent(fallbacks: &mut Fallbacks, only_new: bool) -> Vec<(u128, Vec<u128>)> {
+        let plain = |hint_targets: &[MemberId]| hint_targets.iter().map(|owner| owner.0).collect();
+        fallbacks.due(only_new).map(|(member, hint_targets)| (member.0, plain(hint_targets))).collect()
     }
 
     #[test]
     fn live_owners_get_no_fallback() {
-        let mut stand_ins = StandIns::default();
-        stand_ins.arrange(&walk(&[], &[]), |_| false);
-        assert_eq!(told(&mut stand_ins, false), []);
+        let mut fallbacks = Fallbacks::default();
+        fallbacks.assign(&preference_list(&[], &[]), |_| false);
+        assert_eq!(is_sent(&mut fallbacks, false), []);
     }
 
     #[test]
     fn fallbacks_are_assigned_in_order_and_shared_when_exhausted() {
-        let mut stand_ins = StandIns::default();
-        stand_ins.arrange(&walk(&[1, 2, 3], &[7, 5]), |owner| owner == MemberId(2));
-        assert_eq!(told(&mut stand_ins, true), [(7, vec![1]), (5, vec![3])]);
-        stand_ins.arrange(&walk(&[1, 2, 3, 4], &[7, 5]), |owner| owner == MemberId(2));
-        assert_eq!(told(&mut stand_ins, true), [(7, vec![1, 4])], "nobody is left, and a member counts once");
-        assert_eq!(told(&mut stand_ins, true), []);
-        assert_eq!(told(&mut stand_ins, false).len(), 2, "asked again until they answer");
-        assert!(stand_ins.count(MemberId(7)) && !stand_ins.count(MemberId(7)) && !stand_ins.count(MemberId(9)));
-        assert_eq!((stand_ins.acks_beside(|_| false), told(&mut stand_ins, false).len()), (1, 1));
-        let stood_in = [StoodIn { member: MemberId(7), owed: members(&[1]) }];
-        assert_eq!(stand_ins.stood_in(|_| false), stood_in, "it may not have heard of the rest");
+        let mut fallbacks = Fallbacks::default();
+        fallbacks.assign(&preference_list(&[1, 2, 3], &[7, 5]), |owner| owner == MemberId(2));
+        assert_eq!(is_sent(&mut fallbacks, true), [(7, vec![1]), (5, vec![3])]);
+        fallbacks.assign(&preference_list(&[1, 2, 3, 4], &[7, 5]), |owner| owner == MemberId(2));
+        assert_eq!(is_sent(&mut fallbacks, true), [(7, vec![1, 4])], "nobody is left, and a member counts once");
+        assert_eq!(is_sent(&mut fallbacks, true), []);
+        assert_eq!(is_sent(&mut fallbacks, false).len(), 2, "asked again until they answer");
+        assert!(fallbacks.count(MemberId(7)) && !fallbacks.count(MemberId(7)) && !fallbacks.count(MemberId(9)));
+        assert_eq!((fallbacks.additional_acks(|_| false), is_sent(&mut fallbacks, false).len()), (1, 1));
+        let fallbacks_used = [StoodIn { member: MemberId(7), owed: members(&[1]) }];
+        assert_eq!(fallbacks.acked_fallbacks(|_| false), fallbacks_used, "it may not have heard of the rest");
     }
 
     #[test]
     fn fallback_is_replaced_on_failure_and_dropped_when_the_owner_returns() {
-        let mut stand_ins = StandIns::default();
-        stand_ins.arrange(&walk(&[1], &[5, 6, 7]), |_| false);
-        assert!(stand_ins.refuse(MemberId(5)) && !stand_ins.refuse(MemberId(9)));
-        stand_ins.arrange(&walk(&[1], &[5, 6, 7]), |_| false);
-        assert_eq!(told(&mut stand_ins, true), [(6, vec![1])]);
-        stand_ins.arrange(&walk(&[1], &[5, 7]), |_| false);
-        assert_eq!(told(&mut stand_ins, true), [(7, vec![1])]);
-        stand_ins.arrange(&walk(&[], &[]), |_| false);
-        assert_eq!(told(&mut stand_ins, false), []);
+        let mut fallbacks = Fallbacks::default();
+        fallbacks.assign(&preference_list(&[1], &[5, 6, 7]), |_| false);
+        assert!(fallbacks.on_rejected(MemberId(5)) && !fallbacks.on_rejected(MemberId(9)));
+        fallbacks.assign(&preference_list(&[1], &[5, 6, 7]), |_| false);
+        assert_eq!(is_sent(&mut fallbacks, true), [(6, vec![1])]);
+        fallbacks.assign(&preference_list(&[1], &[5, 7]), |_| false);
+        assert_eq!(is_sent(&mut fallbacks, true), [(7, vec![1])]);
+        fallbacks.assign(&preference_list(&[], &[]), |_| false);
+        assert_eq!(is_sent(&mut fallbacks, false), []);
     }
 
     #[test]
     fn fallback_ack_still_counts_after_the_node_goes_down() {
-        let mut stand_ins = StandIns::default();
-        stand_ins.arrange(&walk(&[1], &[5, 6]), |_| false);
-        stand_ins.count(MemberId(5));
-        stand_ins.arrange(&walk(&[1], &[6]), |_| false);
+        let mut fallbacks = Fallbacks::default();
+        fallbacks.assign(&preference_list(&[1], &[5, 6]), |_| false);
+        fallbacks.count(MemberId(5));
+        fallbacks.assign(&preference_list(&[1], &[6]), |_| false);
         assert_eq!(
-            (stand_ins.acks_beside(|_| false), told(&mut stand_ins, true).len()),
+            (fallbacks.additional_acks(|_| false), is_sent(&mut fallbacks, true).len()),
             (1, 1),
             "told once more, since it was not told before"
         );
@@ -202,55 +203,56 @@ mod tests {
 
     #[test]
     fn ack_does_not_confirm_hint_targets_added_later() {
-        let mut stand_ins = StandIns::default();
-        let acks_beside = |stand_ins: &StandIns, acked: &[u128]| stand_ins.acks_beside(|owner| members(acked).contains(&owner));
-        let owed_but = |stand_ins: &StandIns, acked: &[u128]| {
-            let stood_in = stand_ins.stood_in(|owner| members(acked).contains(&owner));
-            stood_in[0].owed.iter().map(|owner| owner.0).collect::<Vec<_>>()
+        let mut fallbacks = Fallbacks::default();
+        let additional_acks =
+            |fallbacks: &Fallbacks, acked: &[u128]| fallbacks.additional_acks(|owner| members(acked).contains(&owner));
+        let targets_except = |fallbacks: &Fallbacks, acked: &[u128]| {
+            let fallbacks_used = fallbacks.acked_fallbacks(|owner| members(acked).contains(&owner));
+            fallbacks_used[0].owed.iter().map(|owner| owner.0).collect::<Vec<_>>()
         };
-        let owed = |stand_ins: &StandIns| owed_but(stand_ins, &[]);
-        stand_ins.arrange(&walk(&[1], &[5]), |_| false);
-        assert_eq!(told(&mut stand_ins, true), [(5, vec![1])]);
-        stand_ins.arrange(&walk(&[1, 2], &[5]), |_| false);
-        assert_eq!(told(&mut stand_ins, true), [(5, vec![1, 2])]);
-        stand_ins.count(MemberId(5));
-        assert_eq!((acks_beside(&stand_ins, &[]), acks_beside(&stand_ins, &[2])), (1, 1));
-        assert_eq!(acks_beside(&stand_ins, &[1]), 0, "what it acknowledged may be owed to 1 alone");
-        assert_eq!(owed(&stand_ins), [1]);
+        let hint_targets = |fallbacks: &Fallbacks| targets_except(fallbacks, &[]);
+        fallbacks.assign(&preference_list(&[1], &[5]), |_| false);
+        assert_eq!(is_sent(&mut fallbacks, true), [(5, vec![1])]);
+        fallbacks.assign(&preference_list(&[1, 2], &[5]), |_| false);
+        assert_eq!(is_sent(&mut fallbacks, true), [(5, vec![1, 2])]);
+        fallbacks.count(MemberId(5));
+        assert_eq!((additional_acks(&fallbacks, &[]), additional_acks(&fallbacks, &[2])), (1, 1));
+        assert_eq!(additional_acks(&fallbacks, &[1]), 0, "what it acknowledged may be owed to 1 alone");
+        assert_eq!(hint_targets(&fallbacks), [1]);
         // The fallback node goes down and returns. An ack for the earlier message may still be in flight.
-        let mut stand_ins = StandIns::default();
+        let mut fallbacks = Fallbacks::default();
         for (down, live) in [(1, &[5][..]), (1, &[]), (2, &[5])] {
-            stand_ins.arrange(&walk(&[down], live), |_| false);
-            told(&mut stand_ins, true);
+            fallbacks.assign(&preference_list(&[down], live), |_| false);
+            is_sent(&mut fallbacks, true);
         }
-        stand_ins.count(MemberId(5));
-        assert_eq!((acks_beside(&stand_ins, &[1]), acks_beside(&stand_ins, &[3])), (0, 1));
+        fallbacks.count(MemberId(5));
+        assert_eq!((additional_acks(&fallbacks, &[1]), additional_acks(&fallbacks, &[3])), (0, 1));
         // A new round sends both targets in one message.
-        stand_ins.clear();
-        stand_ins.arrange(&walk(&[1, 2], &[5]), |_| false);
-        assert_eq!(told(&mut stand_ins, true), [(5, vec![1, 2])]);
-        stand_ins.count(MemberId(5));
-        assert_eq!((acks_beside(&stand_ins, &[1]), owed(&stand_ins)), (1, vec![1, 2]));
+        fallbacks.clear();
+        fallbacks.assign(&preference_list(&[1, 2], &[5]), |_| false);
+        assert_eq!(is_sent(&mut fallbacks, true), [(5, vec![1, 2])]);
+        fallbacks.count(MemberId(5));
+        assert_eq!((additional_acks(&fallbacks, &[1]), hint_targets(&fallbacks)), (1, vec![1, 2]));
         // After messages with targets {1, 2} and {1, 3}, the node holds a hint for 2 or 3, whether or not 1 acknowledges.
-        let mut stand_ins = StandIns::default();
+        let mut fallbacks = Fallbacks::default();
         for (down, live) in [(&[1, 2][..], &[5][..]), (&[], &[]), (&[1, 3], &[5])] {
-            stand_ins.arrange(&walk(down, live), |_| false);
-            told(&mut stand_ins, true);
+            fallbacks.assign(&preference_list(down, live), |_| false);
+            is_sent(&mut fallbacks, true);
         }
-        stand_ins.count(MemberId(5));
-        assert_eq!((acks_beside(&stand_ins, &[1]), owed_but(&stand_ins, &[1])), (1, vec![1, 3]));
-        assert_eq!((acks_beside(&stand_ins, &[]), owed(&stand_ins)), (1, vec![1]));
+        fallbacks.count(MemberId(5));
+        assert_eq!((additional_acks(&fallbacks, &[1]), targets_except(&fallbacks, &[1])), (1, vec![1, 3]));
+        assert_eq!((additional_acks(&fallbacks, &[]), hint_targets(&fallbacks)), (1, vec![1]));
     }
 
     #[test]
     fn fallback_counts_once_while_a_hint_target_has_not_acked() {
-        let mut stand_ins = StandIns::default();
-        stand_ins.arrange(&walk(&[1, 2], &[5]), |_| false);
-        told(&mut stand_ins, true);
-        assert_eq!(stand_ins.acks_beside(|_| false), 0, "it has not acknowledged");
-        stand_ins.count(MemberId(5));
+        let mut fallbacks = Fallbacks::default();
+        fallbacks.assign(&preference_list(&[1, 2], &[5]), |_| false);
+        is_sent(&mut fallbacks, true);
+        assert_eq!(fallbacks.additional_acks(|_| false), 0, "it has not acknowledged");
+        fallbacks.count(MemberId(5));
         for (acked, counted) in [(&[][..], 1), (&[1], 1), (&[2, 3], 1), (&[1, 2], 0), (&[1, 2, 3], 0)] {
-            assert_eq!(stand_ins.acks_beside(|owner| members(acked).contains(&owner)), counted, "{acked:?}");
+            assert_eq!(fallbacks.additional_acks(|owner| members(acked).contains(&owner)), counted, "{acked:?}");
         }
     }
 }

@@ -5,6 +5,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod compat;
 mod counter_compaction;
 mod dedup;
 mod draft;
@@ -18,17 +19,18 @@ mod tally;
 mod why;
 mod write;
 
-pub use counter_compaction::Folding;
-pub use dedup::{Acknowledged, FirstTry, Remembered, RetryMemory};
+pub use compat::*;
+pub use counter_compaction::CounterCompaction;
+pub use dedup::{Acknowledged, DedupEntry, DedupTable, FirstAttempt};
 pub use draft::{Draft, DraftError, Intent, View};
-pub use fallback::Walk;
+pub use fallback::PreferenceList;
 pub(crate) use prepare::PrepareError;
-pub use read::{Merged, Own, OwnerPaces, Pace, Question, Reach, Read, ReadFailure, Verdict, repair};
+pub use read::{LocalRead, Merged, RankedOwners, Read, ReadFailure, ReadFilter, ReadTargets, Responsiveness, Verdict, repair};
 pub use reply::{found_or_missing, plain_found, receipt};
 pub use scan::{Scan, ScanStep};
 pub use tally::{Tally, quorum_size};
-pub use why::{Finding, Inquiry};
-pub use write::{Demand, Plan, Shown, Write, Written};
+pub use why::{WhyQuery, WhyReport};
+pub use write::{Plan, ReceiptContext, Write, WriteConcern, Written};
 
 use crate::limits::INPUTS_PER_TURN_MAX;
 use crate::message::{Apply, Fetch, Message, Recipients};

@@ -1,7 +1,7 @@
 //! Prepares the most common write without building an `Entry`: a plain value (one leaf at the root), without a context, for a key
 //! that is absent or holds one plain version. The partition clock then covers everything that the write supersedes.
 
-use super::{Intent, Plan, Shown};
+use super::{Intent, Plan, ReceiptContext};
 use crate::message::Naming;
 use crate::vclock::{Dot, Leaf, Seen, Version, pack_single};
 use bytes::Bytes;
@@ -28,7 +28,7 @@ impl Plan {
             naming: Naming::Rest,
             dots: smallvec![version.dot],
             covered: current.into_iter().collect(),
-            shown: wants_context.then(|| Box::new(Shown { context: clock.clone(), left: Seen::new() })),
+            shown: wants_context.then(|| Box::new(ReceiptContext { context: clock.clone(), left: Seen::new() })),
         }
     }
 }

@@ -46,8 +46,8 @@ impl Intent {
         self.target().is_some_and(|path| path.segments().any(|segment| is_numeric(&segment)))
     }
 
-    /// Like [`Intent::draw_up`], but resolves the write against the stored value first.
-    pub(crate) fn prepare(&self, view: View<'_>, sealed: Option<&Sealed>, has_ttl: bool) -> Result<Draft, PrepareError> {
+    /// Like [`Intent::draft`], but resolves the write against the stored value first.
+    pub(crate) fn prepare(&self, view: View<'_>, signed: Option<&Sealed>, has_ttl: bool) -> Result<Draft, PrepareError> {
         let is_in_array = |path: &Path| unexpired(view).any(|version| version.is_array_above(path));
         if let Intent::Increment { path, amount, .. } = self {
             if is_in_array(path) {
@@ -59,14 +59,14 @@ impl Intent {
         }
         match self.changes() {
             [Change::Set { path, .. }] if has_ttl && is_in_array(path) => Err(PrepareError::TtlInArray(path.clone())),
-            [Change::Set { path, leaves }] if is_in_array(path) => edit_array(path, Some(&json_of(leaves, path)), view, sealed),
+            [Change::Set { path, leaves }] if is_in_array(path) => edit_array(path, Some(&json_of(leaves, path)), view, signed),
             [Change::Set { path, .. }] if is_in_set(view, path) => Err(PrepareError::InsideSet(path.clone())),
-            [Change::Remove { path }] if is_in_array(path) => edit_array(path, None, view, sealed),
-            [Change::Remove { .. }] => Ok(self.draw_up(view, sealed)?.inheriting_expiry(view.entry)),
+            [Change::Remove { path }] if is_in_array(path) => edit_array(path, None, view, signed),
+            [Change::Remove { .. }] => Ok(self.draft(view, signed)?.inheriting_expiry(view.entry)),
             [Change::Add { path } | Change::Discard { path }, ..] if is_in_array(path) => {
                 Err(PrepareError::CrdtInArray(path.clone()))
             }
-            _ => Ok(self.draw_up(view, sealed)?),
+            _ => Ok(self.draft(view, signed)?),
         }
     }
 
@@ -76,9 +76,9 @@ impl Intent {
 }
 
 /// Sets or removes a path inside an array.
-fn edit_array(path: &Path, value: Option<&[u8]>, view: View<'_>, sealed: Option<&Sealed>) -> Result<Draft, PrepareError> {
-    check_seen(view, sealed)?;
-    let is_known = |dot: Dot| sealed.is_none_or(|sealed| sealed.context.contains(dot) || sealed.live.contains(dot));
+fn edit_array(path: &Path, value: Option<&[u8]>, view: View<'_>, signed: Option<&Sealed>) -> Result<Draft, PrepareError> {
+    check_seen(view, signed)?;
+    let is_known = |dot: Dot| signed.is_none_or(|signed| signed.context.contains(dot) || signed.live.contains(dot));
     let known = || unexpired(view).filter(|version| is_known(version.dot));
     let base = known().find(|version| version.is_array_above(path)).ok_or_else(|| PrepareError::ArrayChanged(path.clone()))?;
     // Equal siblings are one value, as they are to a reader.
@@ -92,7 +92,7 @@ fn edit_array(path: &Path, value: Option<&[u8]>, view: View<'_>, sealed: Option<
     let rewrite = Intent::Changes(set(base.path.clone(), &edited).map_err(DraftError::from)?);
     let copies: Seen = known().filter(|version| is_copy(version)).map(|version| version.dot).collect();
     let read = Sealed { live: Seen::new(), context: copies };
-    Ok(rewrite.draw_up(view, Some(&read))?.inheriting_expiry(view.entry).continuing(view.entry, sealed))
+    Ok(rewrite.draft(view, Some(&read))?.inheriting_expiry(view.entry).with_client_context(view.entry, signed))
 }
 
 fn is_in_set(view: View<'_>, path: &Path) -> bool {

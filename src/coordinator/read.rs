@@ -18,19 +18,19 @@ use smallvec::SmallVec;
 
 /// The reachability of a key's replicas, from the coordinator's view.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Reach {
+pub struct ReadTargets {
     /// The owners.
-    pub owners: OwnerPaces,
+    pub owners: RankedOwners,
     /// Live fallback nodes in preference list order. Needed only while an owner is down, or for a session read.
     pub stand_ins: Vec<MemberId>,
 }
 
 /// The owners of a key, each with its responsiveness.
-pub type OwnerPaces = SmallVec<[(MemberId, Pace); 3]>;
+pub type RankedOwners = SmallVec<[(MemberId, Responsiveness); 3]>;
 
 /// An owner's responsiveness, ordered best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Pace {
+pub enum Responsiveness {
     /// Responding normally.
     Quick,
     /// Responses are overdue.
@@ -43,7 +43,7 @@ pub enum Pace {
 #[derive(Debug)]
 pub struct Read {
     key: Bytes,
-    question: Question,
+    filter: ReadFilter,
     needed: usize,
     /// The owners in query order, followed by the fallback nodes.
     replicas: Vec<Replica>,
@@ -55,7 +55,7 @@ pub struct Read {
 
 /// The result of a local read on a coordinator that owns the key.
 #[derive(Debug)]
-pub struct Own {
+pub struct LocalRead {
     /// The entry, with its context filled from the partition clock.
     pub entry: Entry,
     /// Hash of the live state; 0 if there is none.
@@ -66,7 +66,7 @@ pub struct Own {
 
 /// Selects the unexpired versions at or below a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Question {
+pub struct ReadFilter {
     /// The path.
     pub path: Path,
     /// The time at which expiry is evaluated (milliseconds since 1970).
@@ -77,14 +77,14 @@ pub struct Question {
 struct Replica {
     member: MemberId,
     is_owner: bool,
-    pace: Pace,
+    responsiveness: Responsiveness,
     /// Time (monotonic milliseconds) and mode of the first request, if any.
-    asked: Option<(u64, FetchMode)>,
-    answer: Option<Answer>,
+    request: Option<(u64, FetchMode)>,
+    response: Option<Response>,
 }
 
 #[derive(Debug)]
-struct Answer {
+struct Response {
     /// `None` for a digest match with the local entry.
     entry: Option<Box<Entry>>,
     mode: FetchMode,
@@ -139,24 +139,24 @@ pub enum Verdict {
     Unreachable,
 }
 
-impl Question {
+impl ReadFilter {
     /// Evaluates the merged responses of `complete` complete owners and `others` other replicas against a quorum of `needed`.
     ///
     /// "Not found" requires `needed` complete owners. A quorum with at least one complete owner may return any value. A quorum with
     /// none may return only a plain value, because fallback nodes may hold just part of a document or of a set of siblings.
-    pub fn judge(&self, merged: &Entry, (complete, others): (usize, usize), needed: usize) -> Verdict {
-        let is_shown = self.shows_any(merged);
+    pub fn verdict(&self, merged: &Entry, (complete, others): (usize, usize), needed: usize) -> Verdict {
+        let is_visible = self.any_visible(merged);
         let is_plain = matches!(merged.versions(), [only] if is_plain_version(only));
-        verdict((is_shown, is_plain), (complete, others), needed)
+        verdict((is_visible, is_plain), (complete, others), needed)
     }
 
     /// True if any version of the entry is part of the result.
-    pub fn shows_any(&self, entry: &Entry) -> bool {
-        entry.versions().iter().any(|version| self.shows(version, entry.expiry_of(version)))
+    pub fn any_visible(&self, entry: &Entry) -> bool {
+        entry.versions().iter().any(|version| self.is_visible(version, entry.expiry_of(version)))
     }
 
     /// True if a live version that expires at `expiry_ms` (milliseconds since 1970; 0: never) is part of the result.
-    pub(super) fn shows(&self, version: &Version, expiry_ms: u64) -> bool {
+    pub(super) fn is_visible(&self, version: &Version, expiry_ms: u64) -> bool {
         self.selects(version) && version.kind != Kind::Term && (expiry_ms == 0 || expiry_ms > self.wall_ms)
     }
 
@@ -166,9 +166,9 @@ impl Question {
     }
 }
 
-/// The rule behind [`Question::judge`].
-pub(super) fn verdict((is_shown, is_plain): (bool, bool), (complete, others): (usize, usize), needed: usize) -> Verdict {
-    match (complete >= needed, is_shown) {
+/// The rule behind [`ReadFilter::verdict`].
+pub(super) fn verdict((is_visible, is_plain): (bool, bool), (complete, others): (usize, usize), needed: usize) -> Verdict {
+    match (complete >= needed, is_visible) {
         (true, true) => Verdict::Found,
         (true, false) => Verdict::Missing,
         (false, true) if complete + others >= needed && (complete > 0 || is_plain) => Verdict::Found,
@@ -184,16 +184,21 @@ pub(super) fn is_plain_version(version: &Version) -> bool {
 impl Read {
     /// Creates a read that needs `needed` responses from owners or fallback nodes. `me` is queried first if it is an owner, then
     /// the others by responsiveness, with ties in the given order.
-    pub fn new((key, question): (Bytes, Question), reach: Reach, (mut needed, must_see): (usize, Seen), me: MemberId) -> Read {
-        let Reach { mut owners, stand_ins } = reach;
-        owners.sort_by_key(|(owner, pace)| (*pace == Pace::Down, *owner != me, *pace));
-        let mut replicas = Vec::with_capacity(owners.len() + stand_ins.len());
-        for (member, pace) in owners {
-            replicas.push(Replica { member, is_owner: true, pace, asked: None, answer: None });
+    pub fn new(
+        (key, filter): (Bytes, ReadFilter),
+        targets: ReadTargets,
+        (mut needed, must_see): (usize, Seen),
+        me: MemberId,
+    ) -> Read {
+        let ReadTargets { mut owners, stand_ins: fallbacks } = targets;
+        owners.sort_by_key(|(owner, responsiveness)| (*responsiveness == Responsiveness::Down, *owner != me, *responsiveness));
+        let mut replicas = Vec::with_capacity(owners.len() + fallbacks.len());
+        for (member, responsiveness) in owners {
+            replicas.push(Replica { member, is_owner: true, responsiveness, request: None, response: None });
         }
-        replicas.extend(stand_ins.into_iter().map(stand_in));
+        replicas.extend(fallbacks.into_iter().map(fallback));
         mutant!(ReadOneLess, needed = needed.max(2) - 1);
-        Read { key, question, needed, replicas, must_see, hash: 0 }
+        Read { key, filter, needed, replicas, must_see, hash: 0 }
     }
 
     /// The key that is read.
@@ -202,79 +207,87 @@ impl Read {
     }
 
     /// The first value of the local entry, if it has been read.
-    pub fn at_hand(&self) -> Option<&[u8]> {
-        let own = self.replicas.first()?.answer.as_ref()?.entry.as_ref()?;
-        own.versions().first().map(|version| &version.value[..])
+    pub fn local_value(&self) -> Option<&[u8]> {
+        let local = self.replicas.first()?.response.as_ref()?.entry.as_ref()?;
+        local.versions().first().map(|version| &version.value[..])
     }
 
     /// Updates the time at which expiry is evaluated (milliseconds since 1970). A version that expires during the read is hidden,
     /// so it must not count as found.
-    pub fn judge_at(&mut self, wall_ms: u64) {
-        self.question.wall_ms = wall_ms;
+    pub fn set_wall_time(&mut self, wall_ms: u64) {
+        self.filter.wall_ms = wall_ms;
     }
 
     /// Starts the read with the local entry, if available, and queries enough other replicas for the quorum.
-    pub fn begin(&mut self, id: OperationId, now_ms: u64, own: Option<Own>, effects: &mut Effects) -> Outcome<Merged> {
+    pub fn begin(&mut self, id: OperationId, now_ms: u64, local: Option<LocalRead>, effects: &mut Effects) -> Outcome<Merged> {
         // A coordinator that is an owner is sorted first.
-        if let (Some(Own { entry, hash, complete }), Some(replica)) = (own, self.replicas.first_mut()) {
-            let knows_enough = self.must_see.is_empty() || is_seen(&self.must_see, &entry);
-            self.hash = if knows_enough { hash } else { 0 };
-            replica.asked = Some((now_ms, FetchMode::Full));
-            replica.answer = Some(Answer { entry: Some(Box::new(entry)), mode: FetchMode::Full, complete });
+        if let (Some(LocalRead { entry, hash, complete }), Some(replica)) = (local, self.replicas.first_mut()) {
+            let satisfies_session = self.must_see.is_empty() || is_seen(&self.must_see, &entry);
+            self.hash = if satisfies_session { hash } else { 0 };
+            replica.request = Some((now_ms, FetchMode::Full));
+            replica.response = Some(Response { entry: Some(Box::new(entry)), mode: FetchMode::Full, complete });
         }
         self.advance(id, now_ms, effects)
     }
 
     /// Resends outstanding requests and queries one more owner.
-    pub fn again(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
-        for replica in self.replicas.iter().filter(|replica| replica.answer.is_none()) {
-            if let Some((_, mode)) = replica.asked {
+    pub fn resend(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
+        for replica in self.replicas.iter().filter(|replica| replica.response.is_none()) {
+            if let Some((_, mode)) = replica.request {
                 effects.send(replica.member, fetch(id, &self.key, mode, self.hash));
             }
         }
-        self.ask_another(id, now_ms, effects);
-        for dot in self.without_value(&self.merge()) {
+        self.query_next_owner(id, now_ms, effects);
+        for dot in self.missing_values(&self.merge()) {
             self.fetch_value(id, dot, effects);
         }
     }
 
     /// Handles a change in reachability, by querying other replicas or finishing with the responses so far.
-    pub fn look(&mut self, id: OperationId, now_ms: u64, reach: &Reach, effects: &mut Effects) -> Outcome<Merged> {
+    pub fn update_targets(
+        &mut self,
+        id: OperationId,
+        now_ms: u64,
+        targets: &ReadTargets,
+        effects: &mut Effects,
+    ) -> Outcome<Merged> {
         for replica in &mut self.replicas {
-            let known = reach.owners.iter().find(|(member, _)| *member == replica.member).map(|(_, pace)| *pace);
-            let stands_in = || if reach.stand_ins.contains(&replica.member) { Pace::Quick } else { Pace::Down };
-            replica.pace = known.unwrap_or_else(stands_in);
+            let known =
+                targets.owners.iter().find(|(member, _)| *member == replica.member).map(|(_, responsiveness)| *responsiveness);
+            let fallback_state =
+                || if targets.stand_ins.contains(&replica.member) { Responsiveness::Quick } else { Responsiveness::Down };
+            replica.responsiveness = known.unwrap_or_else(fallback_state);
         }
-        for member in &reach.stand_ins {
+        for member in &targets.stand_ins {
             if !self.replicas.iter().any(|replica| replica.member == *member) {
-                self.replicas.push(stand_in(*member));
+                self.replicas.push(fallback(*member));
             }
         }
         self.advance(id, now_ms, effects)
     }
 
     /// Hedges by querying one more owner, if there is one.
-    pub fn ask_another(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
-        if let Some(at) = self.next_owner() {
-            self.ask(at, id, now_ms, effects);
+    pub fn query_next_owner(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
+        if let Some(index) = self.next_owner() {
+            self.query(index, id, now_ms, effects);
         }
     }
 
     /// True if a reachable owner has not been queried yet.
-    pub fn has_another(&self) -> bool {
+    pub fn has_next_owner(&self) -> bool {
         self.next_owner().is_some()
     }
 
     /// Owners with an outstanding request, and when it was sent (monotonic milliseconds).
     pub fn waits_for(&self) -> impl Iterator<Item = (MemberId, u64)> {
-        let open = self.replicas.iter().filter(|replica| replica.is_owner && replica.is_open());
-        open.filter_map(|replica| replica.asked.map(|(since, _)| (replica.member, since)))
+        let open = self.replicas.iter().filter(|replica| replica.is_owner && replica.is_outstanding());
+        open.filter_map(|replica| replica.request.map(|(since, _)| (replica.member, since)))
     }
 
     /// Latency of a response arriving now from `member` (milliseconds), or `None` unless it is that member's first.
     pub fn took_ms(&self, member: MemberId, now_ms: u64) -> Option<u64> {
-        let replica = self.replicas.iter().find(|replica| replica.member == member && replica.answer.is_none())?;
-        replica.asked.map(|(since, _)| now_ms.saturating_sub(since))
+        let replica = self.replicas.iter().find(|replica| replica.member == member && replica.response.is_none())?;
+        replica.request.map(|(since, _)| now_ms.saturating_sub(since))
     }
 
     /// Handles a replica's response.
@@ -287,66 +300,67 @@ impl Read {
     ) -> Outcome<Merged> {
         // An empty response means that the owner holds the key but cannot read it. An undecodable one is treated the same.
         let entry = (!fetched.entry.is_empty()).then(|| unpack(&fetched.entry).ok()).flatten();
-        let Some(replica) = self.replicas.iter_mut().find(|replica| replica.member == from && replica.asked.is_some()) else {
+        let Some(replica) = self.replicas.iter_mut().find(|replica| replica.member == from && replica.request.is_some()) else {
             return Outcome::Pending;
         };
         let Some(entry) = entry else {
-            if replica.answer.is_none() {
-                replica.pace = Pace::Down;
+            if replica.response.is_none() {
+                replica.responsiveness = Responsiveness::Down;
             }
             return self.advance(id, now_ms, effects);
         };
         let mut complete = replica.is_owner && fetched.complete;
         mutant!(IncompleteCounts, complete = replica.is_owner);
         mutant!(StandInAbsence, complete = !replica.is_owner || fetched.complete);
-        let answer = Answer { entry: Some(Box::new(entry)), mode: fetched.mode, complete };
-        match &mut replica.answer {
+        let response = Response { entry: Some(Box::new(entry)), mode: fetched.mode, complete };
+        match &mut replica.response {
             // A late dots-only response must not replace a full one.
-            Some(old) if old.mode == FetchMode::Full && answer.mode == FetchMode::Dots => return Outcome::Pending,
-            place => *place = Some(answer),
+            Some(old) if old.mode == FetchMode::Full && response.mode == FetchMode::Dots => return Outcome::Pending,
+            place => *place = Some(response),
         }
         if self.hash != 0 && self.differ() {
-            self.ask_all_for_contexts(id, now_ms, effects);
+            self.query_contexts(id, now_ms, effects);
         }
         self.advance(id, now_ms, effects)
     }
 
     /// Handles a digest match.
-    pub fn on_agreed(&mut self, now_ms: u64, (from, agreed): (MemberId, Agreed), effects: &mut Effects) -> Outcome<Merged> {
+    pub fn on_digest_match(&mut self, now_ms: u64, (from, agreed): (MemberId, Agreed), effects: &mut Effects) -> Outcome<Merged> {
         // Only owners get digest reads. Ignore the match if more has been requested since.
-        let may_agree = |replica: &&mut Replica| matches!(replica.asked, Some((_, FetchMode::Dots))) && replica.answer.is_none();
+        let may_agree =
+            |replica: &&mut Replica| matches!(replica.request, Some((_, FetchMode::Dots))) && replica.response.is_none();
         let replica = self.replicas.iter_mut().find(|replica| replica.member == from);
         if let Some(replica) = replica.filter(may_agree).filter(|_| self.hash != 0) {
-            replica.answer = Some(Answer { entry: None, mode: FetchMode::Dots, complete: agreed.complete });
+            replica.response = Some(Response { entry: None, mode: FetchMode::Dots, complete: agreed.complete });
         }
         self.advance(agreed.operation, now_ms, effects)
     }
 
     /// True if two responses have different live versions.
     fn differ(&self) -> bool {
-        let mut entries = self.answers().map(|(_, answer)| self.entry_of(answer));
+        let mut entries = self.responses().map(|(_, response)| self.entry_of(response));
         entries.next().is_some_and(|first| entries.any(|entry| !same_dots(first, entry)))
     }
 
     /// Requests contexts from replicas whose digest matched or is pending. They may have superseded a version that another replica
     /// still holds.
-    fn ask_all_for_contexts(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
+    fn query_contexts(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
         self.hash = 0;
-        let has_told = |replica: &Replica| replica.answer.as_ref().is_some_and(|answer| answer.entry.is_some());
-        for replica in self.replicas.iter_mut().filter(|replica| !has_told(replica)) {
-            if let Some((_, FetchMode::Dots)) = replica.asked {
-                replica.answer = None;
-                replica.asked = Some((now_ms, FetchMode::Dots));
+        let has_entry = |replica: &Replica| replica.response.as_ref().is_some_and(|response| response.entry.is_some());
+        for replica in self.replicas.iter_mut().filter(|replica| !has_entry(replica)) {
+            if let Some((_, FetchMode::Dots)) = replica.request {
+                replica.response = None;
+                replica.request = Some((now_ms, FetchMode::Dots));
                 effects.send(replica.member, fetch(id, &self.key, FetchMode::Dots, 0));
             }
         }
     }
 
     /// Called at the deadline. Returns the responses so far, merged, if they suffice.
-    pub fn settle(&self) -> Option<Merged> {
+    pub fn partial_result(&self) -> Option<Merged> {
         let merged = self.merge();
         let counts = self.verdict(&merged) != Verdict::Unreachable;
-        (counts && self.without_value(&merged).is_empty() && self.session_is_seen(&merged)).then(|| self.finish(merged))
+        (counts && self.missing_values(&merged).is_empty() && self.session_is_seen(&merged)).then(|| self.finish(merged))
     }
 
     /// Why the read has no result yet.
@@ -362,19 +376,19 @@ impl Read {
 
     /// True if every reachable replica has responded, so waiting cannot help.
     pub fn is_exhausted(&self) -> bool {
-        let is_anybody_left =
-            self.replicas.iter().any(Replica::is_open) || self.next_owner().or_else(|| self.next_stand_in()).is_some();
+        let has_candidates =
+            self.replicas.iter().any(Replica::is_outstanding) || self.next_owner().or_else(|| self.next_fallback()).is_some();
         let (complete, others) = self.counts();
         // A missing value is worth waiting for only if the quorum is met and a holder is reachable.
-        let is_coming = |dot: &Dot| self.holders(*dot).any(|holder| holder.pace != Pace::Down);
-        let waits_for_value = complete + others >= self.needed && self.without_value(&self.merge()).iter().any(is_coming);
-        !is_anybody_left && !waits_for_value
+        let is_coming = |dot: &Dot| self.holders(*dot).any(|holder| holder.responsiveness != Responsiveness::Down);
+        let waits_for_value = complete + others >= self.needed && self.missing_values(&self.merge()).iter().any(is_coming);
+        !has_candidates && !waits_for_value
     }
 
     fn advance(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) -> Outcome<Merged> {
         let (complete, others) = self.counts();
         if complete < self.needed {
-            self.ask_enough(id, now_ms, effects);
+            self.query_quorum(id, now_ms, effects);
         }
         // Fallback nodes and incomplete owners do not fill the quorum while an owner may still respond.
         let waits = complete < self.needed && (complete + others < self.needed || self.waits_for().next().is_some());
@@ -382,7 +396,7 @@ impl Read {
             return Outcome::Pending;
         }
         let merged = self.merge();
-        let missing = self.without_value(&merged);
+        let missing = self.missing_values(&merged);
         if !missing.is_empty() {
             missing.into_iter().for_each(|dot| self.fetch_value(id, dot, effects));
             return Outcome::Pending;
@@ -390,31 +404,31 @@ impl Read {
         if self.verdict(&merged) != Verdict::Unreachable && self.session_is_seen(&merged) {
             return Outcome::Done(self.finish(merged));
         }
-        if self.replicas.iter().any(Replica::is_open) {
+        if self.replicas.iter().any(Replica::is_outstanding) {
             return Outcome::Pending;
         }
-        if let Some(at) = self.next_owner().or_else(|| self.next_stand_in()) {
-            self.ask(at, id, now_ms, effects);
+        if let Some(index) = self.next_owner().or_else(|| self.next_fallback()) {
+            self.query(index, id, now_ms, effects);
         }
         Outcome::Pending
     }
 
     /// Queries replicas until usable responses plus outstanding requests can meet the quorum.
-    fn ask_enough(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
+    fn query_quorum(&mut self, id: OperationId, now_ms: u64, effects: &mut Effects) {
         let (complete, others) = self.counts();
         let mut open_owners = self.waits_for().count();
-        let mut open = self.replicas.iter().filter(|replica| replica.is_open()).count();
+        let mut open = self.replicas.iter().filter(|replica| replica.is_outstanding()).count();
         loop {
             let next = if complete + open_owners < self.needed { self.next_owner() } else { None };
             let next = match next {
-                None if complete + others + open < self.needed => self.next_stand_in(),
+                None if complete + others + open < self.needed => self.next_fallback(),
                 next => next,
             };
             match next {
-                Some(at) => {
-                    open_owners += usize::from(self.replicas[at].is_owner);
+                Some(index) => {
+                    open_owners += usize::from(self.replicas[index].is_owner);
                     open += 1;
-                    self.ask(at, id, now_ms, effects);
+                    self.query(index, id, now_ms, effects);
                 }
                 None => return,
             }
@@ -422,87 +436,88 @@ impl Read {
     }
 
     fn next_owner(&self) -> Option<usize> {
-        self.replicas.iter().position(|replica| replica.is_owner && replica.may_be_asked())
+        self.replicas.iter().position(|replica| replica.is_owner && replica.can_query())
     }
 
     /// Fallback nodes are queried when too few owners are live, or when the session is ahead of all live owners. Hints may be
     /// undelivered even after all owners are back.
-    fn next_stand_in(&self) -> Option<usize> {
-        let is_up = |replica: &&Replica| replica.is_owner && (replica.pace != Pace::Down || replica.answer.is_some());
+    fn next_fallback(&self) -> Option<usize> {
+        let is_up =
+            |replica: &&Replica| replica.is_owner && (replica.responsiveness != Responsiveness::Down || replica.response.is_some());
         let up = self.replicas.iter().filter(is_up).count();
-        let wanted = up < self.needed || self.counts().0 < self.needed || self.lacks_for_session();
-        let next = || self.replicas.iter().position(|replica| !replica.is_owner && replica.may_be_asked());
+        let wanted = up < self.needed || self.counts().0 < self.needed || self.is_behind_session();
+        let next = || self.replicas.iter().position(|replica| !replica.is_owner && replica.can_query());
         wanted.then(next).flatten()
     }
 
-    fn ask(&mut self, at: usize, id: OperationId, now_ms: u64, effects: &mut Effects) {
+    fn query(&mut self, index: usize, id: OperationId, now_ms: u64, effects: &mut Effects) {
         // One owner sends values, the others only dots. Fallback nodes always send values: they hold little, and may have the only
         // copy.
-        let has_full = self.replicas.iter().any(|replica| match (&replica.answer, replica.asked) {
-            (Some(answer), _) => answer.mode == FetchMode::Full,
-            (None, Some((since, mode))) => mode == FetchMode::Full && replica.is_open() && since == now_ms,
+        let has_full = self.replicas.iter().any(|replica| match (&replica.response, replica.request) {
+            (Some(response), _) => response.mode == FetchMode::Full,
+            (None, Some((since, mode))) => mode == FetchMode::Full && replica.is_outstanding() && since == now_ms,
             (None, None) => false,
         });
-        let replica = &mut self.replicas[at];
+        let replica = &mut self.replicas[index];
         let mode = if has_full && replica.is_owner { FetchMode::Dots } else { FetchMode::Full };
-        replica.asked = Some((now_ms, mode));
+        replica.request = Some((now_ms, mode));
         effects.send(replica.member, fetch(id, &self.key, mode, self.hash));
     }
 
     /// Response counts: (complete owners, others).
     fn counts(&self) -> (usize, usize) {
         let (mut complete, mut others) = (0, 0);
-        for answer in self.replicas.iter().filter_map(|replica| replica.answer.as_ref()) {
-            *(if answer.complete { &mut complete } else { &mut others }) += 1;
+        for response in self.replicas.iter().filter_map(|replica| replica.response.as_ref()) {
+            *(if response.complete { &mut complete } else { &mut others }) += 1;
         }
         (complete, others)
     }
 
     fn verdict(&self, merged: &Entry) -> Verdict {
-        self.question.judge(merged, self.counts(), self.needed)
+        self.filter.verdict(merged, self.counts(), self.needed)
     }
 
-    fn answers(&self) -> impl Iterator<Item = (&Replica, &Answer)> {
-        self.replicas.iter().filter_map(|replica| Some((replica, replica.answer.as_ref()?)))
+    fn responses(&self) -> impl Iterator<Item = (&Replica, &Response)> {
+        self.replicas.iter().filter_map(|replica| Some((replica, replica.response.as_ref()?)))
     }
 
     /// The entry of a response; for a digest match, the local entry.
-    fn entry_of<'a>(&'a self, answer: &'a Answer) -> &'a Entry {
-        let own = || self.replicas.first().and_then(|own| own.answer.as_ref()?.entry.as_deref());
-        answer.entry.as_deref().or_else(own).expect("only a replica that matches the coordinator omits its entry")
+    fn entry_of<'a>(&'a self, response: &'a Response) -> &'a Entry {
+        let local = || self.replicas.first().and_then(|local| local.response.as_ref()?.entry.as_deref());
+        response.entry.as_deref().or_else(local).expect("only a replica that matches the coordinator omits its entry")
     }
 
     fn merge(&self) -> Entry {
-        let mut entries = self.answers().filter_map(|(_, answer)| answer.entry.as_deref());
+        let mut entries = self.responses().filter_map(|(_, response)| response.entry.as_deref());
         let mut merged = entries.next().cloned().unwrap_or_default();
         entries.for_each(|entry| merged.merge_with(entry));
         merged
     }
 
     /// Live dots whose values have not been received.
-    fn without_value(&self, merged: &Entry) -> Vec<Dot> {
-        let full = || self.answers().map(|(_, answer)| answer).filter(|answer| answer.mode == FetchMode::Full);
+    fn missing_values(&self, merged: &Entry) -> Vec<Dot> {
+        let full = || self.responses().map(|(_, response)| response).filter(|response| response.mode == FetchMode::Full);
         mutant!(
             ValuesMissing,
             if full().next().is_some() {
                 return Vec::new();
             }
         );
-        if full().any(|answer| same_dots(self.entry_of(answer), merged)) {
+        if full().any(|response| same_dots(self.entry_of(response), merged)) {
             return Vec::new();
         }
-        let valued: Seen = full().flat_map(|answer| self.entry_of(answer).dots()).collect();
+        let valued: Seen = full().flat_map(|response| self.entry_of(response).dots()).collect();
         merged.dots().filter(|dot| !valued.contains(*dot)).collect()
     }
 
     fn holders(&self, dot: Dot) -> impl Iterator<Item = &Replica> {
-        let holds = move |answer: &Answer| answer.mode == FetchMode::Dots && self.entry_of(answer).is_live(dot);
-        self.answers().filter(move |(_, answer)| holds(answer)).map(|(replica, _)| replica)
+        let holds = move |response: &Response| response.mode == FetchMode::Dots && self.entry_of(response).is_live(dot);
+        self.responses().filter(move |(_, response)| holds(response)).map(|(replica, _)| replica)
     }
 
     fn fetch_value(&self, id: OperationId, dot: Dot, effects: &mut Effects) {
         // Prefer the most responsive holder.
-        if let Some(holder) = self.holders(dot).min_by_key(|holder| holder.pace) {
+        if let Some(holder) = self.holders(dot).min_by_key(|holder| holder.responsiveness) {
             let asked_already = effects.sends.iter().any(|(to, message)| {
                 to.contains(&holder.member) && matches!(message, Message::Fetch(fetch) if fetch.mode == FetchMode::Full)
             });
@@ -512,7 +527,7 @@ impl Read {
         }
     }
 
-    fn lacks_for_session(&self) -> bool {
+    fn is_behind_session(&self) -> bool {
         self.has_session() && !self.session_is_seen(&self.merge())
     }
 
@@ -528,14 +543,14 @@ impl Read {
 
     fn finish(&self, merged: Entry) -> Merged {
         let (complete, others) = self.counts();
-        let stood_in = if complete >= self.needed { 0 } else { others };
-        let counts = |answer: &Answer| answer.complete || stood_in > 0;
-        let agrees = |answer: &Answer| same_dots(self.entry_of(answer), &merged);
-        let behind = self.answers().filter(|(replica, answer)| replica.is_owner && !agrees(answer));
+        let fallbacks_used = if complete >= self.needed { 0 } else { others };
+        let counts = |response: &Response| response.complete || fallbacks_used > 0;
+        let agrees = |response: &Response| same_dots(self.entry_of(response), &merged);
+        let behind = self.responses().filter(|(replica, response)| replica.is_owner && !agrees(response));
         Merged {
-            answered: (complete + stood_in) as u8,
-            agreed: self.answers().filter(|(_, answer)| counts(answer) && agrees(answer)).count() as u8,
-            stood_in: stood_in as u8,
+            answered: (complete + fallbacks_used) as u8,
+            agreed: self.responses().filter(|(_, response)| counts(response) && agrees(response)).count() as u8,
+            stood_in: fallbacks_used as u8,
             behind: behind.map(|(replica, _)| replica.member).collect(),
             entry: merged,
         }
@@ -543,17 +558,17 @@ impl Read {
 }
 
 impl Replica {
-    fn is_open(&self) -> bool {
-        self.asked.is_some() && self.answer.is_none() && self.pace != Pace::Down
+    fn is_outstanding(&self) -> bool {
+        self.request.is_some() && self.response.is_none() && self.responsiveness != Responsiveness::Down
     }
 
-    fn may_be_asked(&self) -> bool {
-        self.asked.is_none() && self.pace != Pace::Down
+    fn can_query(&self) -> bool {
+        self.request.is_none() && self.responsiveness != Responsiveness::Down
     }
 }
 
-fn stand_in(member: MemberId) -> Replica {
-    Replica { member, is_owner: false, pace: Pace::Quick, asked: None, answer: None }
+fn fallback(member: MemberId) -> Replica {
+    Replica { member, is_owner: false, responsiveness: Responsiveness::Quick, request: None, response: None }
 }
 
 /// `hash` is the digest of the local entry.

@@ -1,23 +1,30 @@
 //! Builds client responses from read and write results.
 
 use super::read::Merged;
-use super::write::{Shown, Written};
+use super::write::{ReceiptContext, Written};
 use crate::message::{Attempt, Found, Missing, Receipt, Reply, Value};
 use crate::vclock::{Entry, Kind, Path, Plain, SealKeys, Sealed, Seen, render};
 use bytes::Bytes;
 use smallvec::smallvec;
 
-/// The response to a get: the value at `path`, or "not found". It has a context only if `seal` provides signing keys.
+/// The response to a get: the value at `path`, or "not found". It has a context only if `signing_keys` provides signing keys.
 ///
 /// The context of a whole-key read includes every dot seen for the key. That of a path read includes only the returned versions, so
 /// that a whole-key write with it cannot supersede leaves the client did not read. An array is one version, so an element's context
 /// includes its whole array.
-pub fn found_or_missing(merged: &Merged, key: &[u8], path: &Path, wall_ms: u64, lww: bool, seal: Option<SealKeys>) -> Reply {
+pub fn found_or_missing(
+    merged: &Merged,
+    key: &[u8],
+    path: &Path,
+    wall_ms: u64,
+    lww: bool,
+    signing_keys: Option<SealKeys>,
+) -> Reply {
     let rendered = render(&merged.entry, path, wall_ms, lww);
-    let context = seal.map(|seal| {
+    let context = signing_keys.map(|signing_keys| {
         let live: Seen = rendered.iter().flat_map(|rendered| rendered.dots.iter().copied()).collect();
         let context = if path.is_root() { filled(&merged.entry) } else { live.clone() };
-        Sealed { live, context }.seal(&seal, key)
+        Sealed { live, context }.seal(&signing_keys, key)
     });
     let context = context.unwrap_or_default();
     match rendered {
@@ -55,17 +62,17 @@ pub fn plain_found(plain: &Plain, value: Bytes, answered: u8, wall_ms: u64) -> O
     }))
 }
 
-/// The response to a write. It has a context only if `seal` provides signing keys.
-pub fn receipt(written: Written, coordinator: Attempt, key: &[u8], seal: Option<SealKeys>) -> Receipt {
-    let Written { acks, stood_in, dots, covered, shown } = written;
-    let context = seal.map(|seal| {
-        let Shown { mut context, left } = shown.map(|shown| *shown).unwrap_or_default();
+/// The response to a write. It has a context only if `signing_keys` provides signing keys.
+pub fn receipt(written: Written, coordinator: Attempt, key: &[u8], signing_keys: Option<SealKeys>) -> Receipt {
+    let Written { acks, stood_in: fallbacks_used, dots, covered: superseded, shown } = written;
+    let context = signing_keys.map(|signing_keys| {
+        let ReceiptContext { mut context, left: remaining } = shown.map(|shown| *shown).unwrap_or_default();
         let mut live: Seen = dots.iter().copied().collect();
-        live.union_with(&left);
+        live.union_with(&remaining);
         context.union_with(&live);
-        Sealed { live, context }.seal(&seal, key)
+        Sealed { live, context }.seal(&signing_keys, key)
     });
-    Receipt { coordinator, acks, dots, covered, context: context.unwrap_or_default(), stood_in }
+    Receipt { coordinator, acks, dots, covered: superseded, context: context.unwrap_or_default(), stood_in: fallbacks_used }
 }
 
 fn filled(entry: &Entry) -> Seen {

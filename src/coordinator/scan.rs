@@ -21,11 +21,11 @@ pub struct Scan {
     /// Incomplete replicas. A key missing from their listing may still exist.
     excluded: BTreeSet<(MemberId, u16)>,
     /// The partitions requested from each member, sorted.
-    asked: BTreeMap<MemberId, Vec<u16>>,
+    assignments: BTreeMap<MemberId, Vec<u16>>,
     pages: BTreeMap<MemberId, ScanPage>,
     /// The page's keys once all members have responded: whether each is live, or `None` while it is being read.
-    verdicts: BTreeMap<Bytes, Option<bool>>,
-    /// Cursor for the next page, if any. Set together with `verdicts`.
+    visibility: BTreeMap<Bytes, Option<bool>>,
+    /// Cursor for the next page, if any. Set together with `visibility`.
     resume_after: Option<Bytes>,
 }
 
@@ -60,9 +60,9 @@ impl Scan {
             needed,
             me,
             excluded: BTreeSet::new(),
-            asked: BTreeMap::new(),
+            assignments: BTreeMap::new(),
             pages: BTreeMap::new(),
-            verdicts: BTreeMap::new(),
+            visibility: BTreeMap::new(),
             resume_after: None,
         };
         scan.assign()?;
@@ -71,7 +71,7 @@ impl Scan {
 
     /// Chooses the owners to query for each partition.
     fn assign(&mut self) -> Result<(), (u16, usize)> {
-        let mut asked: BTreeMap<MemberId, Vec<u16>> = BTreeMap::new();
+        let mut assignments: BTreeMap<MemberId, Vec<u16>> = BTreeMap::new();
         for (partition, owners) in &self.partitions {
             let mut owners: Vec<MemberId> =
                 owners.iter().copied().filter(|owner| !self.excluded.contains(&(*owner, *partition))).collect();
@@ -79,32 +79,32 @@ impl Scan {
                 return Err((*partition, owners.len()));
             }
             // Prefer members that are already being queried, to save messages.
-            owners.sort_by_key(|owner| (*owner != self.me, !asked.contains_key(owner)));
+            owners.sort_by_key(|owner| (*owner != self.me, !assignments.contains_key(owner)));
             for owner in owners.into_iter().take(self.needed) {
-                asked.entry(owner).or_default().push(*partition);
+                assignments.entry(owner).or_default().push(*partition);
             }
         }
-        self.asked = asked;
+        self.assignments = assignments;
         Ok(())
     }
 
     /// Sends the request to all members that have not responded.
     pub fn send(&self, id: OperationId, effects: &mut Effects) {
-        for (member, partitions) in self.asked.iter().filter(|(member, _)| !self.pages.contains_key(*member)) {
-            let ask = ScanAsk {
+        for (member, partitions) in self.assignments.iter().filter(|(member, _)| !self.pages.contains_key(*member)) {
+            let request = ScanAsk {
                 operation: id,
                 partitions: partitions.clone(),
                 prefix: self.prefix.clone(),
                 after: self.after.clone(),
                 limit: self.limit as u32,
             };
-            effects.send(*member, Message::ScanAsk(ask));
+            effects.send(*member, Message::ScanAsk(request));
         }
     }
 
     /// True if this member's page is outstanding.
     pub fn waits_for(&self, member: MemberId) -> bool {
-        self.asked.contains_key(&member) && !self.pages.contains_key(&member)
+        self.assignments.contains_key(&member) && !self.pages.contains_key(&member)
     }
 
     /// Handles a member's page. `partition_of` maps a key to its partition. Keys expired at `wall_ms` are omitted.
@@ -122,11 +122,11 @@ impl Scan {
             return self.exclude(from, &page.incomplete);
         }
         self.pages.insert(from, page);
-        if self.pages.len() < self.asked.len() {
+        if self.pages.len() < self.assignments.len() {
             return Outcome::Pending;
         }
         self.compare(partition_of, wall_ms);
-        let unclear: Vec<Bytes> = self.verdicts.iter().filter(|(_, live)| live.is_none()).map(|(key, _)| key.clone()).collect();
+        let unclear: Vec<Bytes> = self.visibility.iter().filter(|(_, live)| live.is_none()).map(|(key, _)| key.clone()).collect();
         if unclear.is_empty() { Outcome::Done(self.page()) } else { Outcome::Done(ScanStep::Read(unclear)) }
     }
 
@@ -134,8 +134,8 @@ impl Scan {
     /// single end position for all of its partitions.
     fn exclude(&mut self, member: MemberId, incomplete: &[u16]) -> Outcome<ScanStep> {
         let before = self.excluded.len();
-        let asked = self.asked.get(&member).map_or(&[][..], Vec::as_slice);
-        let lost = incomplete.iter().filter(|partition| asked.binary_search(partition).is_ok());
+        let assignments = self.assignments.get(&member).map_or(&[][..], Vec::as_slice);
+        let lost = incomplete.iter().filter(|partition| assignments.binary_search(partition).is_ok());
         self.excluded.extend(lost.map(|partition| (member, *partition)));
         // With no replacement available, wait: the member may be complete by the next resend.
         if self.excluded.len() == before || self.assign().is_err() {
@@ -159,15 +159,15 @@ impl Scan {
 
     /// Records the result of reading a key on which the owners disagreed.
     pub fn on_read(&mut self, key: &Bytes, is_live: bool) -> Outcome<ScanStep> {
-        if let Some(verdict) = self.verdicts.get_mut(key) {
+        if let Some(verdict) = self.visibility.get_mut(key) {
             *verdict = Some(is_live);
         }
-        if self.verdicts.values().any(Option::is_none) { Outcome::Pending } else { Outcome::Done(self.page()) }
+        if self.visibility.values().any(Option::is_none) { Outcome::Pending } else { Outcome::Done(self.page()) }
     }
 
     /// Returns (members that responded, members queried).
     pub fn progress(&self) -> (usize, usize) {
-        (self.pages.len(), self.asked.len())
+        (self.pages.len(), self.assignments.len())
     }
 
     fn compare(&mut self, partition_of: &dyn Fn(&[u8]) -> u16, wall_ms: u64) {
@@ -180,28 +180,28 @@ impl Scan {
             listed.entry(&item.key).or_default().push((item.hash, item.hidden_ms));
         }
         let mut listed = listed.into_iter();
-        let mut verdicts = BTreeMap::new();
+        let mut visibility = BTreeMap::new();
         let mut visible = 0;
         // Expired keys do not count towards the limit.
         while visible < self.limit
-            && verdicts.len() < SCAN_PAGE_KEYS_MAX
+            && visibility.len() < SCAN_PAGE_KEYS_MAX
             && let Some((key, states)) = listed.next()
         {
             let partition = partition_of(key);
-            let owners = self.asked.values().filter(|partitions| partitions.binary_search(&partition).is_ok()).count();
+            let owners = self.assignments.values().filter(|partitions| partitions.binary_search(&partition).is_ok()).count();
             let agree = states.len() == owners && states.iter().all(|state| *state == states[0]);
             let is_visible = states.iter().any(|(_, hidden_ms)| *hidden_ms == 0 || *hidden_ms > wall_ms);
             visible += usize::from(is_visible);
-            verdicts.insert(key.clone(), agree.then_some(is_visible));
+            visibility.insert(key.clone(), agree.then_some(is_visible));
         }
         let more = cut.is_some() || listed.next().is_some();
-        self.resume_after = more.then(|| verdicts.keys().next_back().cloned().unwrap_or_default());
-        self.verdicts = verdicts;
+        self.resume_after = more.then(|| visibility.keys().next_back().cloned().unwrap_or_default());
+        self.visibility = visibility;
     }
 
     fn page(&mut self) -> ScanStep {
         let mut keys: Vec<Bytes> =
-            self.verdicts.iter().filter(|(_, live)| **live == Some(true)).map(|(key, _)| key.clone()).collect();
+            self.visibility.iter().filter(|(_, live)| **live == Some(true)).map(|(key, _)| key.clone()).collect();
         if keys.len() > self.limit {
             // A key that was listed as expired turned out to be live when it was read.
             keys.truncate(self.limit);

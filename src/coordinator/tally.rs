@@ -36,9 +36,9 @@ impl Tally {
 
     /// Counts a response. Returns false for a duplicate or a member outside the group.
     pub fn count(&mut self, from: MemberId) -> bool {
-        let Some(at) = self.group.iter().position(|member| *member == from) else { return false };
-        let new = self.answered & (1 << at) == 0;
-        self.answered |= 1 << at;
+        let Some(index) = self.group.iter().position(|member| *member == from) else { return false };
+        let new = self.answered & (1 << index) == 0;
+        self.answered |= 1 << index;
         mutant!(AckTwice, return true);
         new
     }
@@ -65,12 +65,12 @@ impl Tally {
 
     /// True if `member` has responded.
     pub fn has_answered(&self, member: MemberId) -> bool {
-        self.group.iter().enumerate().any(|(at, other)| *other == member && self.answered & (1 << at) != 0)
+        self.group.iter().enumerate().any(|(index, other)| *other == member && self.answered & (1 << index) != 0)
     }
 
     /// Members that have not responded, in order.
     pub fn missing(&self) -> impl Iterator<Item = MemberId> {
-        self.group.iter().enumerate().filter(|(at, _)| self.answered & (1 << at) == 0).map(|(_, member)| *member)
+        self.group.iter().enumerate().filter(|(index, _)| self.answered & (1 << index) == 0).map(|(_, member)| *member)
     }
 
     /// Discards all responses.

@@ -9,7 +9,7 @@
 //! fallback node lacks the key's state and reports no siblings, so a delete without a context needs W complete owners (owners that
 //! have lost no data).
 
-use super::fallback::{StandIns, Walk};
+use super::fallback::{Fallbacks, PreferenceList};
 use super::tally::Tally;
 use super::{Effects, Outcome};
 use crate::broken::mutant;
@@ -33,12 +33,12 @@ pub struct Plan {
     /// The dots it superseded on the coordinator.
     pub covered: Dots,
     /// Inputs for the receipt's context; `None` if no context is wanted.
-    pub shown: Option<Box<Shown>>,
+    pub shown: Option<Box<ReceiptContext>>,
 }
 
 /// The parts of a receipt's context other than the write's own dots.
 #[derive(Clone, Default, Debug)]
-pub struct Shown {
+pub struct ReceiptContext {
     /// The write's causal context.
     pub context: Seen,
     /// Live dots of the client's context that the write does not supersede.
@@ -47,7 +47,7 @@ pub struct Shown {
 
 /// The write concern: which acks a write needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Demand {
+pub struct WriteConcern {
     /// Number of acks required.
     pub w: usize,
     /// Disables fallback nodes (strict quorum).
@@ -56,9 +56,9 @@ pub struct Demand {
     pub needs_owners: bool,
 }
 
-impl Demand {
+impl WriteConcern {
     /// True if satisfying `self` also satisfies `other`.
-    pub fn is_at_least(self, other: Demand) -> bool {
+    pub fn is_at_least(self, other: WriteConcern) -> bool {
         self.w >= other.w && (self.strict || !other.strict) && (self.needs_owners || !other.needs_owners)
     }
 }
@@ -67,21 +67,21 @@ impl Demand {
 #[derive(Debug)]
 pub struct Write {
     plan: Plan,
-    demand: Demand,
+    concern: WriteConcern,
     /// Acks from owners.
     tally: Tally,
     /// Number of acks from complete owners.
     complete: usize,
     acks: Acks,
-    covering: bool,
-    trouble: Option<Box<Trouble>>,
+    is_second_round: bool,
+    slow_path: Option<Box<SlowPath>>,
 }
 
 /// State for the uncommon cases: fallback nodes, reported siblings and rejections.
 #[derive(Default, Debug)]
-struct Trouble {
-    stand_ins: StandIns,
-    named: Dots,
+struct SlowPath {
+    fallbacks: Fallbacks,
+    reported: Dots,
     refusals: Vec<String>,
     /// Owners that rejected the write and have not accepted it since.
     refusing: Vec<MemberId>,
@@ -99,14 +99,14 @@ pub struct Written {
     /// The dots it superseded, including those reported by replicas.
     pub covered: Dots,
     /// Inputs for the receipt's context, if one is wanted.
-    pub shown: Option<Box<Shown>>,
+    pub shown: Option<Box<ReceiptContext>>,
 }
 
 impl Write {
     /// Creates a write to these owners or their fallback nodes.
-    pub fn new(plan: Plan, owners: &[MemberId], demand: Demand) -> Write {
-        let (tally, acks) = (Tally::new(owners, demand.w), Acks::new());
-        Write { plan, demand, tally, complete: 0, acks, covering: false, trouble: None }
+    pub fn new(plan: Plan, owners: &[MemberId], concern: WriteConcern) -> Write {
+        let (tally, acks) = (Tally::new(owners, concern.w), Acks::new());
+        Write { plan, concern, tally, complete: 0, acks, is_second_round: false, slow_path: None }
     }
 
     /// The key being written.
@@ -115,15 +115,15 @@ impl Write {
     }
 
     /// The write concern.
-    pub fn demand(&self) -> Demand {
-        self.demand
+    pub fn concern(&self) -> WriteConcern {
+        self.concern
     }
 
     /// Prefetches the fields needed to handle an ack.
-    pub fn fetch(&self) {
+    pub fn prefetch(&self) {
         fetch(&self.plan.key);
         fetch(&self.plan.dots);
-        fetch(&self.demand);
+        fetch(&self.concern);
         fetch(&self.tally);
         fetch(&self.acks);
     }
@@ -131,10 +131,16 @@ impl Write {
     /// Starts a round: sends the entry to the owners and fallback nodes. If `me` is one of them, its copy is returned instead, for
     /// the coordinator to apply before it prepares another write.
     #[inline]
-    pub(crate) fn start(&mut self, me: MemberId, id: OperationId, walk: &Walk, effects: &mut Effects) -> Option<Apply> {
+    pub(crate) fn start(
+        &mut self,
+        me: MemberId,
+        id: OperationId,
+        preference_list: &PreferenceList,
+        effects: &mut Effects,
+    ) -> Option<Apply> {
         self.send_to_others(me, id, effects);
         let mut local = self.tally.missing().any(|owner| owner == me).then(|| self.apply(id, &[]));
-        self.assign_fallbacks(id, walk, false, |member, apply| match member == me {
+        self.assign_fallbacks(id, preference_list, false, |member, apply| match member == me {
             true => local = Some(apply),
             false => effects.send(member, Message::Apply(apply)),
         });
@@ -142,9 +148,9 @@ impl Write {
     }
 
     /// Resends the entry to all owners and fallback nodes that have not acknowledged it.
-    pub fn send(&mut self, id: OperationId, walk: &Walk, effects: &mut Effects) {
+    pub fn send(&mut self, id: OperationId, preference_list: &PreferenceList, effects: &mut Effects) {
         self.send_to_owners(self.tally.missing().collect(), id, effects);
-        self.assign_fallbacks(id, walk, false, |member, apply| effects.send(member, Message::Apply(apply)));
+        self.assign_fallbacks(id, preference_list, false, |member, apply| effects.send(member, Message::Apply(apply)));
     }
 
     /// Sends the entry to the owners that have not acknowledged it, except `me`.
@@ -162,61 +168,74 @@ impl Write {
     }
 
     /// Sends the entry to newly assigned fallback nodes, after an owner went down or a fallback node rejected it.
-    pub fn send_to_new(&mut self, id: OperationId, walk: &Walk, effects: &mut Effects) {
-        self.assign_fallbacks(id, walk, true, |member, apply| effects.send(member, Message::Apply(apply)));
+    pub fn send_to_new(&mut self, id: OperationId, preference_list: &PreferenceList, effects: &mut Effects) {
+        self.assign_fallbacks(id, preference_list, true, |member, apply| effects.send(member, Message::Apply(apply)));
     }
 
     #[inline]
-    fn assign_fallbacks(&mut self, id: OperationId, walk: &Walk, only_new: bool, mut send: impl FnMut(MemberId, Apply)) {
-        if self.demand.strict || (walk.down.is_empty() && self.trouble.is_none()) {
+    fn assign_fallbacks(
+        &mut self,
+        id: OperationId,
+        preference_list: &PreferenceList,
+        only_new: bool,
+        mut send: impl FnMut(MemberId, Apply),
+    ) {
+        if self.concern.strict || (preference_list.down.is_empty() && self.slow_path.is_none()) {
             return;
         }
-        let mut trouble = self.trouble.take().unwrap_or_default();
-        trouble.stand_ins.arrange(walk, |owner| self.tally.has_answered(owner));
-        for (member, owed) in trouble.stand_ins.due(only_new) {
-            send(member, self.apply(id, owed));
+        let mut slow_path = self.slow_path.take().unwrap_or_default();
+        slow_path.fallbacks.assign(preference_list, |owner| self.tally.has_answered(owner));
+        for (member, hint_targets) in slow_path.fallbacks.due(only_new) {
+            send(member, self.apply(id, hint_targets));
         }
-        self.trouble = Some(trouble);
+        self.slow_path = Some(slow_path);
     }
 
-    fn apply(&self, operation: OperationId, owed: &[MemberId]) -> Apply {
-        let naming = if owed.is_empty() { self.plan.naming.clone() } else { Naming::Nothing };
-        Apply { operation, key: self.plan.key.clone(), entry: self.plan.entry.clone(), naming, owed: owed.to_vec(), relief: false }
+    fn apply(&self, operation: OperationId, hint_targets: &[MemberId]) -> Apply {
+        let naming = if hint_targets.is_empty() { self.plan.naming.clone() } else { Naming::Nothing };
+        Apply {
+            operation,
+            key: self.plan.key.clone(),
+            entry: self.plan.entry.clone(),
+            naming,
+            owed: hint_targets.to_vec(),
+            relief: false,
+        }
     }
 
     /// Handles a response from an owner or fallback node.
     pub fn on_applied(&mut self, from: MemberId, applied: &Applied) -> Outcome<Written> {
         if let Some(reason) = &applied.refused {
             let is_owner = self.tally.group().contains(&from);
-            let trouble = self.trouble.get_or_insert_default();
-            if is_owner && !self.tally.has_answered(from) && !trouble.refusing.contains(&from) {
-                trouble.refusing.push(from);
+            let slow_path = self.slow_path.get_or_insert_default();
+            if is_owner && !self.tally.has_answered(from) && !slow_path.refusing.contains(&from) {
+                slow_path.refusing.push(from);
             }
-            if (is_owner || trouble.stand_ins.refuse(from)) && !trouble.refusals.contains(reason) {
-                trouble.refusals.push(reason.clone());
+            if (is_owner || slow_path.fallbacks.on_rejected(from)) && !slow_path.refusals.contains(reason) {
+                slow_path.refusals.push(reason.clone());
             }
             return Outcome::Pending;
         }
-        if let Some(trouble) = &mut self.trouble {
-            trouble.refusing.retain(|member| *member != from);
+        if let Some(slow_path) = &mut self.slow_path {
+            slow_path.refusing.retain(|member| *member != from);
         }
         if !self.count(from, applied.sync, applied.complete) {
             return Outcome::Pending;
         }
         for dot in applied.uncovered.iter().copied() {
             mutant!(BlindDelete, break);
-            let named = &mut self.trouble.get_or_insert_default().named;
-            if !named.contains(&dot) && !self.plan.dots.contains(&dot) {
-                named.push(dot);
+            let reported = &mut self.slow_path.get_or_insert_default().reported;
+            if !reported.contains(&dot) && !self.plan.dots.contains(&dot) {
+                reported.push(dot);
             }
         }
         if !self.is_met() {
             return Outcome::Pending;
         }
-        if self.covering || self.named().is_empty() {
+        if self.is_second_round || self.reported().is_empty() {
             return Outcome::Done(self.finish());
         }
-        self.cover();
+        self.start_second_round();
         Outcome::Again
     }
 
@@ -224,7 +243,7 @@ impl Write {
     pub fn count(&mut self, from: MemberId, sync: SyncMode, complete: bool) -> bool {
         if self.tally.count(from) {
             self.complete += usize::from(complete);
-        } else if !self.trouble.as_mut().is_some_and(|trouble| trouble.stand_ins.count(from)) {
+        } else if !self.slow_path.as_mut().is_some_and(|slow_path| slow_path.fallbacks.count(from)) {
             return false;
         }
         self.acks.push(Ack { member: from, sync });
@@ -232,68 +251,68 @@ impl Write {
     }
 
     fn is_met(&self) -> bool {
-        let Demand { w, needs_owners, .. } = self.demand;
+        let WriteConcern { w, needs_owners, .. } = self.concern;
         mutant!(StandInRemoval, return self.answers() >= w);
         self.answers() >= w && (!needs_owners || self.complete >= w)
     }
 
     /// Number of copies that remain after hint delivery: a fallback node and its hint target count as one.
     fn answers(&self) -> usize {
-        let beside = |trouble: &Trouble| trouble.stand_ins.acks_beside(|owner| self.tally.has_answered(owner));
-        self.tally.answers() + self.trouble.as_deref().map_or(0, beside)
+        let fallback_acks = |slow_path: &SlowPath| slow_path.fallbacks.additional_acks(|owner| self.tally.has_answered(owner));
+        self.tally.answers() + self.slow_path.as_deref().map_or(0, fallback_acks)
     }
 
-    fn named(&self) -> &[Dot] {
-        self.trouble.as_ref().map_or(&[], |trouble| &trouble.named)
+    fn reported(&self) -> &[Dot] {
+        self.slow_path.as_ref().map_or(&[], |slow_path| &slow_path.reported)
     }
 
     /// True if too many owners have rejected the write for it to reach W.
-    pub fn is_hopeless(&self) -> bool {
-        let refusing = self.trouble.as_ref().map_or(0, |trouble| trouble.refusing.len());
-        self.tally.group().len() - refusing < self.demand.w
+    pub fn is_quorum_impossible(&self) -> bool {
+        let refusing = self.slow_path.as_ref().map_or(0, |slow_path| slow_path.refusing.len());
+        self.tally.group().len() - refusing < self.concern.w
     }
 
     /// Returns the acks that count, the acks required, and the reasons for rejections.
     pub fn progress(&self) -> (usize, usize, &[String]) {
-        let answers = if self.demand.needs_owners { self.complete } else { self.answers() };
-        (answers, self.demand.w, self.trouble.as_ref().map_or(&[], |trouble| &trouble.refusals))
+        let answers = if self.concern.needs_owners { self.complete } else { self.answers() };
+        (answers, self.concern.w, self.slow_path.as_ref().map_or(&[], |slow_path| &slow_path.refusals))
     }
 
-    fn cover(&mut self) {
-        let named: Seen = self.named().iter().copied().collect();
+    fn start_second_round(&mut self) {
+        let reported: Seen = self.reported().iter().copied().collect();
         // Include the write's versions. Otherwise a replica that missed the first round would lose the old value without getting
         // the new one.
         let (mut versions, mut context) = unpack(&self.plan.entry).expect("a locally packed entry is valid").into_parts();
         // A retry replicates the key's whole current state, which may include versions that are now superseded.
-        versions.retain(|version| !named.contains(version.dot));
+        versions.retain(|version| !reported.contains(version.dot));
         mutant!(CoverAlone, versions.clear());
-        context.union_with(&named);
+        context.union_with(&reported);
         self.plan.entry = pack(&Entry::new(versions, context));
         self.plan.naming = Naming::Nothing;
         if let Some(shown) = &mut self.plan.shown {
-            shown.context.union_with(&named);
+            shown.context.union_with(&reported);
         }
-        self.covering = true;
+        self.is_second_round = true;
         mutant!(CoverHalf, return);
         self.tally.clear();
         self.complete = 0;
-        if let Some(trouble) = &mut self.trouble {
-            trouble.refusing.clear();
-            trouble.stand_ins.clear();
+        if let Some(slow_path) = &mut self.slow_path {
+            slow_path.refusing.clear();
+            slow_path.fallbacks.clear();
         }
         self.acks.clear();
     }
 
     fn finish(&mut self) -> Written {
-        let mut covered = std::mem::take(&mut self.plan.covered);
-        let more: Dots = self.named().iter().filter(|dot| !covered.contains(dot)).copied().collect();
-        covered.extend(more);
-        let stood_in = |trouble: &Trouble| trouble.stand_ins.stood_in(|owner| self.tally.has_answered(owner));
+        let mut superseded = std::mem::take(&mut self.plan.covered);
+        let more: Dots = self.reported().iter().filter(|dot| !superseded.contains(dot)).copied().collect();
+        superseded.extend(more);
+        let fallbacks_used = |slow_path: &SlowPath| slow_path.fallbacks.acked_fallbacks(|owner| self.tally.has_answered(owner));
         Written {
-            stood_in: self.trouble.as_deref().map(stood_in).unwrap_or_default(),
+            stood_in: self.slow_path.as_deref().map(fallbacks_used).unwrap_or_default(),
             acks: std::mem::take(&mut self.acks),
             dots: std::mem::take(&mut self.plan.dots),
-            covered,
+            covered: superseded,
             shown: self.plan.shown.take(),
         }
     }

@@ -49,11 +49,11 @@ impl Peer {
                 placement.cluster()
             ));
         }
-        let position = self.replica.store_mut().append_membership(&change);
+        let lsn = self.replica.store_mut().append_membership(&change);
         self.env.cluster.set_placement(placement);
         self.repair.anti_entropy.set_pairs(&self.env.cluster, now.monotonic_ms);
         self.env.cluster.init_gossip(now, self.replica.store());
         outbox.push(Output::Members);
-        Ok(position)
+        Ok(lsn)
     }
 }

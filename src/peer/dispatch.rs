@@ -14,12 +14,23 @@ use std::collections::VecDeque;
 
 impl Peer {
     /// Handles a message unless the sender's generation is outdated or fenced.
-    pub(super) fn handle_message(&mut self, now: Now, from: MemberId, start: Start, message: Message, outbox: &mut Vec<Output>) {
-        if self.accepts_from(from, start) {
+    pub(super) fn handle_message(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        generation: Start,
+        message: Message,
+        outbox: &mut Vec<Output>,
+    ) {
+        if self.accepts_from(from, generation) {
             match message {
-                Message::Comparing(comparing) => {
-                    self.repair.anti_entropy.on_exchange(&mut self.env.cx(now, outbox), &mut self.replica, from, start, *comparing)
-                }
+                Message::Comparing(exchange) => self.repair.anti_entropy.on_exchange(
+                    &mut self.env.cx(now, outbox),
+                    &mut self.replica,
+                    from,
+                    generation,
+                    *exchange,
+                ),
                 message => self.on_message(now, from, message, outbox),
             }
         }
@@ -30,7 +41,7 @@ impl Peer {
         match message {
             Message::Apply(_) | Message::ApplyAll(_) => self.replica.apply_all(cx, from, (message.applies(), &[])),
             Message::Fetch(fetch) => self.replica.on_fetch(cx, from, fetch),
-            Message::ScanAsk(ask) => self.replica.on_scan_ask(cx, from, &ask),
+            Message::ScanAsk(request) => self.replica.on_scan_ask(cx, from, &request),
             Message::Forward(mut forward) => {
                 self.requests.on_forward(cx, from, forward.operation);
                 self.on_request(now, ReplyTo::Peer(from, forward.operation), &mut forward.request, Whereabouts::default(), outbox);
@@ -44,43 +55,43 @@ impl Peer {
                 }
             }
             Message::Fetched(fetched) => match self.repair.records.key_of(fetched.operation) {
-                Some(place) => {
-                    if self.repair.records.on_response(&place, from, &fetched) {
-                        self.try_finish_repair(now, &place, outbox);
+                Some(key_id) => {
+                    if self.repair.records.on_response(&key_id, from, &fetched) {
+                        self.try_finish_repair(now, &key_id, outbox);
                     }
                 }
                 None => self.requests.on_fetched(cx, &mut self.replica, from, &fetched),
             },
-            Message::Agreed(agreed) => self.requests.on_agreed(cx, &mut self.replica, from, agreed),
+            Message::Agreed(agreed) => self.requests.on_digest_match(cx, &mut self.replica, from, agreed),
             Message::Confirm(confirm) => self.requests.on_digest_request(cx, &self.replica, from, &confirm),
             Message::Confirmed(confirmed) => self.requests.on_digest_response(cx, &mut self.replica, from, &confirmed),
             Message::ScanPage(page) => self.requests.on_scan_page(cx, &mut self.replica, from, page),
             Message::Forwarded(forwarded) => self.requests.on_forwarded(cx, from, *forwarded),
-            Message::FenceAsk(ask) => on_fence_ask(cx, &mut self.replica, from, &ask),
+            Message::FenceAsk(request) => on_fence_ask(cx, &mut self.replica, from, &request),
             Message::FencePromise(promise) => self.repair.anti_entropy.on_fence_promise(cx, &mut self.replica, from, &promise),
-            Message::ActorAsk(ask) => on_actor_ask(cx, &self.replica, from, ask),
+            Message::ActorAsk(request) => on_actor_ask(cx, &self.replica, from, request),
             Message::ActorDenial(denial) => self.repair.anti_entropy.on_actor_denial(now, from, denial),
             // Only loopback messages could get here, and a peer never pulls from itself.
             Message::Comparing(_) => {}
-            Message::Gossip(said) => self.on_gossip(now, from, *said, outbox),
+            Message::Gossip(outcomes) => self.on_gossip(now, from, *outcomes, outbox),
         }
     }
 
-    /// Handles a request from a client or a forwarding peer, and may move out of it. `found` is the prefetched lookup of its key.
+    /// Handles a request from a client or a forwarding peer, and may move out of it. `lookup` is the prefetched lookup of its key.
     #[inline]
     pub(super) fn on_request(
         &mut self,
         now: Now,
         to: ReplyTo,
         request: &mut Request,
-        found: Whereabouts,
+        lookup: Whereabouts,
         outbox: &mut Vec<Output>,
     ) {
         match request {
             Request::Describe | Request::Status | Request::Form(_) | Request::Ring => {
                 self.on_admin_request(now, to, request, outbox)
             }
-            _ => self.requests.admit(&mut self.env.cx(now, outbox), &mut self.replica, to, request, found),
+            _ => self.requests.admit(&mut self.env.cx(now, outbox), &mut self.replica, to, request, lookup),
         }
     }
 
@@ -98,10 +109,10 @@ impl Peer {
             Task::Prepare(key, id) => self.requests.resume_write(cx, &mut self.replica, partition, key, id),
             Task::DeliverHint(key, id) => self.repair.hints.deliver_hint(cx, &mut self.replica, partition, key, id),
             Task::Expire(key, by_ms) => self.replica.expire(cx, partition, key, by_ms),
-            Task::ApplyPulled(pull, taking) => {
-                self.repair.anti_entropy.apply_pulled(cx, &mut self.replica, partition, pull, taking)
+            Task::ApplyPulled(pull, item) => self.repair.anti_entropy.apply_pulled(cx, &mut self.replica, partition, pull, item),
+            Task::Serve(key, response, slot) => {
+                self.repair.anti_entropy.serve(cx, &mut self.replica, partition, key, response, slot)
             }
-            Task::Serve(key, answer, slot) => self.repair.anti_entropy.serve(cx, &mut self.replica, partition, key, answer, slot),
         }
     }
 
@@ -110,8 +121,10 @@ impl Peer {
         let Some(((partition, key), tasks)) = self.replica.release_read(ticket) else { return };
         match record {
             Ok(()) => tasks.into_iter().for_each(|task| self.resume_task(now, partition, task, outbox)),
-            Err(unread) if unread.is_damaged => self.repair_record(now, (partition, key), tasks, &unread.reason, outbox),
-            Err(unread) => tasks.into_iter().for_each(|task| self.reject_task(now, task, &unread.reason, outbox)),
+            Err(read_error) if read_error.is_damaged => {
+                self.repair_record(now, (partition, key), tasks, &read_error.reason, outbox)
+            }
+            Err(read_error) => tasks.into_iter().for_each(|task| self.reject_task(now, task, &read_error.reason, outbox)),
         }
     }
 
@@ -127,14 +140,14 @@ impl Peer {
             // The expired version stays hidden, and a later sweep retries.
             Task::Expire(..) => {}
             Task::ApplyPulled(pull, _) => self.repair.anti_entropy.reject_pulled(pull, reason.to_string()),
-            Task::Serve(_, answer, place) => self.repair.anti_entropy.reject_serve(cx, &self.replica, answer, place),
+            Task::Serve(_, response, slot) => self.repair.anti_entropy.reject_serve(cx, &self.replica, response, slot),
         }
     }
 
     /// Sends the batch's queued messages, and handles those addressed to this peer, until none is left. Coordinators only queue their
     /// messages, so that the writes of a batch are replicated together.
     pub(super) fn flush_messages(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        let durable = self.released();
+        let durable = self.durable_lsn();
         self.env.outgoing.loopback_mut().release(durable);
         loop {
             self.env.cx(now, outbox).flush_effects();
@@ -152,11 +165,11 @@ impl Peer {
         for task in self.replica.release_loaded(partition) {
             self.resume_task(now, partition, task, outbox);
         }
-        for (from, ask) in self.replica.take_deferred_scans() {
-            self.replica.on_scan_ask(&mut self.env.cx(now, outbox), from, &ask);
+        for (from, request) in self.replica.take_deferred_scans() {
+            self.replica.on_scan_ask(&mut self.env.cx(now, outbox), from, &request);
         }
-        for (from, start, message) in self.repair.anti_entropy.take_deferred() {
-            self.handle_message(now, from, start, Message::Comparing(Box::new(message)), outbox);
+        for (from, generation, message) in self.repair.anti_entropy.take_deferred() {
+            self.handle_message(now, from, generation, Message::Comparing(Box::new(message)), outbox);
         }
     }
 
@@ -164,12 +177,12 @@ impl Peer {
     fn repair_record(
         &mut self,
         now: Now,
-        place: (PartitionId, Bytes),
+        key_id: (PartitionId, Bytes),
         tasks: VecDeque<Task>,
         reason: &str,
         outbox: &mut Vec<Output>,
     ) {
-        match self.repair.records.start_or_join(&mut self.env.cx(now, outbox), &mut self.replica, place, tasks, reason) {
+        match self.repair.records.start_or_join(&mut self.env.cx(now, outbox), &mut self.replica, key_id, tasks, reason) {
             Ok(true) => self.wake_record_repairs(now, outbox),
             Ok(false) => {}
             Err(tasks) => tasks.into_iter().for_each(|task| self.reject_task(now, task, reason, outbox)),
@@ -177,8 +190,8 @@ impl Peer {
     }
 
     pub(super) fn start_queued_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
-        while let Some(place) = self.repair.records.next_queued(&self.replica) {
-            self.repair_record(now, place, VecDeque::new(), "found next to another corrupt record", outbox);
+        while let Some(key_id) = self.repair.records.next_queued(&self.replica) {
+            self.repair_record(now, key_id, VecDeque::new(), "found next to another corrupt record", outbox);
         }
         self.replica.store_mut().close_gaps();
     }
@@ -186,19 +199,19 @@ impl Peer {
     /// Queries all members again, rejects timed-out tasks, and gives up on versions that no member has.
     pub(super) fn wake_record_repairs(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let reason = "the key's record is corrupt and has not been repaired from the other owners yet";
-        for place in self.repair.records.send_queries(&mut self.env.cx(now, outbox)) {
-            for task in self.replica.release(&place, REPAIR_TICKET) {
+        for key_id in self.repair.records.send_queries(&mut self.env.cx(now, outbox)) {
+            for task in self.replica.release(&key_id, REPAIR_TICKET) {
                 self.reject_task(now, task, reason, outbox);
             }
-            self.try_finish_repair(now, &place, outbox);
+            self.try_finish_repair(now, &key_id, outbox);
         }
     }
 
     /// If a repair can finish, resumes the key's tasks and starts queued repairs.
-    fn try_finish_repair(&mut self, now: Now, place: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
-        if self.repair.records.try_finish(&mut self.env.cx(now, outbox), &mut self.replica, place) {
-            for task in self.replica.release(place, REPAIR_TICKET) {
-                self.resume_task(now, place.0, task, outbox);
+    fn try_finish_repair(&mut self, now: Now, key_id: &(PartitionId, Bytes), outbox: &mut Vec<Output>) {
+        if self.repair.records.try_finish(&mut self.env.cx(now, outbox), &mut self.replica, key_id) {
+            for task in self.replica.release(key_id, REPAIR_TICKET) {
+                self.resume_task(now, key_id.0, task, outbox);
             }
             self.start_queued_repairs(now, outbox);
         }

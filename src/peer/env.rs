@@ -6,7 +6,7 @@ use super::outgoing::Outgoing;
 use super::sequence::Sequences;
 use super::stats::Stats;
 use super::{Now, Output, PeerConfig};
-use crate::coordinator::OwnerPaces;
+use crate::coordinator::RankedOwners;
 use crate::message::OperationId;
 use crate::ring::PartitionId;
 use crate::storage::Store;
@@ -71,7 +71,7 @@ impl Cx<'_> {
 
     /// Classifies each owner as quick, slow or down, in preference order.
     #[inline]
-    pub fn classify_owners(&self, partition: PartitionId) -> OwnerPaces {
+    pub fn classify_owners(&self, partition: PartitionId) -> RankedOwners {
         self.latency.classify_owners(self.cluster, partition, self.now.monotonic_ms)
     }
 }

@@ -76,7 +76,7 @@ impl Input {
 /// An action for the driver to perform.
 #[derive(Debug)]
 pub enum Output {
-    /// Send a message once [`Peer::released`](super::Peer::released) has reached `after`. Skip members whose link is down.
+    /// Send a message once [`Peer::durable_lsn`](super::Peer::durable_lsn) has reached `after`. Skip members whose link is down.
     Send {
         /// The recipients.
         to: Recipients,
@@ -85,7 +85,7 @@ pub enum Output {
         /// The LSN that must be durable first. `Position(0)` means immediately.
         after: Position,
     },
-    /// Respond to a client once [`Peer::released`](super::Peer::released) has reached `after`.
+    /// Respond to a client once [`Peer::durable_lsn`](super::Peer::durable_lsn) has reached `after`.
     Reply {
         /// The client.
         to: Origin,
@@ -105,7 +105,7 @@ pub enum Output {
     },
     /// The process was paused for a very long time. Close all client connections and links, and discard their unread data.
     HangUp,
-    /// The member list has changed. Maintain a link to every other member in [`Peer::founders`](super::Peer::founders).
+    /// The member list has changed. Maintain a link to every other member in [`Peer::members`](super::Peer::members).
     Members,
     /// Restart gracefully, to recover from an unreadable checkpoint or to get a new range of dots.
     StartAnew {

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, Link};
 use super::repair::clock_gaps::is_fenced;
 use super::repair::completeness::incomplete;
-use super::{Introduction, Now, Output, Peer, Verdict};
+use super::{HandshakeVerdict, NodeIdentity, Now, Output, Peer};
 use crate::gossip::{Event, Moment, Outcome, Swim};
 use crate::message::Gossip;
 use crate::ring::{Founder, MemberId};
@@ -11,21 +11,21 @@ use crate::vclock::Start;
 
 impl Peer {
     /// This peer's handshake identity.
-    pub fn introduction(&self) -> Introduction {
-        self.env.cluster.introduction(self.replica.store())
+    pub fn identity(&self) -> NodeIdentity {
+        self.env.cluster.identity(self.replica.store())
     }
 
     /// Validates a handshake against the member list, the generations seen on links, the gossip records and the locally stored
     /// writes.
-    pub fn judge(&self, other: &Introduction) -> Verdict {
-        self.env.cluster.judge(self.replica.store(), other)
+    pub fn validate_handshake(&self, other: &NodeIdentity) -> HandshakeVerdict {
+        self.env.cluster.validate_handshake(self.replica.store(), other)
     }
 
-    /// Like [`Peer::judge`], but returns any rejection as a human-readable error that names both sides.
-    pub fn check_introduction(&self, other: &Introduction) -> Result<(), String> {
-        match self.judge(other) {
-            Verdict::Welcome => Ok(()),
-            Verdict::Refused(reason) | Verdict::Myself(reason) | Verdict::Copy(reason) => Err(reason),
+    /// Like [`Peer::validate_handshake`], but returns any rejection as a human-readable error that names both sides.
+    pub fn check_identity(&self, other: &NodeIdentity) -> Result<(), String> {
+        match self.validate_handshake(other) {
+            HandshakeVerdict::Welcome => Ok(()),
+            HandshakeVerdict::Refused(reason) | HandshakeVerdict::Myself(reason) | HandshakeVerdict::Copy(reason) => Err(reason),
         }
     }
 
@@ -33,23 +33,23 @@ impl Peer {
     ///
     /// The copy cannot detect this itself, and its new generation is higher than all earlier ones. But this store has seen the
     /// member's writes from generations that the copy lacks, and continuing from the copy would roll back acknowledged writes.
-    pub fn old_copy(&self, other: &Introduction) -> Option<String> {
-        Cluster::old_copy(self.replica.store(), other)
+    pub fn stale_copy_reason(&self, other: &NodeIdentity) -> Option<String> {
+        Cluster::stale_copy_reason(self.replica.store(), other)
     }
 
     /// The newest known generation of a member.
-    pub fn newest_start(&self, member: MemberId) -> Option<Start> {
-        self.env.cluster.newest_start(member)
+    pub fn newest_generation(&self, member: MemberId) -> Option<Start> {
+        self.env.cluster.newest_generation(member)
     }
 
     /// Records an accepted handshake. Call this just before the link comes up.
-    pub fn welcome(&mut self, other: &Introduction) {
-        self.env.cluster.welcome(other);
+    pub fn accept_handshake(&mut self, other: &NodeIdentity) {
+        self.env.cluster.accept_handshake(other);
     }
 
     /// All members, including this one. Empty until the cluster is formed.
-    pub fn founders(&self) -> &[Founder] {
-        self.env.cluster.founders()
+    pub fn members(&self) -> &[Founder] {
+        self.env.cluster.members()
     }
 
     /// A member's gossiped address or, until that is known, its address at cluster bootstrap.
@@ -59,29 +59,29 @@ impl Peer {
 
     /// Addresses to dial for a member, likeliest first: its gossiped address, then its bootstrap address, to which it may have
     /// moved back since.
-    pub fn places_of(&self, member: MemberId) -> Vec<&str> {
-        self.env.cluster.places_of(member)
+    pub fn addresses_of(&self, member: MemberId) -> Vec<&str> {
+        self.env.cluster.addresses_of(member)
     }
 
     /// All known current and former member addresses, including this peer's former one. Any member found at one of them can supply
     /// the addresses of others.
-    pub fn places(&self) -> Vec<&str> {
-        self.env.cluster.places()
+    pub fn known_addresses(&self) -> Vec<&str> {
+        self.env.cluster.known_addresses()
     }
 
     /// A human-readable warning if the wall clock is more than a minute off the median of the other peers' clocks.
-    pub fn clock_trouble(&self) -> Option<String> {
-        self.env.cluster.clock_trouble(self.env.now)
+    pub fn clock_skew_warning(&self) -> Option<String> {
+        self.env.cluster.clock_skew_warning(self.env.now)
     }
 
     /// Whether messages from this generation of a member are accepted.
-    pub(super) fn accepts_from(&self, from: MemberId, start: Start) -> bool {
-        self.env.cluster.is_current(from, start) && !is_fenced(&self.env.cluster, &self.replica, from, start)
+    pub(super) fn accepts_from(&self, from: MemberId, generation: Start) -> bool {
+        self.env.cluster.is_current(from, generation) && !is_fenced(&self.env.cluster, &self.replica, from, generation)
     }
 
-    pub(super) fn on_link_up(&mut self, now: Now, member: MemberId, linked: Link, outbox: &mut Vec<Output>) {
-        self.env.cluster.add_link(member, linked);
-        self.gossip_link_up(now, member, linked, outbox);
+    pub(super) fn on_link_up(&mut self, now: Now, member: MemberId, link: Link, outbox: &mut Vec<Output>) {
+        self.env.cluster.add_link(member, link);
+        self.gossip_link_up(now, member, link, outbox);
         self.requests.on_new_link(&mut self.env.cx(now, outbox));
     }
 
@@ -117,8 +117,8 @@ impl Peer {
         });
     }
 
-    fn gossip_link_up(&mut self, now: Now, member: MemberId, linked: Link, outbox: &mut Vec<Output>) {
-        self.with_gossip(now, outbox, |swim, now, out| swim.on_link_up(now, member, linked.actor, linked.start, out));
+    fn gossip_link_up(&mut self, now: Now, member: MemberId, link: Link, outbox: &mut Vec<Output>) {
+        self.with_gossip(now, outbox, |swim, now, out| swim.on_link_up(now, member, link.actor, link.start, out));
         self.refresh_reachability(now, member, outbox);
     }
 

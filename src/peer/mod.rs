@@ -15,6 +15,7 @@
 
 mod admin;
 mod cluster;
+mod compat;
 mod dispatch;
 mod env;
 mod interface;
@@ -33,10 +34,11 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use cluster::handshake::Verdict;
-pub use cluster::membership::Introduction;
+pub use cluster::handshake::HandshakeVerdict;
+pub use cluster::membership::NodeIdentity;
+pub use compat::*;
 pub use interface::{Input, Now, Origin, Output};
-pub use prefetch::Found;
+pub use prefetch::LookupHints;
 pub use status::Load;
 
 use crate::gossip::View;
@@ -103,16 +105,16 @@ impl Peer {
 
     /// Handles one input and appends the resulting outputs to `outbox`.
     pub fn step(&mut self, now: Now, mut input: Input, outbox: &mut Vec<Output>) {
-        self.take(now, &mut input, &[], outbox);
-        self.settle(now, outbox);
+        self.handle(now, &mut input, &[], outbox);
+        self.flush(now, outbox);
     }
 
     /// The first half of a step: handles one input, whose contents may be moved out and must not be reused.
     ///
-    /// A driver may pass a batch of inputs with the same `now` and then call [`Peer::settle`] once. This amortizes shared work and
-    /// runs the rest stage by stage: the L1 instruction cache fits one stage, but not a whole step. `found` holds the input's index
-    /// lookups from [`Peer::look_ahead`], and may be empty.
-    pub fn take(&mut self, now: Now, input: &mut Input, found: &[Whereabouts], outbox: &mut Vec<Output>) {
+    /// A driver may pass a batch of inputs with the same `now` and then call [`Peer::flush`] once. This amortizes shared work and
+    /// runs the rest stage by stage: the L1 instruction cache fits one stage, but not a whole step. `lookup` holds the input's index
+    /// lookups from [`Peer::prefetch`], and may be empty.
+    pub fn handle(&mut self, now: Now, input: &mut Input, lookup: &[Whereabouts], outbox: &mut Vec<Output>) {
         if self.state == State::Stopping {
             return self.step_stopping(now, std::mem::replace(input, Input::Wake), outbox);
         }
@@ -124,11 +126,11 @@ impl Peer {
             // Discard what was queued during a very long process pause.
             Input::Message { .. } | Input::Request { .. } if self.state == State::DiscardingBatch => {}
             Input::Request { from, request } => {
-                self.on_request(now, ReplyTo::Client(*from), request, found.first().copied().unwrap_or_default(), outbox);
+                self.on_request(now, ReplyTo::Client(*from), request, lookup.first().copied().unwrap_or_default(), outbox);
             }
-            Input::Message { from, start, message: message @ (Message::Apply(_) | Message::ApplyAll(_)) } => {
-                if self.accepts_from(*from, *start) {
-                    self.replica.apply_all(&mut self.env.cx(now, outbox), *from, (message.applies(), found));
+            Input::Message { from, start: generation, message: message @ (Message::Apply(_) | Message::ApplyAll(_)) } => {
+                if self.accepts_from(*from, *generation) {
+                    self.replica.apply_all(&mut self.env.cx(now, outbox), *from, (message.applies(), lookup));
                 }
             }
             _ => self.handle_input(now, std::mem::replace(input, Input::Wake), outbox),
@@ -137,18 +139,20 @@ impl Peer {
 
     fn handle_input(&mut self, now: Now, input: Input, outbox: &mut Vec<Output>) {
         match input {
-            Input::LinkUp { member, actor, start } => self.on_link_up(now, member, Link { actor, start }, outbox),
+            Input::LinkUp { member, actor, start: generation } => {
+                self.on_link_up(now, member, Link { actor, start: generation }, outbox)
+            }
             Input::LinkDown { member } => self.on_link_down(now, member, outbox),
-            Input::Message { from, start, message } => self.handle_message(now, from, start, message, outbox),
+            Input::Message { from, start: generation, message } => self.handle_message(now, from, generation, message, outbox),
             Input::Request { .. } => unreachable!("requests are handled in place"),
             Input::Disk(done) => self.on_disk(now, done, outbox),
             Input::Wake => self.on_wake(now, outbox),
         }
     }
 
-    /// The second half of a step: runs the work that the batch deferred. After a batch of [`Peer::take`] calls, this must be called
+    /// The second half of a step: runs the work that the batch deferred. After a batch of [`Peer::handle`] calls, this must be called
     /// before any other method.
-    pub fn settle(&mut self, now: Now, outbox: &mut Vec<Output>) {
+    pub fn flush(&mut self, now: Now, outbox: &mut Vec<Output>) {
         if self.state == State::Stopping {
             return;
         }
@@ -179,7 +183,7 @@ impl Peer {
     }
 
     /// The durable LSN. Outputs whose `after` is at or below it may be sent.
-    pub fn released(&self) -> Position {
+    pub fn durable_lsn(&self) -> Position {
         self.replica.store().durable()
     }
 
@@ -207,12 +211,12 @@ impl Peer {
     }
 
     /// Reports the process memory used outside this peer (bytes), for code and connection buffers. The cache shrinks to make room.
-    pub fn takes_beside(&mut self, bytes: usize) {
+    pub fn set_memory_overhead(&mut self, bytes: usize) {
         self.replica.set_overhead(bytes, self.requests.dedup_table().bytes());
     }
 
     /// Reports the resident set size of the process (bytes). The cache shrinks if it is too large.
-    pub fn takes_in_all(&mut self, resident: usize) {
+    pub fn set_resident_memory(&mut self, resident: usize) {
         self.replica.store_mut().fit_cache(resident);
     }
 
@@ -289,12 +293,12 @@ impl Peer {
         self.env.sequences.upcoming_operation()
     }
 
-    /// Simulates long uptime: skips ahead until `left` dots remain in each partition, and `left` operation ids before the next
+    /// Simulates long uptime: skips ahead until `remaining` dots remain in each partition, and `remaining` operation ids before the next
     /// multiple of 2^32.
     #[doc(hidden)]
-    pub fn fast_forward(&mut self, left: u32) {
-        self.env.sequences.skip_operations(left);
-        self.replica.store_mut().skip_dots(left);
+    pub fn fast_forward(&mut self, remaining: u32) {
+        self.env.sequences.skip_operations(remaining);
+        self.replica.store_mut().skip_dots(remaining);
     }
 
     /// Asks the other members, from the next step on, to stop forwarding requests here. The peer keeps serving. Its driver calls
@@ -312,17 +316,17 @@ impl Peer {
     /// must be durable for the drop to take effect.
     ///
     /// Requires: the partition is loaded, and no other peer is pulling it from this one.
-    pub fn begin_anew(&mut self, partition: PartitionId) -> Position {
+    pub fn drop_partition(&mut self, partition: PartitionId) -> Position {
         self.repair.anti_entropy.drop_partition(self.env.now, &mut self.replica, partition)
     }
 
     /// Sets the duration of a full anti-entropy round (milliseconds). `None` disables periodic rounds.
-    pub fn set_comparing(&mut self, round_ms: Option<u64>) {
+    pub fn set_anti_entropy_interval(&mut self, round_ms: Option<u64>) {
         self.repair.anti_entropy.set_round(round_ms);
     }
 
     /// True if this peer is currently pulling `partition` from `partner`.
-    pub fn is_learning(&self, partition: PartitionId, partner: MemberId) -> bool {
+    pub fn is_pulling(&self, partition: PartitionId, partner: MemberId) -> bool {
         self.repair.anti_entropy.pulls().is_pulling(partition, partner)
     }
 }

@@ -8,27 +8,27 @@ use std::slice;
 
 /// Index lookup results for the keys of a batch.
 #[derive(Default, Debug)]
-pub struct Found {
+pub struct LookupHints {
     /// [`Input::parts`] entries per input.
     all: Vec<Whereabouts>,
-    handed_out: usize,
+    consumed: usize,
 }
 
-impl Found {
+impl LookupHints {
     /// Returns the lookup results for `input`, which must be the next input of the batch.
     #[inline]
-    pub fn next_of(&mut self, input: &Input) -> &[Whereabouts] {
-        let rest = &self.all[self.handed_out..];
-        let found = &rest[..input.parts().min(rest.len())];
-        self.handed_out += found.len();
-        found
+    pub fn next_for(&mut self, input: &Input) -> &[Whereabouts] {
+        let rest = &self.all[self.consumed..];
+        let lookup = &rest[..input.parts().min(rest.len())];
+        self.consumed += lookup.len();
+        lookup
     }
 }
 
 impl Peer {
-    /// Prefetches a batch's data into the CPU cache. Call this before [`Peer::take`] when there are several inputs.
-    pub fn look_ahead<'a>(&'a self, inputs: impl Iterator<Item = &'a Input> + Clone) -> Found {
-        let Some(placement) = self.env.cluster.placement() else { return Found::default() };
+    /// Prefetches a batch's data into the CPU cache. Call this before [`Peer::handle`] when there are several inputs.
+    pub fn prefetch<'a>(&'a self, inputs: impl Iterator<Item = &'a Input> + Clone) -> LookupHints {
+        let Some(placement) = self.env.cluster.placement() else { return LookupHints::default() };
         let answered = inputs.clone().flat_map(|input| match input {
             Input::Message { message: Message::Applied(Applied { operations, .. }), .. } => operations.as_slice(),
             Input::Message {
@@ -44,7 +44,7 @@ impl Peer {
             let one = applies.is_empty().then(|| self.key_of(input, placement));
             applies.iter().map(|apply| Some((placement.partition(&apply.key), &apply.key[..], false))).chain(one)
         });
-        Found { all: self.replica.store().look_ahead(keys), handed_out: 0 }
+        LookupHints { all: self.replica.store().look_ahead(keys), consumed: 0 }
     }
 
     /// The key of an input other than a replicated write, if it has one, and whether its value is read.

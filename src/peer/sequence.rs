@@ -19,10 +19,10 @@ pub(super) struct Sequences {
 }
 
 impl Sequences {
-    pub(super) fn new(start: Start, seed: u64) -> Sequences {
+    pub(super) fn new(generation: Start, seed: u64) -> Sequences {
         // A late response to the previous process must not match an operation of this one. Reversing the bits puts the ranges of
         // nearby generations far apart, and the clear top bit leaves every range room for 2^63 ids.
-        let last_operation = u64::from(start.0.reverse_bits() >> 1) << 32;
+        let last_operation = u64::from(generation.0.reverse_bits() >> 1) << 32;
         // Evenly loaded peers use dots at the same rate. The jitter keeps them from restarting together.
         let jitter = (seed % u64::from(DOTS_LEFT_RESTART / 2)) as u32;
         Sequences { last_operation, restart_below: DOTS_LEFT_RESTART - jitter, restart_requested: false }
@@ -47,9 +47,9 @@ impl Sequences {
         }
     }
 
-    /// Skips ahead until `left` operation ids remain before the next multiple of 2^32.
-    pub fn skip_operations(&mut self, left: u32) {
+    /// Skips ahead until `remaining` operation ids remain before the next multiple of 2^32.
+    pub fn skip_operations(&mut self, remaining: u32) {
         let last = &mut self.last_operation;
-        *last = (*last).max((*last | u64::from(u32::MAX)) - u64::from(left));
+        *last = (*last).max((*last | u64::from(u32::MAX)) - u64::from(remaining));
     }
 }

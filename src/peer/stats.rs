@@ -71,9 +71,9 @@ impl Stats {
         }
     }
 
-    /// Raises an alarm, or replaces an existing one with the prefix `begins`. A replacement is not logged.
-    pub fn alarm_in_place(&mut self, begins: &str, text: String) {
-        match self.alarms.iter_mut().find(|alarm| alarm.starts_with(begins)) {
+    /// Raises an alarm, or replaces an existing one with the prefix `prefix`. A replacement is not logged.
+    pub fn replace_alarm(&mut self, prefix: &str, text: String) {
+        match self.alarms.iter_mut().find(|alarm| alarm.starts_with(prefix)) {
             Some(alarm) => *alarm = text,
             None => self.alarm(text),
         }

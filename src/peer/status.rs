@@ -45,7 +45,7 @@ impl Peer {
         let store = self.replica.store();
         let (incomplete, memory, scrubbed) = (incomplete(&self.env.cluster, &self.replica), store.memory(), store.scrubbed());
         let owned = self.env.cluster.owned_count();
-        let (shared, in_step) = self.repair.anti_entropy.rounds().in_step();
+        let (shared, in_sync) = self.repair.anti_entropy.rounds().in_step();
         let member = MemberStatus {
             member: self.env.cluster.me(),
             name: self.env.cluster.config().name.clone(),
@@ -69,7 +69,7 @@ impl Peer {
             debts: self.repair.hints.pending_hints(now, &self.env.cluster, &self.replica),
             hints_full: store.hints_full(),
             shared,
-            in_step,
+            in_step: in_sync,
             hedges: self.env.latency.hedges(),
             stood_in: self.env.stats.fallback_reads(),
             incomplete_partitions: incomplete.partitions,
@@ -81,7 +81,7 @@ impl Peer {
             scrubbed_bytes: scrubbed.bytes,
             scrub_damage: scrubbed.damaged,
         };
-        let others = self.env.cluster.founders().iter().filter(|founder| founder.member != self.env.cluster.me());
+        let others = self.env.cluster.members().iter().filter(|founder| founder.member != self.env.cluster.me());
         let link = |founder: &Founder| LinkStatus {
             member: founder.member,
             name: founder.name.clone(),
@@ -91,7 +91,7 @@ impl Peer {
         Status {
             member,
             links: others.map(link).collect(),
-            comparisons: self.comparisons(now),
+            comparisons: self.exchange_status(now),
             gossip: self.env.cluster.gossip_status(now),
         }
     }
@@ -104,7 +104,7 @@ impl Peer {
         disk.into_iter().chain(store.is_short_of_memory().then_some(memory)).map(str::to_string)
     }
 
-    fn comparisons(&self, now: Now) -> Vec<ComparisonStatus> {
+    fn exchange_status(&self, now: Now) -> Vec<ComparisonStatus> {
         let status = |pairing: Pairing| ComparisonStatus {
             member: pairing.member,
             partitions: pairing.partitions,
@@ -129,15 +129,15 @@ impl Peer {
         let starts = self
             .env
             .cluster
-            .founders()
+            .members()
             .iter()
-            .filter_map(|founder| Some((founder.member, self.env.cluster.newest_start(founder.member)?)))
+            .filter_map(|founder| Some((founder.member, self.env.cluster.newest_generation(founder.member)?)))
             .collect();
         Description { founder, changes: self.replica.store().membership().to_vec(), starts }
     }
 
     /// A member's bootstrap entry with its current address.
-    fn present(&self, founder: &Founder) -> Founder {
+    fn with_current_address(&self, founder: &Founder) -> Founder {
         let address = self.env.cluster.address_of(founder.member).unwrap_or(&founder.address).to_string();
         Founder { address, ..founder.clone() }
     }
@@ -150,7 +150,7 @@ impl Peer {
             cluster: placement.cluster(),
             replicas: placement.replicas(),
             // Clients dial these addresses, so they must be current.
-            members: members.iter().map(|founder| self.present(founder)).collect(),
+            members: members.iter().map(|founder| self.with_current_address(founder)).collect(),
             owners: placement.partition_ids().map(owners_of).collect(),
         })
     }

@@ -25,12 +25,12 @@ pub(super) type Filter = Box<dyn Fn(usize, &Message) -> bool>;
 pub(super) struct TestCluster {
     pub now: Now,
     pub machines: Vec<Machine>,
-    pub mail: VecDeque<(usize, (MemberId, Start), Message)>,
+    pub network: VecDeque<(usize, (MemberId, Start), Message)>,
     pub replies: BTreeMap<u64, Reply>,
     /// Called with the recipient of each message sent. Returning false drops the message.
     pub filter: Filter,
     /// If `Some`, records every message passed to the filter.
-    pub offered: Option<Vec<(usize, Message)>>,
+    pub sent_log: Option<Vec<(usize, Message)>>,
     pub requests: u64,
     /// Peers that have asked for a restart. `None` makes such a request fail the test.
     pub restarts: Option<Vec<usize>>,
@@ -49,80 +49,80 @@ impl TestCluster {
         let mut cluster = TestCluster {
             now: Now { monotonic_ms: 1_000, wall_ms: 1_700_000_000_000 },
             machines: (0..peers).map(machine).collect(),
-            mail: VecDeque::new(),
+            network: VecDeque::new(),
             replies: BTreeMap::new(),
             filter: Box::new(|_, _| true),
-            offered: None,
+            sent_log: None,
             requests: 0,
             restarts: None,
             options,
         };
-        (0..peers).for_each(|at| cluster.start(at));
-        let founders = (0..peers).map(|at| cluster.founder(at)).collect();
+        (0..peers).for_each(|node| cluster.start(node));
+        let founders = (0..peers).map(|node| cluster.founder(node)).collect();
         let change =
             Change::Formed { cluster: ClusterId(7), secret: [9; 16], partitions: 8, replicas: 3, placement_rule: 1, founders };
-        for at in 0..peers {
-            assert_eq!(cluster.ask(at, Request::Form(Form { change: change.clone() })), Reply::Formed);
+        for node in 0..peers {
+            assert_eq!(cluster.request(node, Request::Form(Form { change: change.clone() })), Reply::Formed);
         }
-        (0..peers).for_each(|at| cluster.connect(at));
+        (0..peers).for_each(|node| cluster.connect(node));
         cluster
     }
 
-    pub fn founder(&self, at: usize) -> Founder {
+    pub fn founder(&self, node: usize) -> Founder {
         Founder {
-            member: self.id(at),
-            name: format!("p{at}"),
-            address: format!("127.0.0.1:{}", 7401 + at),
+            member: self.id(node),
+            name: format!("p{node}"),
+            address: format!("127.0.0.1:{}", 7401 + node),
             zone: String::new(),
             weight: 1,
         }
     }
 
-    pub fn id(&self, at: usize) -> MemberId {
-        self.peer(at).introduction().member
+    pub fn id(&self, node: usize) -> MemberId {
+        self.peer(node).identity().member
     }
 
-    pub fn peer(&self, at: usize) -> &Peer {
-        self.machines[at].peer.as_ref().expect("the peer is up")
+    pub fn peer(&self, node: usize) -> &Peer {
+        self.machines[node].peer.as_ref().expect("the peer is up")
     }
 
-    pub fn peer_mut(&mut self, at: usize) -> &mut Peer {
-        self.machines[at].peer.as_mut().expect("the peer is up")
+    pub fn peer_mut(&mut self, node: usize) -> &mut Peer {
+        self.machines[node].peer.as_mut().expect("the peer is up")
     }
 
-    pub fn start(&mut self, at: usize) {
-        let seed = 1 + at as u64 + self.now.monotonic_ms * 100;
+    pub fn start(&mut self, node: usize) {
+        let seed = 1 + node as u64 + self.now.monotonic_ms * 100;
         let log = OpenOptions { wall_ms: self.now.wall_ms, seed, ..self.options.log };
-        let (store, _) = Store::open(&self.machines[at].disk, &StoreOptions { log, ..self.options }).expect("the store opens");
+        let (store, _) = Store::open(&self.machines[node].disk, &StoreOptions { log, ..self.options }).expect("the store opens");
         let config = PeerConfig {
-            name: format!("p{at}"),
-            address: format!("127.0.0.1:{}", 7401 + at),
+            name: format!("p{node}"),
+            address: format!("127.0.0.1:{}", 7401 + node),
             zone: String::new(),
             weight: 1,
             hedges: true,
         };
-        self.machines[at].files = OpenFiles::default();
-        self.machines[at].peer = Some(Peer::new(store, config, seed, self.now));
+        self.machines[node].files = OpenFiles::default();
+        self.machines[node].peer = Some(Peer::new(store, config, seed, self.now));
     }
 
     /// Links a peer with all others that are up.
-    pub fn connect(&mut self, at: usize) {
-        for other in (0..self.machines.len()).filter(|other| *other != at) {
+    pub fn connect(&mut self, node: usize) {
+        for other in (0..self.machines.len()).filter(|other| *other != node) {
             if self.machines[other].peer.is_some() {
-                let (a, b) = (self.peer(at).introduction(), self.peer(other).introduction());
-                assert_eq!(self.peer(at).check_introduction(&b), Ok(()));
-                self.step(at, Input::LinkUp { member: b.member, actor: b.actor, start: b.start });
+                let (a, b) = (self.peer(node).identity(), self.peer(other).identity());
+                assert_eq!(self.peer(node).check_identity(&b), Ok(()));
+                self.step(node, Input::LinkUp { member: b.member, actor: b.actor, start: b.start });
                 self.step(other, Input::LinkUp { member: a.member, actor: a.actor, start: a.start });
             }
         }
         self.run();
     }
 
-    pub fn kill(&mut self, at: usize) {
-        let member = self.id(at);
-        self.machines[at].peer = None;
-        self.machines[at].held.clear();
-        self.mail.retain(|mail| mail.0 != at && mail.1.0 != member);
+    pub fn kill(&mut self, node: usize) {
+        let member = self.id(node);
+        self.machines[node].peer = None;
+        self.machines[node].held.clear();
+        self.network.retain(|network| network.0 != node && network.1.0 != member);
         for other in 0..self.machines.len() {
             if self.machines[other].peer.is_some() {
                 self.step(other, Input::LinkDown { member });
@@ -131,45 +131,45 @@ impl TestCluster {
         self.run();
     }
 
-    pub fn step(&mut self, at: usize, input: Input) {
-        let Some(peer) = &mut self.machines[at].peer else { return };
+    pub fn step(&mut self, node: usize, input: Input) {
+        let Some(peer) = &mut self.machines[node].peer else { return };
         let mut outbox = Vec::new();
         peer.step(self.now, input, &mut outbox);
-        self.machines[at].held.extend(outbox);
-        self.flush(at);
+        self.machines[node].held.extend(outbox);
+        self.flush(node);
     }
 
-    pub fn flush(&mut self, at: usize) {
+    pub fn flush(&mut self, node: usize) {
         loop {
-            let machine = &mut self.machines[at];
+            let machine = &mut self.machines[node];
             let Some(peer) = &mut machine.peer else { return };
-            let from = (peer.introduction().member, peer.introduction().start);
-            let released = peer.released();
+            let from = (peer.identity().member, peer.identity().start);
+            let released = peer.durable_lsn();
             let mut jobs = Vec::new();
             for output in std::mem::take(&mut machine.held) {
                 match output {
                     Output::Send { to, message, after } if after <= released => {
                         for to in to {
-                            let is_it = |other: &usize| self.machines[*other].peer.is_some() && self.id(*other) == to;
-                            let Some(to) = (0..self.machines.len()).find(is_it) else { continue };
-                            if let Some(offered) = &mut self.offered {
-                                offered.push((to, message.clone()));
+                            let is_match = |other: &usize| self.machines[*other].peer.is_some() && self.id(*other) == to;
+                            let Some(to) = (0..self.machines.len()).find(is_match) else { continue };
+                            if let Some(sent_log) = &mut self.sent_log {
+                                sent_log.push((to, message.clone()));
                             }
                             if (self.filter)(to, &message) {
-                                self.mail.push_back((to, from, message.clone()));
+                                self.network.push_back((to, from, message.clone()));
                             }
                         }
                     }
                     Output::Reply { to, reply, after } if after <= released => drop(self.replies.insert(to.request, reply)),
                     Output::Disk(job) => jobs.push(job),
                     Output::Members | Output::HangUp => {}
-                    Output::StartAnew { reason } => self.restarts.as_mut().expect(&reason).push(at),
+                    Output::StartAnew { reason } => self.restarts.as_mut().expect(&reason).push(node),
                     Output::Halt { reason } | Output::Refused { reason } => panic!("{reason}"),
-                    waiting => self.machines[at].held.push(waiting),
+                    waiting => self.machines[node].held.push(waiting),
                 }
             }
             let now = self.now;
-            let machine = &mut self.machines[at];
+            let machine = &mut self.machines[node];
             let Some(peer) = &mut machine.peer else { return };
             jobs.extend(peer.take_log_write(now));
             if jobs.is_empty() {
@@ -185,13 +185,13 @@ impl TestCluster {
     }
 
     /// The messages sent since the last call, including those that the filter dropped.
-    pub fn take_offered(&mut self) -> Vec<(usize, Message)> {
-        self.offered.replace(Vec::new()).unwrap_or_default()
+    pub fn take_sent(&mut self) -> Vec<(usize, Message)> {
+        self.sent_log.replace(Vec::new()).unwrap_or_default()
     }
 
     /// Delivers all pending messages.
     pub fn run(&mut self) {
-        while let Some((to, (from, start), message)) = self.mail.pop_front() {
+        while let Some((to, (from, start), message)) = self.network.pop_front() {
             self.step(to, Input::Message { from, start, message });
         }
     }
@@ -200,22 +200,22 @@ impl TestCluster {
         let until = self.now.monotonic_ms + ms;
         while self.now.monotonic_ms < until {
             self.now = Now { monotonic_ms: self.now.monotonic_ms + 50, wall_ms: self.now.wall_ms + 50 };
-            (0..self.machines.len()).for_each(|at| self.step(at, Input::Wake));
+            (0..self.machines.len()).for_each(|node| self.step(node, Input::Wake));
             self.run();
         }
     }
 
-    pub fn begin(&mut self, at: usize, request: Request) -> u64 {
+    pub fn begin(&mut self, node: usize, request: Request) -> u64 {
         self.requests += 1;
         let id = self.requests;
-        self.step(at, Input::Request { from: Origin { client: 1, request: id }, request });
+        self.step(node, Input::Request { from: Origin { client: 1, request: id }, request });
         self.run();
         id
     }
 
     /// Sends a request to a peer and advances time until it responds.
-    pub fn ask(&mut self, at: usize, request: Request) -> Reply {
-        let id = self.begin(at, request);
+    pub fn request(&mut self, node: usize, request: Request) -> Reply {
+        let id = self.begin(node, request);
         for _ in 0..200 {
             if let Some(reply) = self.replies.remove(&id) {
                 return reply;
@@ -227,26 +227,26 @@ impl TestCluster {
 
     /// The peers that own a key, in order, and then those that do not.
     pub fn owners(&self, key: &str) -> Vec<usize> {
-        let up = (0..self.machines.len()).find(|at| self.machines[*at].peer.is_some()).expect("a peer is up");
+        let up = (0..self.machines.len()).find(|node| self.machines[*node].peer.is_some()).expect("a peer is up");
         let peer = self.peer(up);
         let owners = peer.env.cluster.owners_of(peer.env.cluster.partition_of(key.as_bytes())).to_vec();
         let index = |founder: &Founder| founder.name[1..].parse::<usize>().expect("a number");
-        let of = |id: &MemberId| index(peer.founders().iter().find(|founder| founder.member == *id).expect("a member"));
+        let of = |id: &MemberId| index(peer.members().iter().find(|founder| founder.member == *id).expect("a member"));
         let mut order: Vec<usize> = owners.iter().map(of).collect();
-        order.extend((0..self.machines.len()).filter(|at| !order.contains(at)).collect::<Vec<_>>());
+        order.extend((0..self.machines.len()).filter(|node| !order.contains(node)).collect::<Vec<_>>());
         order
     }
 
-    pub fn put(&mut self, at: usize, key: &str, json: &str, context: &Bytes) -> Receipt {
-        written(self.ask(at, put(key, json, context)))
+    pub fn put(&mut self, node: usize, key: &str, json: &str, context: &Bytes) -> Receipt {
+        written(self.request(node, put(key, json, context)))
     }
 
-    pub fn get(&mut self, at: usize, key: &str) -> Reply {
-        self.ask(at, get(key, ""))
+    pub fn get(&mut self, node: usize, key: &str) -> Reply {
+        self.request(node, get(key, ""))
     }
 
-    pub fn found(&mut self, at: usize, key: &str) -> Found {
-        match self.get(at, key) {
+    pub fn found(&mut self, node: usize, key: &str) -> Found {
+        match self.get(node, key) {
             Reply::Found(found) => found,
             other => panic!("{key}: {other:?}"),
         }
@@ -330,7 +330,7 @@ pub(super) fn bytes(text: &str) -> Bytes {
 pub(super) const NONE: Bytes = Bytes::new();
 
 /// Submits requests to a peer as one batch and returns their ids.
-pub(super) fn submit_batch<const N: usize>(cluster: &mut TestCluster, at: usize, requests: [Request; N]) -> [u64; N] {
+pub(super) fn submit_batch<const N: usize>(cluster: &mut TestCluster, node: usize, requests: [Request; N]) -> [u64; N] {
     let ids = std::array::from_fn(|n| cluster.requests + 1 + n as u64);
     cluster.requests += N as u64;
     let inputs: Vec<Input> = ids
@@ -338,31 +338,31 @@ pub(super) fn submit_batch<const N: usize>(cluster: &mut TestCluster, at: usize,
         .zip(requests)
         .map(|(request, asked)| Input::Request { from: Origin { client: 1, request }, request: asked })
         .collect();
-    submit_inputs(cluster, at, inputs);
+    submit_inputs(cluster, node, inputs);
     ids
 }
 
 /// Submits inputs to a peer as one batch.
-pub(super) fn submit_inputs(cluster: &mut TestCluster, at: usize, mut inputs: Vec<Input>) {
-    let (now, machine) = (cluster.now, &mut cluster.machines[at]);
+pub(super) fn submit_inputs(cluster: &mut TestCluster, node: usize, mut inputs: Vec<Input>) {
+    let (now, machine) = (cluster.now, &mut cluster.machines[node]);
     let peer = machine.peer.as_mut().expect("it is up");
-    let mut found = peer.look_ahead(inputs.iter());
+    let mut found = peer.prefetch(inputs.iter());
     for input in &mut inputs {
-        let found = found.next_of(input);
-        peer.take(now, input, found, &mut machine.held);
+        let found = found.next_for(input);
+        peer.handle(now, input, found, &mut machine.held);
     }
-    peer.settle(now, &mut machine.held);
-    cluster.flush(at);
+    peer.flush(now, &mut machine.held);
+    cluster.flush(node);
     cluster.run();
 }
 
-/// Advances time in 1 ms steps and fires the due timers of all peers except the paused ones in `still`.
-pub(super) fn pass(cluster: &mut TestCluster, ms: u64, still: &[usize]) {
+/// Advances time in 1 ms steps and fires the due timers of all peers except the paused ones in `paused`.
+pub(super) fn pass(cluster: &mut TestCluster, ms: u64, paused: &[usize]) {
     for _ in 0..ms {
         cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 1, wall_ms: cluster.now.wall_ms + 1 };
-        for at in (0..cluster.machines.len()).filter(|at| !still.contains(at)) {
-            if cluster.machines[at].peer.as_ref().and_then(Peer::next_wake).is_some_and(|due| due <= cluster.now.monotonic_ms) {
-                cluster.step(at, Input::Wake);
+        for node in (0..cluster.machines.len()).filter(|node| !paused.contains(node)) {
+            if cluster.machines[node].peer.as_ref().and_then(Peer::next_wake).is_some_and(|due| due <= cluster.now.monotonic_ms) {
+                cluster.step(node, Input::Wake);
             }
         }
         cluster.run();

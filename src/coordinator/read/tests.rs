@@ -9,47 +9,47 @@ const OWNERS: [u128; 3] = [1, 2, 3];
 const HASH: u64 = 77;
 
 /// A read coordinated by member 1, with its outgoing messages.
-struct Scene {
+struct Scenario {
     read: Read,
     effects: Effects,
     now_ms: u64,
 }
 
-fn reach(down: &[u128], slow: &[u128]) -> Reach {
-    let pace = |member: u128| match (down.contains(&member), slow.contains(&member)) {
-        (true, _) => Pace::Down,
-        (false, true) => Pace::Slow,
-        (false, false) => Pace::Quick,
+fn targets(down: &[u128], slow: &[u128]) -> ReadTargets {
+    let responsiveness = |member: u128| match (down.contains(&member), slow.contains(&member)) {
+        (true, _) => Responsiveness::Down,
+        (false, true) => Responsiveness::Slow,
+        (false, false) => Responsiveness::Quick,
     };
-    let owners = OWNERS.map(|member| (MemberId(member), pace(member))).to_vec();
-    let stand_ins = [4, 5].into_iter().filter(|member| !down.is_empty() && !down.contains(member)).map(MemberId).collect();
-    Reach { owners: owners.into(), stand_ins }
+    let owners = OWNERS.map(|member| (MemberId(member), responsiveness(member))).to_vec();
+    let fallbacks = [4, 5].into_iter().filter(|member| !down.is_empty() && !down.contains(member)).map(MemberId).collect();
+    ReadTargets { owners: owners.into(), stand_ins: fallbacks }
 }
 
-fn scene(r: usize, reach: Reach) -> Scene {
-    scene_of(r, reach, Path::ROOT, Seen::new())
+fn scenario(r: usize, targets: ReadTargets) -> Scenario {
+    scenario_of(r, targets, Path::ROOT, Seen::new())
 }
 
-fn scene_of(r: usize, reach: Reach, path: Path, must_see: Seen) -> Scene {
-    let question = Question { path, wall_ms: 1_000 };
-    let read = Read::new((Bytes::from_static(b"k"), question), reach, (r, must_see), MemberId(1));
-    let mut scene = Scene { read, effects: Effects::default(), now_ms: 10 };
-    assert!(scene.begin(None).is_none());
-    scene
+fn scenario_of(r: usize, targets: ReadTargets, path: Path, must_see: Seen) -> Scenario {
+    let filter = ReadFilter { path, wall_ms: 1_000 };
+    let read = Read::new((Bytes::from_static(b"k"), filter), targets, (r, must_see), MemberId(1));
+    let mut scenario = Scenario { read, effects: Effects::default(), now_ms: 10 };
+    assert!(scenario.begin(None).is_none());
+    scenario
 }
 
 /// Starts a read with `own` as the result of the local read.
-fn scene_with(r: usize, own: &Entry, must_see: Seen) -> (Scene, Option<Merged>) {
-    let question = Question { path: Path::ROOT, wall_ms: 1_000 };
-    let read = Read::new((Bytes::from_static(b"k"), question), reach(&[], &[]), (r, must_see), MemberId(1));
-    let mut scene = Scene { read, effects: Effects::default(), now_ms: 10 };
-    let merged = scene.begin(Some(Own { entry: own.clone(), hash: HASH, complete: true }));
-    (scene, merged)
+fn scenario_with(r: usize, own: &Entry, must_see: Seen) -> (Scenario, Option<Merged>) {
+    let filter = ReadFilter { path: Path::ROOT, wall_ms: 1_000 };
+    let read = Read::new((Bytes::from_static(b"k"), filter), targets(&[], &[]), (r, must_see), MemberId(1));
+    let mut scenario = Scenario { read, effects: Effects::default(), now_ms: 10 };
+    let merged = scenario.begin(Some(LocalRead { entry: own.clone(), hash: HASH, complete: true }));
+    (scenario, merged)
 }
 
-impl Scene {
-    fn begin(&mut self, own: Option<Own>) -> Option<Merged> {
-        self.outcome(|scene| scene.read.begin(ID, scene.now_ms, own, &mut scene.effects))
+impl Scenario {
+    fn begin(&mut self, own: Option<LocalRead>) -> Option<Merged> {
+        self.outcome(|scenario| scenario.read.begin(ID, scenario.now_ms, own, &mut scenario.effects))
     }
 
     /// Drains the dots-only requests as (recipient, digest).
@@ -63,26 +63,26 @@ impl Scene {
 
     fn agree(&mut self, from: u128) -> Option<Merged> {
         let agreed = Agreed { operation: ID, complete: true };
-        self.outcome(|scene| scene.read.on_agreed(scene.now_ms, (MemberId(from), agreed), &mut scene.effects))
+        self.outcome(|scenario| scenario.read.on_digest_match(scenario.now_ms, (MemberId(from), agreed), &mut scenario.effects))
     }
 
     /// Drains the requests as (recipient, mode).
-    fn asked(&mut self) -> Vec<(u128, FetchMode)> {
-        let asked = self.effects.sends.drain(..).map(|(to, message)| match message {
+    fn queried(&mut self) -> Vec<(u128, FetchMode)> {
+        let queried = self.effects.sends.drain(..).map(|(to, message)| match message {
             Message::Fetch(fetch) => (to[0].0, fetch.mode),
             other => panic!("a read only asks: {other:?}"),
         });
-        asked.collect()
+        queried.collect()
     }
 
-    fn asked_members(&mut self) -> Vec<u128> {
-        self.asked().into_iter().map(|(member, _)| member).collect()
+    fn queried_members(&mut self) -> Vec<u128> {
+        self.queried().into_iter().map(|(member, _)| member).collect()
     }
 
     fn answer(&mut self, from: u128, entry: &Entry, mode: FetchMode, complete: bool) -> Option<Merged> {
         let entry = if mode == FetchMode::Full { pack(entry) } else { pack_bare(entry) };
         let fetched = Fetched { operation: ID, entry, mode, complete, holding: None };
-        self.outcome(|scene| scene.read.on_fetched(ID, scene.now_ms, (MemberId(from), &fetched), &mut scene.effects))
+        self.outcome(|scenario| scenario.read.on_fetched(ID, scenario.now_ms, (MemberId(from), &fetched), &mut scenario.effects))
     }
 
     fn full(&mut self, from: u128, entry: &Entry) -> Option<Merged> {
@@ -93,11 +93,11 @@ impl Scene {
         self.answer(from, entry, FetchMode::Dots, from <= 3)
     }
 
-    fn look(&mut self, reach: &Reach) -> Option<Merged> {
-        self.outcome(|scene| scene.read.look(ID, scene.now_ms, reach, &mut scene.effects))
+    fn update_targets(&mut self, targets: &ReadTargets) -> Option<Merged> {
+        self.outcome(|scenario| scenario.read.update_targets(ID, scenario.now_ms, targets, &mut scenario.effects))
     }
 
-    fn outcome(&mut self, step: impl FnOnce(&mut Scene) -> Outcome<Merged>) -> Option<Merged> {
+    fn outcome(&mut self, step: impl FnOnce(&mut Scenario) -> Outcome<Merged>) -> Option<Merged> {
         match step(self) {
             Outcome::Done(merged) => Some(merged),
             Outcome::Pending => None,
@@ -125,27 +125,27 @@ fn holds(versions: &[(u64, &str)]) -> Entry {
     Entry::new(versions.iter().map(|(n, path)| version(*n, path)).collect::<Vec<_>>(), Seen::new())
 }
 
-fn nothing() -> Entry {
+fn empty_entry() -> Entry {
     Entry::default()
 }
 
 #[test]
 fn one_owner_sends_values_and_the_others_dots() {
-    let mut scene = scene(2, reach(&[], &[]));
-    assert_eq!(scene.asked(), [(1, FetchMode::Full), (2, FetchMode::Dots)]);
-    assert!(scene.full(1, &holds(&[(1, "")])).is_none());
-    let merged = scene.dots(2, &holds(&[(1, "")])).expect("two of two");
+    let mut scenario = scenario(2, targets(&[], &[]));
+    assert_eq!(scenario.queried(), [(1, FetchMode::Full), (2, FetchMode::Dots)]);
+    assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
+    let merged = scenario.dots(2, &holds(&[(1, "")])).expect("two of two");
     assert_eq!((merged.answered, merged.agreed, merged.stood_in, merged.behind.len()), (2, 2, 0, 0));
 }
 
 #[test]
 fn digest_match_completes_the_read() {
-    let (mut scene, merged) = scene_with(1, &holds(&[(1, "")]), Seen::new());
-    assert!(merged.is_some() && scene.hashes().is_empty(), "nobody else is needed");
-    let (mut scene, merged) = scene_with(2, &holds(&[(1, "")]), Seen::new());
+    let (mut scenario, merged) = scenario_with(1, &holds(&[(1, "")]), Seen::new());
+    assert!(merged.is_some() && scenario.hashes().is_empty(), "nobody else is needed");
+    let (mut scenario, merged) = scenario_with(2, &holds(&[(1, "")]), Seen::new());
     assert!(merged.is_none());
-    assert_eq!(scene.hashes(), [(2, HASH)]);
-    let merged = scene.agree(2).expect("two of two");
+    assert_eq!(scenario.hashes(), [(2, HASH)]);
+    let merged = scenario.agree(2).expect("two of two");
     assert_eq!((merged.answered, merged.agreed, merged.stood_in, merged.behind.len()), (2, 2, 0, 0));
     assert_eq!(merged.entry, holds(&[(1, "")]));
 }
@@ -153,80 +153,80 @@ fn digest_match_completes_the_read() {
 #[test]
 fn digest_mismatch_fetches_contexts_from_matching_replicas() {
     // Member 2 has deleted dot 5; member 3 still holds it.
-    let (mut scene, _) = scene_with(3, &holds(&[(1, "")]), Seen::new());
-    assert_eq!(scene.hashes(), [(2, HASH), (3, HASH)]);
-    assert!(scene.agree(2).is_none());
-    assert!(scene.dots(3, &holds(&[(1, ""), (5, "")])).is_none());
-    assert_eq!(scene.hashes(), [(2, 0)]);
-    assert!(scene.agree(2).is_none(), "it was asked for more since");
+    let (mut scenario, _) = scenario_with(3, &holds(&[(1, "")]), Seen::new());
+    assert_eq!(scenario.hashes(), [(2, HASH), (3, HASH)]);
+    assert!(scenario.agree(2).is_none());
+    assert!(scenario.dots(3, &holds(&[(1, ""), (5, "")])).is_none());
+    assert_eq!(scenario.hashes(), [(2, 0)]);
+    assert!(scenario.agree(2).is_none(), "it was asked for more since");
     let knows = Entry::new(vec![version(1, "")], [dot(5)].into_iter().collect());
-    let merged = scene.dots(2, &knows).expect("all three");
+    let merged = scenario.dots(2, &knows).expect("all three");
     assert_eq!(merged.entry.versions(), holds(&[(1, "")]).versions());
     assert_eq!(merged.behind, [MemberId(3)]);
 
     // Reverse order: the mismatch arrives before the match.
-    let (mut scene, _) = scene_with(3, &holds(&[(1, "")]), Seen::new());
-    scene.effects.sends.clear();
-    assert!(scene.dots(3, &holds(&[(1, ""), (5, "")])).is_none());
-    assert_eq!(scene.hashes(), [(2, 0)]);
+    let (mut scenario, _) = scenario_with(3, &holds(&[(1, "")]), Seen::new());
+    scenario.effects.sends.clear();
+    assert!(scenario.dots(3, &holds(&[(1, ""), (5, "")])).is_none());
+    assert_eq!(scenario.hashes(), [(2, 0)]);
 }
 
 #[test]
 fn session_ahead_of_the_coordinator_disables_digest_reads() {
     let must_see: Seen = [dot(2)].into_iter().collect();
-    let (mut scene, _) = scene_with(2, &holds(&[(1, "")]), must_see.clone());
-    assert_eq!(scene.hashes(), [(2, 0)]);
-    let (mut scene, _) = scene_with(2, &Entry::new(vec![version(1, "")], must_see.clone()), must_see);
-    assert_eq!(scene.hashes(), [(2, HASH)]);
+    let (mut scenario, _) = scenario_with(2, &holds(&[(1, "")]), must_see.clone());
+    assert_eq!(scenario.hashes(), [(2, 0)]);
+    let (mut scenario, _) = scenario_with(2, &Entry::new(vec![version(1, "")], must_see.clone()), must_see);
+    assert_eq!(scenario.hashes(), [(2, HASH)]);
 }
 
 #[test]
 fn slow_owners_are_queried_last_and_down_owners_skipped() {
-    assert_eq!(scene(2, reach(&[], &[2])).asked_members(), [1, 3]);
-    assert_eq!(scene(3, reach(&[], &[2])).asked_members(), [1, 3, 2]);
-    assert_eq!(scene(2, reach(&[2], &[])).asked_members(), [1, 3], "two owners are enough, nobody stands in");
-    assert_eq!(scene(3, reach(&[2], &[])).asked_members(), [1, 3, 4]);
+    assert_eq!(scenario(2, targets(&[], &[2])).queried_members(), [1, 3]);
+    assert_eq!(scenario(3, targets(&[], &[2])).queried_members(), [1, 3, 2]);
+    assert_eq!(scenario(2, targets(&[2], &[])).queried_members(), [1, 3], "two owners are enough, nobody stands in");
+    assert_eq!(scenario(3, targets(&[2], &[])).queried_members(), [1, 3, 4]);
 }
 
 #[test]
 fn hedge_requests_values_if_none_have_arrived() {
-    let mut scene = scene(2, reach(&[1], &[]));
-    assert_eq!(scene.asked(), [(2, FetchMode::Full), (3, FetchMode::Dots)]);
-    let mut late = scene_of(1, reach(&[], &[]), Path::ROOT, Seen::new());
-    assert_eq!(late.asked(), [(1, FetchMode::Full)]);
+    let mut scenario = scenario(2, targets(&[1], &[]));
+    assert_eq!(scenario.queried(), [(2, FetchMode::Full), (3, FetchMode::Dots)]);
+    let mut late = scenario_of(1, targets(&[], &[]), Path::ROOT, Seen::new());
+    assert_eq!(late.queried(), [(1, FetchMode::Full)]);
     late.now_ms += 5;
-    late.read.ask_another(ID, late.now_ms, &mut late.effects);
-    assert_eq!(late.asked(), [(2, FetchMode::Full)], "the first one may never answer");
+    late.read.query_next_owner(ID, late.now_ms, &mut late.effects);
+    assert_eq!(late.queried(), [(2, FetchMode::Full)], "the first one may never answer");
     assert!(late.full(2, &holds(&[(1, "")])).is_some());
 }
 
 #[test]
 fn fallbacks_alone_can_return_a_plain_value() {
-    let mut scene = scene(2, reach(&[1, 2, 3], &[]));
-    assert_eq!(scene.asked(), [(4, FetchMode::Full), (5, FetchMode::Full)]);
-    assert!(scene.full(4, &holds(&[(1, "")])).is_none());
-    let merged = scene.full(5, &nothing()).expect("two of two have answered");
+    let mut scenario = scenario(2, targets(&[1, 2, 3], &[]));
+    assert_eq!(scenario.queried(), [(4, FetchMode::Full), (5, FetchMode::Full)]);
+    assert!(scenario.full(4, &holds(&[(1, "")])).is_none());
+    let merged = scenario.full(5, &empty_entry()).expect("two of two have answered");
     assert_eq!((merged.answered, merged.agreed, merged.stood_in), (2, 1, 2));
     assert!(merged.behind.is_empty(), "a stand-in is not repaired");
 }
 
 #[test]
 fn sloppy_quorum_finds_values_but_never_reports_absence() {
-    for (owner, stand_in) in [(holds(&[(1, "")]), nothing()), (nothing(), holds(&[(1, "a"), (2, "b")]))] {
-        let mut scene = scene(2, reach(&[2, 3], &[]));
-        assert_eq!(scene.asked_members(), [1, 4]);
-        assert!(scene.full(1, &owner).is_none());
-        let merged = scene.full(4, &stand_in).expect("something was found");
+    for (owner, fallback) in [(holds(&[(1, "")]), empty_entry()), (empty_entry(), holds(&[(1, "a"), (2, "b")]))] {
+        let mut scenario = scenario(2, targets(&[2, 3], &[]));
+        assert_eq!(scenario.queried_members(), [1, 4]);
+        assert!(scenario.full(1, &owner).is_none());
+        let merged = scenario.full(4, &fallback).expect("something was found");
         assert_eq!((merged.answered, merged.stood_in), (2, 1));
     }
-    let mut empty = scene(2, reach(&[2, 3], &[]));
-    empty.asked();
-    assert!(empty.full(1, &nothing()).is_none());
-    assert!(empty.full(4, &nothing()).is_none());
-    assert_eq!(empty.asked_members(), [5], "the next one on the walk may have it");
+    let mut empty = scenario(2, targets(&[2, 3], &[]));
+    empty.queried();
+    assert!(empty.full(1, &empty_entry()).is_none());
+    assert!(empty.full(4, &empty_entry()).is_none());
+    assert_eq!(empty.queried_members(), [5], "the next one on the walk may have it");
     assert!(!empty.read.is_exhausted());
-    assert!(empty.full(5, &nothing()).is_none());
-    assert!(empty.read.is_exhausted() && empty.read.settle().is_none());
+    assert!(empty.full(5, &empty_entry()).is_none());
+    assert!(empty.read.is_exhausted() && empty.read.partial_result().is_none());
     assert_eq!(empty.read.failure(), ReadFailure::Unsure { complete: 1, needed: 2 });
 }
 
@@ -241,60 +241,60 @@ fn documents_siblings_and_paths_need_a_complete_owner() {
         (Entry::new(vec![Version { kind: Kind::EmptyMap, ..version(1, "") }], Seen::new()), Path::ROOT),
         (Entry::new(vec![Version { expiry_ms: 1_000, ..version(1, "") }], Seen::new()), Path::ROOT),
     ] {
-        let mut scene = scene_of(2, reach(&[1, 2, 3], &[]), path, Seen::new());
-        assert!(scene.full(4, &held).is_none() && scene.full(5, &held).is_none(), "{held:?}");
-        assert!(scene.read.is_exhausted() && scene.read.settle().is_none());
-        assert_eq!(scene.read.failure(), ReadFailure::Unsure { complete: 0, needed: 2 });
+        let mut scenario = scenario_of(2, targets(&[1, 2, 3], &[]), path, Seen::new());
+        assert!(scenario.full(4, &held).is_none() && scenario.full(5, &held).is_none(), "{held:?}");
+        assert!(scenario.read.is_exhausted() && scenario.read.partial_result().is_none());
+        assert_eq!(scenario.read.failure(), ReadFailure::Unsure { complete: 0, needed: 2 });
     }
 }
 
 #[test]
 fn absent_leaf_needs_r_complete_owners() {
     let path = Path::parse("b").expect("a path");
-    let mut scene = scene_of(2, reach(&[2, 3], &[]), path.clone(), Seen::new());
-    assert!(scene.full(1, &holds(&[(1, "a")])).is_none() && scene.full(4, &nothing()).is_none());
-    assert!(scene.full(5, &nothing()).is_none() && scene.read.is_exhausted());
-    let mut enough = scene_of(2, reach(&[3], &[]), path, Seen::new());
+    let mut scenario = scenario_of(2, targets(&[2, 3], &[]), path.clone(), Seen::new());
+    assert!(scenario.full(1, &holds(&[(1, "a")])).is_none() && scenario.full(4, &empty_entry()).is_none());
+    assert!(scenario.full(5, &empty_entry()).is_none() && scenario.read.is_exhausted());
+    let mut enough = scenario_of(2, targets(&[3], &[]), path, Seen::new());
     assert!(enough.full(1, &holds(&[(1, "a")])).is_none());
     assert!(enough.dots(2, &holds(&[(1, "a")])).is_some(), "two complete owners may say that there is no such leaf");
 }
 
 #[test]
 fn incomplete_owner_counts_as_a_last_resort_and_is_repaired() {
-    let mut scene = scene(2, reach(&[], &[]));
-    assert_eq!(scene.asked_members(), [1, 2]);
-    assert!(scene.full(1, &holds(&[(1, "")])).is_none());
-    assert!(scene.answer(2, &nothing(), FetchMode::Dots, false).is_none(), "the third owner may know better");
-    assert_eq!(scene.asked_members(), [3]);
-    assert!(scene.look(&reach(&[3], &[])).is_some_and(|merged| {
+    let mut scenario = scenario(2, targets(&[], &[]));
+    assert_eq!(scenario.queried_members(), [1, 2]);
+    assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
+    assert!(scenario.answer(2, &empty_entry(), FetchMode::Dots, false).is_none(), "the third owner may know better");
+    assert_eq!(scenario.queried_members(), [3]);
+    assert!(scenario.update_targets(&targets(&[3], &[])).is_some_and(|merged| {
         (merged.answered, merged.stood_in, merged.agreed) == (2, 1, 1) && merged.behind == [MemberId(2)]
     }));
-    let mut absent = scene_of(2, reach(&[], &[]), Path::ROOT, Seen::new());
-    assert!(absent.full(1, &nothing()).is_none() && absent.answer(2, &nothing(), FetchMode::Dots, false).is_none());
-    assert!(absent.answer(3, &nothing(), FetchMode::Dots, false).is_none() && absent.read.is_exhausted());
-    let merged = scene_of(2, reach(&[], &[]), Path::ROOT, Seen::new()).full(3, &nothing());
+    let mut absent = scenario_of(2, targets(&[], &[]), Path::ROOT, Seen::new());
+    assert!(absent.full(1, &empty_entry()).is_none() && absent.answer(2, &empty_entry(), FetchMode::Dots, false).is_none());
+    assert!(absent.answer(3, &empty_entry(), FetchMode::Dots, false).is_none() && absent.read.is_exhausted());
+    let merged = scenario_of(2, targets(&[], &[]), Path::ROOT, Seen::new()).full(3, &empty_entry());
     assert!(merged.is_none(), "who was not asked does not count");
 }
 
 #[test]
 fn late_owner_gets_no_fallback_until_it_is_down() {
-    let mut scene = scene(2, reach(&[3], &[]));
-    assert_eq!(scene.asked_members(), [1, 2]);
-    assert!(scene.full(1, &holds(&[(1, "")])).is_none());
-    scene.read.again(ID, 260, &mut scene.effects);
-    assert_eq!(scene.asked_members(), [2], "asked again; nobody stands in for an owner that is live");
-    assert!(scene.look(&reach(&[2, 3], &[])).is_none());
-    assert_eq!(scene.asked_members(), [4]);
-    assert!(scene.full(4, &nothing()).is_some_and(|merged| merged.stood_in == 1));
+    let mut scenario = scenario(2, targets(&[3], &[]));
+    assert_eq!(scenario.queried_members(), [1, 2]);
+    assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
+    scenario.read.resend(ID, 260, &mut scenario.effects);
+    assert_eq!(scenario.queried_members(), [2], "asked again; nobody stands in for an owner that is live");
+    assert!(scenario.update_targets(&targets(&[2, 3], &[])).is_none());
+    assert_eq!(scenario.queried_members(), [4]);
+    assert!(scenario.full(4, &empty_entry()).is_some_and(|merged| merged.stood_in == 1));
 }
 
 #[test]
 fn incomplete_owner_counts_for_a_found_value_at_the_deadline() {
-    let mut scene = scene(2, reach(&[], &[]));
-    assert!(scene.full(1, &holds(&[(1, "")])).is_none());
-    assert!(scene.read.settle().is_none(), "one answer is too few");
-    assert!(scene.answer(2, &holds(&[(1, "")]), FetchMode::Dots, false).is_none());
-    assert!(scene.read.settle().is_some_and(|merged| (merged.answered, merged.stood_in) == (2, 1)));
+    let mut scenario = scenario(2, targets(&[], &[]));
+    assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
+    assert!(scenario.read.partial_result().is_none(), "one answer is too few");
+    assert!(scenario.answer(2, &holds(&[(1, "")]), FetchMode::Dots, false).is_none());
+    assert!(scenario.read.partial_result().is_some_and(|merged| (merged.answered, merged.stood_in) == (2, 1)));
 }
 
 #[test]
@@ -304,27 +304,27 @@ fn value_expiring_during_a_read_needs_the_quorum_for_absence() {
         Entry::new(vec![lives], Seen::new())
     };
     for (wall_ms, is_found) in [(1_499, true), (1_500, false)] {
-        let mut scene = scene(2, reach(&[2, 3], &[]));
-        assert!(scene.full(1, &expiring()).is_none());
-        scene.read.judge_at(wall_ms);
-        assert_eq!(scene.full(4, &nothing()).is_some(), is_found, "at {wall_ms}");
-        assert_eq!(scene.read.settle().is_some(), is_found, "at {wall_ms}");
+        let mut scenario = scenario(2, targets(&[2, 3], &[]));
+        assert!(scenario.full(1, &expiring()).is_none());
+        scenario.read.set_wall_time(wall_ms);
+        assert_eq!(scenario.full(4, &empty_entry()).is_some(), is_found, "at {wall_ms}");
+        assert_eq!(scenario.read.partial_result().is_some(), is_found, "at {wall_ms}");
     }
-    let mut scene = scene(2, reach(&[], &[]));
-    assert!(scene.full(1, &expiring()).is_none());
-    scene.read.judge_at(1_500);
-    assert!(scene.dots(2, &expiring()).is_some_and(|merged| merged.answered == 2), "two owners may say that nothing is there");
+    let mut scenario = scenario(2, targets(&[], &[]));
+    assert!(scenario.full(1, &expiring()).is_none());
+    scenario.read.set_wall_time(1_500);
+    assert!(scenario.dots(2, &expiring()).is_some_and(|merged| merged.answered == 2), "two owners may say that nothing is there");
 }
 
 #[test]
 fn session_read_queries_fallbacks() {
-    let mut scene = scene_of(1, reach(&[3], &[]), Path::ROOT, [dot(9)].into_iter().collect());
-    assert_eq!(scene.asked_members(), [1]);
-    assert!(scene.full(1, &holds(&[(1, "")])).is_none());
-    assert_eq!(scene.asked_members(), [2]);
-    assert!(scene.dots(2, &holds(&[(1, "")])).is_none());
-    assert_eq!(scene.asked_members(), [4]);
-    let merged = scene.full(4, &Entry::new(vec![version(9, "")], [dot(1)].into_iter().collect())).expect("it has seen it");
+    let mut scenario = scenario_of(1, targets(&[3], &[]), Path::ROOT, [dot(9)].into_iter().collect());
+    assert_eq!(scenario.queried_members(), [1]);
+    assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
+    assert_eq!(scenario.queried_members(), [2]);
+    assert!(scenario.dots(2, &holds(&[(1, "")])).is_none());
+    assert_eq!(scenario.queried_members(), [4]);
+    let merged = scenario.full(4, &Entry::new(vec![version(9, "")], [dot(1)].into_iter().collect())).expect("it has seen it");
     assert_eq!(merged.entry.dots().collect::<Vec<_>>(), [dot(9)]);
     assert_eq!(
         (merged.answered, merged.stood_in),
@@ -335,70 +335,70 @@ fn session_read_queries_fallbacks() {
 
 #[test]
 fn session_read_with_all_owners_up_queries_fallbacks_only_for_unseen_dots() {
-    let all = || Reach { stand_ins: vec![MemberId(4), MemberId(5)], ..reach(&[], &[]) };
+    let all = || ReadTargets { stand_ins: vec![MemberId(4), MemberId(5)], ..targets(&[], &[]) };
     let must_see = || [dot(9)].into_iter().collect::<Seen>();
-    let mut scene = scene_of(2, all(), Path::ROOT, must_see());
-    assert_eq!(scene.asked_members(), [1, 2]);
-    assert!(scene.full(1, &nothing()).is_none() && scene.dots(2, &nothing()).is_none());
-    assert_eq!(scene.asked_members(), [3], "an owner first");
-    assert!(scene.dots(3, &nothing()).is_none());
-    assert_eq!(scene.asked_members(), [4]);
-    assert!(scene.full(4, &nothing()).is_none());
-    assert_eq!(scene.asked_members(), [5]);
-    let merged = scene.full(5, &holds(&[(9, "")])).expect("it has been seen");
+    let mut scenario = scenario_of(2, all(), Path::ROOT, must_see());
+    assert_eq!(scenario.queried_members(), [1, 2]);
+    assert!(scenario.full(1, &empty_entry()).is_none() && scenario.dots(2, &empty_entry()).is_none());
+    assert_eq!(scenario.queried_members(), [3], "an owner first");
+    assert!(scenario.dots(3, &empty_entry()).is_none());
+    assert_eq!(scenario.queried_members(), [4]);
+    assert!(scenario.full(4, &empty_entry()).is_none());
+    assert_eq!(scenario.queried_members(), [5]);
+    let merged = scenario.full(5, &holds(&[(9, "")])).expect("it has been seen");
     assert_eq!((merged.entry.dots().collect::<Vec<_>>(), merged.answered, merged.stood_in), (vec![dot(9)], 3, 0));
     assert_eq!(merged.behind, OWNERS.map(MemberId));
 
-    let mut lost = scene_of(1, all(), Path::ROOT, must_see());
+    let mut lost = scenario_of(1, all(), Path::ROOT, must_see());
     for member in 1..=5 {
         assert!(!lost.read.is_exhausted(), "{member} has not been asked");
-        assert!(lost.full(member, &nothing()).is_none());
+        assert!(lost.full(member, &empty_entry()).is_none());
     }
     assert!(lost.read.is_exhausted() && lost.read.failure() == ReadFailure::SessionAhead);
 
-    let mut seen = scene_of(2, all(), Path::ROOT, must_see());
-    assert!(seen.full(1, &nothing()).is_none());
+    let mut seen = scenario_of(2, all(), Path::ROOT, must_see());
+    assert!(seen.full(1, &empty_entry()).is_none());
     let gone = Entry::new(Vec::new(), must_see());
     assert!(seen.dots(2, &gone).is_some(), "seen and gone");
-    assert_eq!(seen.asked_members(), [1, 2]);
+    assert_eq!(seen.queried_members(), [1, 2]);
 }
 
 /// Tries all combinations of three owners and two fallback nodes being down, incomplete, empty or holding the key.
 #[test]
 fn not_found_needs_r_complete_owners() {
-    let mut said = [0; 3];
+    let mut outcomes = [0; 3];
     for case in 0..3_u32.pow(5) * 8 * 3 {
         let (r, masks) = (1 + (case % 3) as usize, case / 3);
         let (holders, incomplete) = (masks / 8, masks % 8);
         let kind = |member: u128| holders / 3_u32.pow(member as u32 - 1) % 3;
         let down: Vec<u128> = (1..=5).filter(|member| kind(*member) == 0).collect();
-        let mut scene = scene(r, reach(&down, &[]));
+        let mut scenario = scenario(r, targets(&down, &[]));
         let (mut complete, mut done) = (std::collections::BTreeSet::new(), None);
         // Every queried replica responds, one at a time.
         for _ in 0..10 {
-            for (member, mode) in scene.asked() {
+            for (member, mode) in scenario.queried() {
                 let is_complete = member <= 3 && incomplete >> (member - 1) & 1 == 0;
                 complete.extend(is_complete.then_some(member));
-                let held = if kind(member) == 2 { holds(&[(1, "a")]) } else { nothing() };
-                done = done.or(scene.answer(member, &held, mode, is_complete));
+                let held = if kind(member) == 2 { holds(&[(1, "a")]) } else { empty_entry() };
+                done = done.or(scenario.answer(member, &held, mode, is_complete));
             }
         }
-        let merged = done.or_else(|| scene.read.settle());
+        let merged = done.or_else(|| scenario.read.partial_result());
         match merged {
             Some(merged) if merged.entry.versions().is_empty() => {
                 assert!(complete.len() >= r, "case {case}: {complete:?} of {r} said that nothing is there");
                 assert_eq!(merged.stood_in, 0);
-                said[0] += 1;
+                outcomes[0] += 1;
             }
             Some(merged) => {
                 assert!(usize::from(merged.answered) >= r && merged.answered > merged.stood_in, "case {case}");
-                said[1] += 1;
+                outcomes[1] += 1;
             }
             None => {
-                assert!(scene.read.is_exhausted(), "case {case}: nothing is waited for in vain");
-                said[2] += 1;
+                assert!(scenario.read.is_exhausted(), "case {case}: nothing is waited for in vain");
+                outcomes[2] += 1;
             }
         }
     }
-    assert!(said.iter().all(|count| *count > 500), "all three happen: {said:?}");
+    assert!(outcomes.iter().all(|count| *count > 500), "all three happen: {outcomes:?}");
 }

@@ -18,29 +18,29 @@ fn holds(versions: &[Version], gone: &[u64]) -> Entry {
 }
 
 /// Members 1 to 3 own the key; 4 and 5 are fallback nodes. Members without an entry are down.
-fn finding(path: &str, entries: [Option<Entry>; 5]) -> Finding {
-    let question = Question { path: Path::parse(path).expect("a path"), wall_ms: 1_000 };
+fn report(path: &str, entries: [Option<Entry>; 5]) -> WhyReport {
+    let filter = ReadFilter { path: Path::parse(path).expect("a path"), wall_ms: 1_000 };
     let members: Vec<MemberId> = (1..=5).map(MemberId).collect();
     let is_live = |member: MemberId| entries[member.0 as usize - 1].is_some();
-    let mut inquiry = Inquiry::new((Bytes::from_static(b"k"), question), (members, 3), is_live);
+    let mut query = WhyQuery::new((Bytes::from_static(b"k"), filter), (members, 3), is_live);
     for (member, entry) in (1..).map(MemberId).zip(&entries) {
         let Some(entry) = entry else { continue };
-        assert!(!inquiry.is_done());
-        let owed = if member.0 > 3 && !entry.is_empty() { vec![MemberId(1)] } else { Vec::new() };
-        let holding = Some(Box::new(Holding { context_intervals: 1, owed }));
+        assert!(!query.is_done());
+        let hint_targets = if member.0 > 3 && !entry.is_empty() { vec![MemberId(1)] } else { Vec::new() };
+        let holding = Some(Box::new(Holding { context_intervals: 1, owed: hint_targets }));
         let fetched = Fetched { operation: ID, entry: pack(entry), mode: FetchMode::Explain, complete: true, holding };
-        inquiry.on_fetched(member, &fetched);
+        query.on_fetched(member, &fetched);
     }
-    assert!(inquiry.is_done());
-    inquiry.finding(|actor| (actor == Actor(7)).then_some(MemberId(1)))
+    assert!(query.is_done());
+    query.report(|actor| (actor == Actor(7)).then_some(MemberId(1)))
 }
 
-fn says(finding: &Finding, r: usize) -> Vec<(Says, bool)> {
-    finding.quorums[r - 1].choices.iter().map(|choice| (choice.says, choice.same)).collect()
+fn results(report: &WhyReport, r: usize) -> Vec<(Says, bool)> {
+    report.quorums[r - 1].choices.iter().map(|choice| (choice.says, choice.same)).collect()
 }
 
-fn fate(finding: &Finding, n: u64) -> (Fate, Vec<Dot>) {
-    let judged = finding.versions.iter().find(|judged| judged.dot == dot(n)).expect("it is listed");
+fn status(report: &WhyReport, n: u64) -> (Fate, Vec<Dot>) {
+    let judged = report.versions.iter().find(|judged| judged.dot == dot(n)).expect("it is listed");
     (judged.fate, judged.beside.clone())
 }
 
@@ -48,57 +48,57 @@ fn fate(finding: &Finding, n: u64) -> (Fate, Vec<Dot>) {
 fn reports_stale_replicas_and_the_result_of_each_quorum() {
     let (old, new) = (version(1, ""), version(2, ""));
     let current = || Some(holds(std::slice::from_ref(&new), &[1]));
-    let found = finding("", [current(), current(), Some(holds(std::slice::from_ref(&old), &[])), Some(holds(&[], &[])), None]);
-    assert_eq!(fate(&found, 1), (Fate::Replaced, vec![dot(2)]));
-    assert_eq!(fate(&found, 2), (Fate::Shown, vec![]));
+    let found = report("", [current(), current(), Some(holds(std::slice::from_ref(&old), &[])), Some(holds(&[], &[])), None]);
+    assert_eq!(status(&found, 1), (Fate::Replaced, vec![dot(2)]));
+    assert_eq!(status(&found, 2), (Fate::Shown, vec![]));
     let replaced = &found.versions[0];
     assert_eq!((&replaced.held_by[..], &replaced.gone_at[..]), (&[MemberId(3)][..], &[MemberId(1), MemberId(2)][..]));
     assert_eq!(replaced.author, Some(MemberId(1)));
-    assert_eq!(says(&found, 1), [(Says::Found, true), (Says::Found, true), (Says::Found, false)]);
-    assert_eq!(says(&found, 2), [(Says::Found, true); 3]);
-    assert_eq!(says(&found, 3), [(Says::Found, true)]);
+    assert_eq!(results(&found, 1), [(Says::Found, true), (Says::Found, true), (Says::Found, false)]);
+    assert_eq!(results(&found, 2), [(Says::Found, true); 3]);
+    assert_eq!(results(&found, 3), [(Says::Found, true)]);
     assert!(found.held[4].is_none() && found.held[3].as_ref().is_some_and(|held| !held.complete));
 }
 
 #[test]
 fn distinguishes_siblings_from_independent_leaves() {
     let both = holds(&[version(1, "a"), version(2, "a"), version(3, "b")], &[]);
-    let found = finding("", [Some(both.clone()), Some(both), None, None, None]);
-    assert_eq!(fate(&found, 1), (Fate::SiblingOlder, vec![dot(2)]));
-    assert_eq!(fate(&found, 2), (Fate::SiblingNewest, vec![dot(1)]));
-    assert_eq!(fate(&found, 3), (Fate::Shown, vec![]));
+    let found = report("", [Some(both.clone()), Some(both), None, None, None]);
+    assert_eq!(status(&found, 1), (Fate::SiblingOlder, vec![dot(2)]));
+    assert_eq!(status(&found, 2), (Fate::SiblingNewest, vec![dot(1)]));
+    assert_eq!(status(&found, 3), (Fate::Shown, vec![]));
     let above = holds(&[version(1, "a"), version(2, "a.b"), version(3, "a.c")], &[]);
-    let found = finding("", [Some(above.clone()), Some(above), None, None, None]);
-    assert_eq!(fate(&found, 1).0, Fate::SiblingOlder);
-    assert_eq!(fate(&found, 2), (Fate::SiblingNewest, vec![dot(1)]), "an object is shown as a whole");
-    assert_eq!(fate(&found, 3).0, Fate::SiblingNewest);
+    let found = report("", [Some(above.clone()), Some(above), None, None, None]);
+    assert_eq!(status(&found, 1).0, Fate::SiblingOlder);
+    assert_eq!(status(&found, 2), (Fate::SiblingNewest, vec![dot(1)]), "an object is shown as a whole");
+    assert_eq!(status(&found, 3).0, Fate::SiblingNewest);
 }
 
 #[test]
 fn filters_by_path_and_reports_expired_versions() {
     let held = || Some(holds(&[version(1, "a"), Version { expiry_ms: 900, ..version(2, "b") }], &[]));
-    let found = finding("b", [held(), held(), held(), None, None]);
-    assert_eq!((found.versions.len(), fate(&found, 2).0), (1, Fate::Expired));
-    assert_eq!(says(&found, 2), [(Says::Missing, true); 3]);
+    let found = report("b", [held(), held(), held(), None, None]);
+    assert_eq!((found.versions.len(), status(&found, 2).0), (1, Fate::Expired));
+    assert_eq!(results(&found, 2), [(Says::Missing, true); 3]);
 }
 
 #[test]
 fn absent_key_is_missing_with_a_quorum_and_unreachable_without() {
     let empty = || Some(holds(&[], &[]));
-    let found = finding("", [empty(), empty(), empty(), empty(), empty()]);
+    let found = report("", [empty(), empty(), empty(), empty(), empty()]);
     assert!(found.versions.is_empty());
-    assert_eq!(says(&found, 3), [(Says::Missing, true)]);
-    let found = finding("", [empty(), None, None, empty(), empty()]);
-    assert_eq!(says(&found, 1), [(Says::Missing, true)]);
-    assert_eq!(says(&found, 2), [(Says::Unreachable, false)]);
+    assert_eq!(results(&found, 3), [(Says::Missing, true)]);
+    let found = report("", [empty(), None, None, empty(), empty()]);
+    assert_eq!(results(&found, 1), [(Says::Missing, true)]);
+    assert_eq!(results(&found, 2), [(Says::Unreachable, false)]);
 }
 
 #[test]
 fn reports_hints_with_their_targets() {
     let hint = || Some(holds(&[version(1, "")], &[]));
-    let found = finding("", [None, None, None, hint(), Some(holds(&[], &[]))]);
+    let found = report("", [None, None, None, hint(), Some(holds(&[], &[]))]);
     assert_eq!(found.held[3].as_ref().map(|held| &held.owed[..]), Some(&[MemberId(1)][..]));
-    assert_eq!((says(&found, 1), says(&found, 2)), (vec![(Says::Found, true)], vec![(Says::Found, true)]));
+    assert_eq!((results(&found, 1), results(&found, 2)), (vec![(Says::Found, true)], vec![(Says::Found, true)]));
     assert_eq!(found.quorums[1].choices[0].members, [MemberId(4), MemberId(5)]);
-    assert_eq!(says(&found, 3), [(Says::Unreachable, false)]);
+    assert_eq!(results(&found, 3), [(Says::Unreachable, false)]);
 }

@@ -3,14 +3,14 @@
 
 use super::Cluster;
 use super::membership::QUARANTINE;
-use crate::peer::Introduction;
+use crate::peer::NodeIdentity;
 use crate::ring::MemberId;
 use crate::storage::Store;
 use crate::vclock::{Actor, Start};
 
 /// The result of validating a peer's handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum HandshakeVerdict {
     /// The peer is accepted.
     Welcome,
     /// The peer is rejected: it is in another cluster, is not a member, or uses another member's address. The message names both
@@ -27,30 +27,30 @@ pub enum Verdict {
 pub(in crate::peer) struct KnownGeneration {
     pub actor: Actor,
     pub start: Start,
-    /// `None` if the link came up without a call to `Peer::welcome`.
+    /// `None` if the link came up without a call to `Peer::accept_handshake`.
     pub(super) nonce: Option<u64>,
 }
 
 impl KnownGeneration {
     /// Returns a reason if this generation proves that `other` runs from a copied data directory. A different actor means a
     /// different store, about which it proves nothing.
-    fn copy_evidence(&self, other: &Introduction) -> Option<String> {
-        let Introduction { member, actor, start, previous, nonce, .. } = *other;
+    fn copy_evidence(&self, other: &NodeIdentity) -> Option<String> {
+        let NodeIdentity { member, actor, start: generation, previous, nonce, .. } = *other;
         if actor != self.actor {
             return None;
         }
         let newest = self.start;
-        if start < newest {
+        if generation < newest {
             Some(format!(
                 "member {member} has generation {}, but generation {} has already been seen: this is an old or second copy of \
                  its data directory; stop it and start the peer from its newest data directory; {QUARANTINE}",
-                start.0, newest.0
+                generation.0, newest.0
             ))
-        } else if start == newest && self.nonce.is_some_and(|known| known != nonce) {
+        } else if generation == newest && self.nonce.is_some_and(|known| known != nonce) {
             Some(format!(
                 "generation {} of member {member} has already been seen with a different nonce: this is an old or second copy of \
                  its data directory; run only the newest copy",
-                start.0
+                generation.0
             ))
         } else if other.lacks(newest) {
             Some(format!(
@@ -65,14 +65,14 @@ impl KnownGeneration {
 }
 
 impl Cluster {
-    /// See [`Peer::judge`](crate::peer::Peer::judge).
-    pub fn judge(&self, store: &Store, other: &Introduction) -> Verdict {
-        let me = self.introduction(store);
+    /// See [`Peer::validate_handshake`](crate::peer::Peer::validate_handshake).
+    pub fn validate_handshake(&self, store: &Store, other: &NodeIdentity) -> HandshakeVerdict {
+        let me = self.identity(store);
         if (other.member, other.actor, other.start, other.nonce) == (me.member, me.actor, me.start, me.nonce) {
-            return Verdict::Myself(format!("{} at {} has dialled itself", me.name, me.address));
+            return HandshakeVerdict::Myself(format!("{} at {} has dialled itself", me.name, me.address));
         }
         if let Err(reason) = self.check_membership(store, other) {
-            return Verdict::Refused(reason);
+            return HandshakeVerdict::Refused(reason);
         }
         let record = self.gossip.record(other.member);
         let recorded = record.map(|record| KnownGeneration { actor: record.actor, start: record.start, nonce: Some(record.nonce) });
@@ -85,23 +85,23 @@ impl Cluster {
             )
         });
         let copy_evidence = ended.or_else(|| known.filter_map(|known| known.copy_evidence(other)).next());
-        match copy_evidence.or_else(|| Cluster::old_copy(store, other)) {
-            None => Verdict::Welcome,
+        match copy_evidence.or_else(|| Cluster::stale_copy_reason(store, other)) {
+            None => HandshakeVerdict::Welcome,
             Some(reason) => {
-                let (them, me) = (format!("{} at {}", other.name, other.address), self.introduction(store));
-                Verdict::Copy(format!("{them} was rejected by {} at {}: {reason}", me.name, me.address))
+                let (them, me) = (format!("{} at {}", other.name, other.address), self.identity(store));
+                HandshakeVerdict::Copy(format!("{them} was rejected by {} at {}: {reason}", me.name, me.address))
             }
         }
     }
 
-    /// See [`Peer::newest_start`](crate::peer::Peer::newest_start).
-    pub fn newest_start(&self, member: MemberId) -> Option<Start> {
+    /// See [`Peer::newest_generation`](crate::peer::Peer::newest_generation).
+    pub fn newest_generation(&self, member: MemberId) -> Option<Start> {
         let generations = self.generations.get(&member).map(|generations| generations.start);
         generations.max(self.gossip.record(member).map(|record| record.start))
     }
 
-    /// See [`Peer::welcome`](crate::peer::Peer::welcome).
-    pub fn welcome(&mut self, other: &Introduction) {
+    /// See [`Peer::accept_handshake`](crate::peer::Peer::accept_handshake).
+    pub fn accept_handshake(&mut self, other: &NodeIdentity) {
         self.generations.insert(other.member, KnownGeneration { actor: other.actor, start: other.start, nonce: Some(other.nonce) });
     }
 }

@@ -1,7 +1,7 @@
 //! Per-member latency tracking, with the budget and timers for hedged reads.
 
 use super::Cluster;
-use crate::coordinator::{OwnerPaces, Pace};
+use crate::coordinator::{RankedOwners, Responsiveness};
 use crate::hedging::{Budget, Latency};
 use crate::limits::{SLOW_MS_MAX, SLOW_MS_MIN, SLOW_TRY_MS};
 use crate::message::OperationId;
@@ -89,7 +89,7 @@ impl LatencyTracker {
     }
 
     /// Records the latency of a forwarded read. Without a response, `took_ms` is a lower bound.
-    pub fn note_forward(&mut self, member: MemberId, took_ms: u64, is_answered: bool) {
+    pub fn record_forward(&mut self, member: MemberId, took_ms: u64, is_answered: bool) {
         let forwards = &mut self.members.entry(member).or_default().forwards;
         if is_answered || took_ms >= forwards.hedge_ms() {
             forwards.note(took_ms);
@@ -108,8 +108,8 @@ impl LatencyTracker {
         }
     }
 
-    fn hedge_at(&self, asked_ms: u64, latency: Option<&Latency>) -> u64 {
-        asked_ms + latency.map_or_else(|| Latency::default().hedge_ms(), Latency::hedge_ms)
+    fn hedge_at(&self, sent_ms: u64, latency: Option<&Latency>) -> u64 {
+        sent_ms + latency.map_or_else(|| Latency::default().hedge_ms(), Latency::hedge_ms)
     }
 
     /// Credits the hedging budget for one request to `members`, and returns the earliest of their hedge times (monotonic
@@ -132,7 +132,7 @@ impl LatencyTracker {
     }
 
     /// Records a lower bound on the latency of a member that had not responded when the operation ended.
-    pub fn note_waited(&mut self, member: MemberId, waited_ms: u64) {
+    pub fn record_wait(&mut self, member: MemberId, waited_ms: u64) {
         if let Some(known) = self.members.get_mut(&member)
             && waited_ms >= known.latency.hedge_ms()
         {
@@ -156,33 +156,34 @@ impl LatencyTracker {
     }
 
     /// Classifies each owner as quick, slow or down, in preference order.
-    pub fn classify_owners(&self, cluster: &Cluster, partition: PartitionId, now_ms: u64) -> OwnerPaces {
+    pub fn classify_owners(&self, cluster: &Cluster, partition: PartitionId, now_ms: u64) -> RankedOwners {
         let owners = cluster.owners_of(partition);
         let known = |owner: &MemberId| if self.is_on { self.members.get(owner) } else { None };
-        let mut paces = OwnerPaces::with_capacity(owners.len());
+        let mut ranked = RankedOwners::with_capacity(owners.len());
         let (mut quickest, mut slowest) = (u64::MAX, 0);
         for owner in owners {
             let known = known(owner);
-            let pace = match known {
-                _ if !cluster.is_live(*owner) => Pace::Down,
-                Some(known) if known.is_late(now_ms) => Pace::Slow,
-                _ => Pace::Quick,
+            let responsiveness = match known {
+                _ if !cluster.is_live(*owner) => Responsiveness::Down,
+                Some(known) if known.is_late(now_ms) => Responsiveness::Slow,
+                _ => Responsiveness::Quick,
             };
             if let Some(ms) = known.and_then(|known| known.latency.p95_ms()) {
                 (quickest, slowest) = (quickest.min(ms), slowest.max(ms));
             }
-            paces.push((*owner, pace));
+            ranked.push((*owner, responsiveness));
         }
         let slow_ms = quickest.saturating_mul(SLOW_FACTOR).max(SLOW_MS_MIN);
         // Usually every owner is within the threshold, and this pass is skipped.
         if slowest > slow_ms {
-            for (owner, pace) in paces.iter_mut().filter(|(_, pace)| *pace == Pace::Quick) {
+            for (owner, responsiveness) in ranked.iter_mut().filter(|(_, responsiveness)| *responsiveness == Responsiveness::Quick)
+            {
                 if known(owner).and_then(|known| known.latency.p95_ms()).is_some_and(|ms| ms > slow_ms) {
-                    *pace = Pace::Slow;
+                    *responsiveness = Responsiveness::Slow;
                 }
             }
         }
-        paces
+        ranked
     }
 
     /// The number of hedges since startup.

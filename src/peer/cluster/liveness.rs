@@ -32,7 +32,7 @@ impl Liveness {
         let record = MemberRecord {
             member: store.member(),
             actor: store.actor(),
-            ended: own_ended(store),
+            ended: retired_actors(store),
             start: store.start(),
             nonce: rng.next_u64(),
             incarnation: 0,
@@ -41,8 +41,8 @@ impl Liveness {
             incomplete: 0,
         };
         let swim = Swim::new(record, Pace::default(), rng.next_u64());
-        let own = store.members().find(|record| record.member == store.member());
-        let former = own.map(|record| record.address.clone()).filter(|address| *address != config.address);
+        let local = store.members().find(|record| record.member == store.member());
+        let former = local.map(|record| record.address.clone()).filter(|address| *address != config.address);
         Liveness { swim, reachable: BTreeSet::new(), former }
     }
 
@@ -78,7 +78,7 @@ impl Liveness {
 }
 
 /// This member's former actors, as recorded in the store: those learned through gossip and those it retired itself.
-fn own_ended(store: &Store) -> Vec<EndedActor> {
+fn retired_actors(store: &Store) -> Vec<EndedActor> {
     let mut ended =
         store.members().find(|record| record.member == store.member()).map_or(Vec::new(), |record| record.ended.clone());
     for (actor, fence) in store.fences() {
@@ -103,42 +103,42 @@ impl Cluster {
             return Some(&self.config.address);
         }
         let record = self.gossip.record(member).map(|record| record.address.as_str());
-        record.or_else(|| self.founders().iter().find(|founder| founder.member == member).map(|founder| founder.address.as_str()))
+        record.or_else(|| self.members().iter().find(|founder| founder.member == member).map(|founder| founder.address.as_str()))
     }
 
-    /// See [`Peer::places_of`](crate::peer::Peer::places_of).
-    pub fn places_of(&self, member: MemberId) -> Vec<&str> {
-        let founding = self.founders().iter().find(|founder| founder.member == member).map(|founder| founder.address.as_str());
+    /// See [`Peer::addresses_of`](crate::peer::Peer::addresses_of).
+    pub fn addresses_of(&self, member: MemberId) -> Vec<&str> {
+        let founding = self.members().iter().find(|founder| founder.member == member).map(|founder| founder.address.as_str());
         self.distinct([self.address_of(member), founding].into_iter().flatten())
     }
 
-    /// See [`Peer::places`](crate::peer::Peer::places).
-    pub fn places(&self) -> Vec<&str> {
-        let known = self.founders().iter().flat_map(|founder| [self.address_of(founder.member), Some(founder.address.as_str())]);
+    /// See [`Peer::known_addresses`](crate::peer::Peer::known_addresses).
+    pub fn known_addresses(&self) -> Vec<&str> {
+        let known = self.members().iter().flat_map(|founder| [self.address_of(founder.member), Some(founder.address.as_str())]);
         self.distinct([self.gossip.former.as_deref()].into_iter().chain(known).flatten())
     }
 
     /// Removes duplicates and this peer's own address, preserving order.
-    fn distinct<'a>(&self, places: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    fn distinct<'a>(&self, addresses: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
         let mut seen = BTreeSet::from([self.config.address.as_str()]);
-        places.filter(|place| !place.is_empty() && seen.insert(place)).collect()
+        addresses.filter(|address| !address.is_empty() && seen.insert(address)).collect()
     }
 
-    /// See [`Peer::clock_trouble`](crate::peer::Peer::clock_trouble).
-    pub fn clock_trouble(&self, now: Now) -> Option<String> {
+    /// See [`Peer::clock_skew_warning`](crate::peer::Peer::clock_skew_warning).
+    pub fn clock_skew_warning(&self, now: Now) -> Option<String> {
         self.gossip.swim.clock_trouble(moment(now))
     }
 
     /// True if the wall clock is safe for dropping expired data: it is close to the measured clocks of other members, or there are
     /// no others.
     pub fn is_clock_trusted(&self, now: Now) -> bool {
-        let is_alone = self.founders().len() <= 1;
-        self.clock_trouble(now).is_none() && (is_alone || self.gossip.swim.is_clock_right(moment(now)))
+        let is_alone = self.members().len() <= 1;
+        self.clock_skew_warning(now).is_none() && (is_alone || self.gossip.swim.is_clock_right(moment(now)))
     }
 
     /// Initializes gossip with the member list and the persisted member records.
     pub fn init_gossip(&mut self, now: Now, store: &Store) {
-        let members: Vec<MemberId> = self.founders().iter().map(|founder| founder.member).collect();
+        let members: Vec<MemberId> = self.members().iter().map(|founder| founder.member).collect();
         self.gossip.swim.set_members(moment(now), members);
         for record in store.members().filter(|record| record.member != self.me) {
             self.gossip.swim.remember(moment(now), record);
@@ -167,7 +167,7 @@ impl Cluster {
             incarnation: swim.own_record().incarnation,
             local_health: swim.local_health(),
             clock_trouble: swim.clock_trouble(now),
-            others: self.founders().iter().map(|founder| founder.member).filter(|member| *member != self.me).map(view).collect(),
+            others: self.members().iter().map(|founder| founder.member).filter(|member| *member != self.me).map(view).collect(),
         }
     }
 
@@ -181,8 +181,8 @@ impl Cluster {
     ) -> Vec<Event> {
         let mut out = Outcome::default();
         input(&mut self.gossip.swim, moment(now), &mut out);
-        for (to, said) in out.sends {
-            outbox.push(Output::Send { to: smallvec![to], message: Message::Gossip(Box::new(said)), after: Position(0) });
+        for (to, message) in out.sends {
+            outbox.push(Output::Send { to: smallvec![to], message: Message::Gossip(Box::new(message)), after: Position(0) });
         }
         // This peer's own address is persisted along with the first record learned from others.
         if !out.learnt.is_empty() {

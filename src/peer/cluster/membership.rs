@@ -11,7 +11,7 @@ pub(super) const QUARANTINE: &str = "if that is lost, run `henge serve --quarant
 
 /// The identity that a peer presents in the link handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Introduction {
+pub struct NodeIdentity {
     /// The member.
     pub member: MemberId,
     /// The actor under which its store writes.
@@ -32,21 +32,21 @@ pub struct Introduction {
     pub name: String,
 }
 
-impl Introduction {
-    /// True if `start`, an earlier generation of this member, is missing from the data directory's history, which makes the
+impl NodeIdentity {
+    /// True if `generation`, an earlier generation of this member, is missing from the data directory's history, which makes the
     /// directory a stale copy. The history is bounded, so the result is false for generations before its oldest entry.
-    pub fn lacks(&self, start: Start) -> bool {
+    pub fn lacks(&self, generation: Start) -> bool {
         let mut past = [self.previous].into_iter().chain(self.earlier.iter().copied());
         let oldest = self.earlier.last().map_or(self.previous, |last| *last);
-        oldest < start && start < self.start && past.all(|known| known != start)
+        oldest < generation && generation < self.start && past.all(|known| known != generation)
     }
 }
 
 impl Cluster {
-    /// See [`Peer::introduction`](crate::peer::Peer::introduction).
-    pub fn introduction(&self, store: &Store) -> Introduction {
+    /// See [`Peer::identity`](crate::peer::Peer::identity).
+    pub fn identity(&self, store: &Store) -> NodeIdentity {
         let mut past = store.past_starts();
-        Introduction {
+        NodeIdentity {
             member: self.me,
             actor: store.actor(),
             start: store.start(),
@@ -60,40 +60,51 @@ impl Cluster {
     }
 
     /// Checks that another peer is a member of the same cluster. The error is human-readable and names both sides.
-    pub(super) fn check_membership(&self, store: &Store, other: &Introduction) -> Result<(), String> {
-        let me = self.introduction(store);
-        let who = |peer: &Introduction| format!("{} at {} (member {:?})", peer.name, peer.address, peer.member);
+    pub(super) fn check_membership(&self, store: &Store, other: &NodeIdentity) -> Result<(), String> {
+        let me = self.identity(store);
+        let describe = |peer: &NodeIdentity| format!("{} at {} (member {:?})", peer.name, peer.address, peer.member);
         match (me.cluster, other.cluster) {
             (Some(mine), Some(theirs)) if mine != theirs => {
                 let message = "check the addresses, or start one of them with a different data directory";
-                return Err(format!("{} belongs to cluster {theirs:?}, {} to cluster {mine:?}: {message}", who(other), who(&me)));
+                return Err(format!(
+                    "{} belongs to cluster {theirs:?}, {} to cluster {mine:?}: {message}",
+                    describe(other),
+                    describe(&me)
+                ));
             }
             (None, Some(theirs)) => {
                 return Err(format!(
                     "{} belongs to no cluster yet, and {}, of cluster {theirs:?}, expects one of its members at that address: \
                      start that member from its own data directory, or with `henge serve --replace MEMBER --from ADDR` if that \
                      is lost; or start this peer at another address",
-                    who(&me),
-                    who(other)
+                    describe(&me),
+                    describe(other)
                 ));
             }
-            (None, None) => return Err(format!("{} belongs to no cluster yet, and neither does {}", who(&me), who(other))),
+            (None, None) => {
+                return Err(format!("{} belongs to no cluster yet, and neither does {}", describe(&me), describe(other)));
+            }
             _ => {}
         }
         if other.member == me.member {
             let message = "is an old or second copy of its data directory; run only one process per member";
-            return Err(format!("{} has the member id of {}: one of them {message}", who(other), who(&me)));
+            return Err(format!("{} has the member id of {}: one of them {message}", describe(other), describe(&me)));
         }
-        if !self.founders().iter().any(|founder| founder.member == other.member) {
-            let holder = self.founders().iter().find(|founder| self.address_of(founder.member) == Some(&other.address));
+        if !self.members().iter().any(|founder| founder.member == other.member) {
+            let holder = self.members().iter().find(|founder| self.address_of(founder.member) == Some(&other.address));
             let holder = holder.map(|held| format!("; its address belongs to {} (member {:?})", held.name, held.member));
-            return Err(format!("{} is not a member of the cluster of {}{}", who(other), who(&me), holder.unwrap_or_default()));
+            return Err(format!(
+                "{} is not a member of the cluster of {}{}",
+                describe(other),
+                describe(&me),
+                holder.unwrap_or_default()
+            ));
         }
         Ok(())
     }
 
-    /// See [`Peer::old_copy`](crate::peer::Peer::old_copy).
-    pub fn old_copy(store: &Store, other: &Introduction) -> Option<String> {
+    /// See [`Peer::stale_copy_reason`](crate::peer::Peer::stale_copy_reason).
+    pub fn stale_copy_reason(store: &Store, other: &NodeIdentity) -> Option<String> {
         // A fence's bound is either a real generation of the actor or the marker for an ended actor.
         let fenced = store.fence(other.actor).filter(|below| *below > other.start || other.lacks(*below));
         if let Some(below) = fenced {
@@ -115,18 +126,18 @@ impl Cluster {
         })
     }
 
-    /// See [`Peer::founders`](crate::peer::Peer::founders).
-    pub fn founders(&self) -> &[Founder] {
+    /// See [`Peer::members`](crate::peer::Peer::members).
+    pub fn members(&self) -> &[Founder] {
         self.placement.as_ref().map_or(&[], Placement::members)
     }
 
     /// False if the member is linked with a newer generation.
-    pub fn is_current(&self, from: MemberId, start: Start) -> bool {
-        self.links.get(&from).is_none_or(|known| start >= known.start)
+    pub fn is_current(&self, from: MemberId, generation: Start) -> bool {
+        self.links.get(&from).is_none_or(|known| generation >= known.start)
     }
 
     pub fn name_of(&self, member: MemberId) -> String {
-        let founder = self.founders().iter().find(|founder| founder.member == member);
+        let founder = self.members().iter().find(|founder| founder.member == member);
         let address = self.address_of(member).unwrap_or_default();
         founder.map_or_else(|| format!("member {member:?}"), |founder| format!("{} at {address}", founder.name))
     }
@@ -138,12 +149,12 @@ impl Cluster {
 
     /// True if a link or a gossip record shows that a member currently writes as this actor.
     pub fn is_active_actor(&self, actor: Actor) -> bool {
-        let of_record = |member: MemberId| self.gossip.record(member).is_some_and(|record| record.actor == actor);
-        self.links.values().any(|linked| linked.actor == actor) || self.founders().iter().any(|founder| of_record(founder.member))
+        let in_record = |member: MemberId| self.gossip.record(member).is_some_and(|record| record.actor == actor);
+        self.links.values().any(|link| link.actor == actor) || self.members().iter().any(|founder| in_record(founder.member))
     }
 
-    pub fn add_link(&mut self, member: MemberId, linked: Link) {
-        let known = KnownGeneration { actor: linked.actor, start: linked.start, nonce: None };
+    pub fn add_link(&mut self, member: MemberId, link: Link) {
+        let known = KnownGeneration { actor: link.actor, start: link.start, nonce: None };
         if self
             .generations
             .get(&member)
@@ -151,7 +162,7 @@ impl Cluster {
         {
             self.generations.insert(member, known);
         }
-        self.links.insert(member, linked);
+        self.links.insert(member, link);
     }
 
     /// Returns false if the member had no link.

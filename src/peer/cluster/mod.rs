@@ -90,6 +90,6 @@ impl Cluster {
     /// True if all members are live, the common case, which needs no per-member lookup. A count suffices because only members have
     /// links.
     pub fn are_all_live(&self) -> bool {
-        self.gossip.reachable() + 1 == self.founders().len()
+        self.gossip.reachable() + 1 == self.members().len()
     }
 }

@@ -1,7 +1,7 @@
 //! Partition ownership: the owners and fallback nodes of a key, and the role of this peer.
 
 use super::Cluster;
-use crate::coordinator::Walk;
+use crate::coordinator::PreferenceList;
 use crate::limits::KEY_BYTES_MAX;
 use crate::ring::{MemberId, PartitionId, Placement};
 
@@ -41,7 +41,7 @@ impl Cluster {
 
     /// All partitions, owned or not.
     pub fn partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
-        (0..self.owners.all.len()).map(|at| PartitionId(at as u16))
+        (0..self.owners.all.len()).map(|index| PartitionId(index as u16))
     }
 
     pub fn partition_of(&self, key: &[u8]) -> PartitionId {
@@ -63,13 +63,13 @@ impl Cluster {
 
     /// The down owners and live fallback nodes in a partition's preference list. Both are empty while all owners are live.
     #[inline]
-    pub fn preference_list(&self, partition: PartitionId) -> Walk {
+    pub fn preference_list(&self, partition: PartitionId) -> PreferenceList {
         if self.are_all_live() {
-            return Walk::default();
+            return PreferenceList::default();
         }
         let down: Vec<MemberId> = self.owners_of(partition).iter().copied().filter(|owner| !self.is_live(*owner)).collect();
-        let stand_ins = if down.is_empty() { Vec::new() } else { self.live_fallbacks(partition).collect() };
-        Walk { down, stand_ins }
+        let fallbacks = if down.is_empty() { Vec::new() } else { self.live_fallbacks(partition).collect() };
+        PreferenceList { down, stand_ins: fallbacks }
     }
 
     /// The live fallback nodes of a partition, in preference order.
@@ -81,11 +81,12 @@ impl Cluster {
         all.filter(|member| self.is_live(*member))
     }
 
-    /// Succeeds if this peer may store a key, as an owner or as a fallback node for the hint targets `owed`.
+    /// Succeeds if this peer may store a key, as an owner or as a fallback node for the hint targets `hint_targets`.
     #[inline]
-    pub fn check_may_store(&self, partition: PartitionId, key: &[u8], owed: &[MemberId]) -> Result<(), String> {
+    pub fn check_may_store(&self, partition: PartitionId, key: &[u8], hint_targets: &[MemberId]) -> Result<(), String> {
         // A hint for a non-owner could never be delivered.
-        let is_fallback = || !owed.is_empty() && owed.iter().all(|member| self.owners_of(partition).contains(member));
+        let is_fallback =
+            || !hint_targets.is_empty() && hint_targets.iter().all(|member| self.owners_of(partition).contains(member));
         match (1..=KEY_BYTES_MAX).contains(&key.len()) && (self.is_owner(partition) || is_fallback()) {
             true => Ok(()),
             false => self.serves(key).map(drop),

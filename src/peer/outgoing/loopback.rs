@@ -23,8 +23,8 @@ impl Loopback {
     }
 
     pub fn hold(&mut self, message: Message, after: Position) {
-        let at = self.held.partition_point(|held| held.0 <= after);
-        self.held.insert(at, (after, message));
+        let index = self.held.partition_point(|held| held.0 <= after);
+        self.held.insert(index, (after, message));
     }
 
     pub fn release(&mut self, durable: Position) {

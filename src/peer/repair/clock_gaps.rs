@@ -30,7 +30,7 @@ impl AntiEntropy {
     /// Periodically looks for open gaps, and resends unanswered fence requests.
     pub fn wake_gap_sealing(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         if self.gap_sealing.is_due(cx.now.monotonic_ms) {
-            self.look_for_gaps(cx, replica);
+            self.find_gaps(cx, replica);
         }
         self.gap_sealing.ask(cx.now.monotonic_ms, cx.outgoing.effects());
         cx.flush_effects();
@@ -38,14 +38,14 @@ impl AntiEntropy {
     }
 
     /// Starts sealing the open gaps that this peer is responsible for. Nothing can be sealed while a member is down.
-    fn look_for_gaps(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
-        let members: BTreeSet<MemberId> = cx.cluster.founders().iter().map(|founder| founder.member).collect();
+    fn find_gaps(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
+        let members: BTreeSet<MemberId> = cx.cluster.members().iter().map(|founder| founder.member).collect();
         if members.is_empty() || !members.iter().all(|member| cx.cluster.is_live(*member)) {
             return;
         }
-        let told = reported_ended_actors(cx.cluster, replica);
+        let reported = reported_ended_actors(cx.cluster, replica);
         let ended = self.ended_actors(cx.cluster, replica);
-        let mut strange = BTreeSet::new();
+        let mut candidates = BTreeSet::new();
         let mut open: BTreeMap<Gap, BTreeSet<PartitionId>> = BTreeMap::new();
         let mut later = None;
         for partition in cx.cluster.partitions() {
@@ -62,7 +62,7 @@ impl AntiEntropy {
                 continue;
             }
             let gaps = open_gaps(cx.cluster, replica, partition, &ended);
-            let orphans = orphan_candidates(cx.cluster, replica, partition, &told);
+            let orphans = orphan_candidates(cx.cluster, replica, partition, &reported);
             if gaps.is_empty() && orphans.is_empty() {
                 continue;
             }
@@ -70,7 +70,7 @@ impl AntiEntropy {
                 later = later.max(Some(rank));
                 continue;
             }
-            strange.extend(orphans);
+            candidates.extend(orphans);
             for gap in gaps {
                 open.entry(gap).or_default().insert(partition);
             }
@@ -83,7 +83,7 @@ impl AntiEntropy {
             self.gap_sealing.begin(cx.now.monotonic_ms, operation, open, &members);
         }
         let others: BTreeSet<MemberId> = members.into_iter().filter(|member| *member != cx.cluster.me()).collect();
-        for (to, actor) in self.orphans.look_into(&strange, &others) {
+        for (to, actor) in self.orphans.look_into(&candidates, &others) {
             cx.outgoing.effects().send(to, Message::ActorAsk(ActorAsk { actor }));
         }
     }
@@ -109,8 +109,8 @@ impl AntiEntropy {
         for partition in partitions {
             let others: Vec<MemberId> =
                 cx.cluster.owners_of(partition).iter().copied().filter(|owner| *owner != cx.cluster.me()).collect();
-            let wishes = others.into_iter().map(|other| (other, self.rounds.want(partition, other))).collect();
-            self.gap_sealing.wait_for(partition, wishes);
+            let tickets = others.into_iter().map(|other| (other, self.rounds.want(partition, other))).collect();
+            self.gap_sealing.wait_for(partition, tickets);
         }
         self.seal_pulled_gaps(cx, replica);
     }
@@ -128,7 +128,7 @@ impl AntiEntropy {
 
     /// The number of open gaps in owned partitions. Returns 0 while a member is down, because they cannot be determined then.
     pub fn open_gap_count(&self, cluster: &Cluster, replica: &Replica) -> u32 {
-        if !cluster.founders().iter().all(|founder| cluster.is_live(founder.member)) {
+        if !cluster.members().iter().all(|founder| cluster.is_live(founder.member)) {
             return 0;
         }
         let ended = self.ended_actors(cluster, replica);
@@ -138,26 +138,26 @@ impl AntiEntropy {
 }
 
 /// Whether a message comes from a fenced generation.
-pub(in crate::peer) fn is_fenced(cluster: &Cluster, replica: &Replica, from: MemberId, start: Start) -> bool {
+pub(in crate::peer) fn is_fenced(cluster: &Cluster, replica: &Replica, from: MemberId, generation: Start) -> bool {
     mutant!(NoFence, return false);
     let store = replica.store();
     match cluster.links().get(&from) {
-        Some(linked) if linked.start == start => store.fence(linked.actor).is_some_and(|below| start < below),
+        Some(link) if link.start == generation => store.fence(link.actor).is_some_and(|below| generation < below),
         // The sender's actor is unknown, so apply every fence on that member or on an orphaned actor. A valid message will be
         // resent over a link.
-        _ => store.fences().any(|(_, fence)| (fence.member == from || fence.member == NO_MEMBER) && start < fence.below),
+        _ => store.fences().any(|(_, fence)| (fence.member == from || fence.member == NO_MEMBER) && generation < fence.below),
     }
 }
 
 /// The actors that have ended according to gossip records and fences, with their members.
 fn reported_ended_actors(cluster: &Cluster, replica: &Replica) -> BTreeMap<Actor, MemberId> {
-    let records = cluster.founders().iter().filter_map(|founder| cluster.gossip().record(founder.member));
-    let told = records.chain([cluster.gossip().own_record()]).flat_map(|record| {
+    let records = cluster.members().iter().filter_map(|founder| cluster.gossip().record(founder.member));
+    let reported = records.chain([cluster.gossip().own_record()]).flat_map(|record| {
         let member = record.member;
         record.ended.iter().map(move |ended| (ended.actor, member))
     });
-    let promised = replica.store().fences().filter(|(_, fence)| fence.below == ENDED);
-    promised.map(|(actor, fence)| (actor, fence.member)).chain(told).collect()
+    let fenced = replica.store().fences().filter(|(_, fence)| fence.below == ENDED);
+    fenced.map(|(actor, fence)| (actor, fence.member)).chain(reported).collect()
 }
 
 /// The open gaps of a partition. Requires: all members are live, and so linked.
@@ -167,9 +167,14 @@ fn open_gaps(cluster: &Cluster, replica: &Replica, partition: PartitionId, ended
 
 /// Possibly orphaned actors of a partition: those of unknown status that leave an open gap if they have ended. Requires: all
 /// members are live.
-fn orphan_candidates(cluster: &Cluster, replica: &Replica, partition: PartitionId, told: &BTreeMap<Actor, MemberId>) -> Vec<Actor> {
+fn orphan_candidates(
+    cluster: &Cluster,
+    replica: &Replica,
+    partition: PartitionId,
+    reported: &BTreeMap<Actor, MemberId>,
+) -> Vec<Actor> {
     let gap = |actor| {
-        let is_known = gap_of(cluster, replica, actor, told).is_some() || cluster.is_active_actor(actor);
+        let is_known = gap_of(cluster, replica, actor, reported).is_some() || cluster.is_active_actor(actor);
         (!is_known).then_some(Gap { actor, member: NO_MEMBER, below: ENDED })
     };
     find_open_gaps(replica.store(), partition, gap).into_iter().map(|gap| gap.actor).collect()
@@ -182,16 +187,16 @@ fn gap_of(cluster: &Cluster, replica: &Replica, actor: Actor, ended: &BTreeMap<A
     if actor == store.actor() {
         return Some(Gap { actor, member: cluster.me(), below: store.start() });
     }
-    match cluster.links().iter().find(|(_, linked)| linked.actor == actor) {
-        Some((member, linked)) => Some(Gap { actor, member: *member, below: linked.start }),
+    match cluster.links().iter().find(|(_, link)| link.actor == actor) {
+        Some((member, link)) => Some(Gap { actor, member: *member, below: link.start }),
         None => ended.get(&actor).map(|member| Gap { actor, member: *member, below: ENDED }),
     }
 }
 
 /// Handles a fence request: rejects further messages from those generations, and responds once the fence is durable. Ignores
 /// the request if it includes a generation that appears to be running.
-pub(in crate::peer) fn on_fence_ask(cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, ask: &FenceAsk) {
-    let FenceAsk { operation, actor, member, below } = *ask;
+pub(in crate::peer) fn on_fence_ask(cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, request: &FenceAsk) {
+    let FenceAsk { operation, actor, member, below } = *request;
     let store = replica.store();
     let is_mine = actor == store.actor() && below > store.start();
     let is_active = below == ENDED && cx.cluster.is_active_actor(actor);
@@ -202,16 +207,16 @@ pub(in crate::peer) fn on_fence_ask(cx: &mut Cx<'_>, replica: &mut Replica, from
     if cx.cluster.placement().is_none() || is_mine || is_active || is_waiting || is_log_full {
         return;
     }
-    let position = replica.store_mut().raise_fence(actor, member, below);
+    let lsn = replica.store_mut().raise_fence(actor, member, below);
     let hinted = hinted(replica, actor, below);
     let promise = Message::FencePromise(FencePromise { operation, actor, below, hinted });
-    replica.respond(cx, from, promise, position);
+    replica.respond(cx, from, promise, lsn);
 }
 
 /// Denies an actor if neither this peer nor a known member uses it. The response reflects the running store, so it needs no
 /// sync.
-pub(in crate::peer) fn on_actor_ask(cx: &mut Cx<'_>, replica: &Replica, from: MemberId, ask: ActorAsk) {
-    let ActorAsk { actor } = ask;
+pub(in crate::peer) fn on_actor_ask(cx: &mut Cx<'_>, replica: &Replica, from: MemberId, request: ActorAsk) {
+    let ActorAsk { actor } = request;
     if cx.cluster.placement().is_some() && actor != replica.store().actor() && !cx.cluster.is_active_actor(actor) {
         cx.outbox.push(Output::Send {
             to: smallvec![from],

@@ -30,7 +30,7 @@ impl AntiEntropy {
         partner: MemberId,
         partner_is_complete: bool,
     ) {
-        self.note_compared(cx, replica, partition, Some((partner, partner_is_complete)));
+        self.record_exchange(cx, replica, partition, Some((partner, partner_is_complete)));
         self.seal_pulled_gaps(cx, replica);
     }
 
@@ -38,12 +38,18 @@ impl AntiEntropy {
     pub fn resolve_unshared_partitions(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
         for partition in cx.cluster.partitions() {
             if cx.cluster.owners_of(partition) == [cx.cluster.me()] {
-                self.note_compared(cx, replica, partition, None);
+                self.record_exchange(cx, replica, partition, None);
             }
         }
     }
 
-    fn note_compared(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, partition: PartitionId, partner: Option<(MemberId, bool)>) {
+    fn record_exchange(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        partition: PartitionId,
+        partner: Option<(MemberId, bool)>,
+    ) {
         if !cx.cluster.owners_of(partition).contains(&cx.cluster.me()) {
             return;
         }
@@ -56,7 +62,7 @@ impl AntiEntropy {
                 self.gap_sealing.look_soon(cx.now.monotonic_ms);
                 self.doubtful.insert(partition);
                 let count = self.doubtful.len();
-                cx.stats.alarm_in_place(
+                cx.stats.replace_alarm(
                     "acknowledged writes may be missing",
                     format!(
                         "acknowledged writes may be missing in {count} of this peer's partitions: it lost data, and too few \
@@ -68,7 +74,7 @@ impl AntiEntropy {
         }
     }
 
-    /// See [`Peer::begin_anew`](crate::peer::Peer::begin_anew).
+    /// See [`Peer::drop_partition`](crate::peer::Peer::drop_partition).
     pub fn drop_partition(&mut self, now: Now, replica: &mut Replica, partition: PartitionId) -> Position {
         self.gap_sealing.give_up(partition);
         self.stop_exchanges_of(now, replica, partition);
@@ -79,12 +85,12 @@ impl AntiEntropy {
 pub(in crate::peer) fn incomplete(cluster: &Cluster, replica: &Replica) -> Incomplete {
     let store = replica.store();
     let missing = cluster.partitions().filter(|partition| !store.is_complete(*partition) && cluster.is_owner(*partition));
-    missing.fold(Incomplete::default(), |sum, partition| {
+    missing.fold(Incomplete::default(), |total, partition| {
         let (compared, needed) = store.standing(partition).compared_of(cluster.owners_of(partition).len());
         Incomplete {
-            partitions: sum.partitions + 1,
-            compared: sum.compared + compared.min(needed) as u32,
-            needed: sum.needed + needed as u32,
+            partitions: total.partitions + 1,
+            compared: total.compared + compared.min(needed) as u32,
+            needed: total.needed + needed as u32,
         }
     })
 }

@@ -48,7 +48,7 @@ impl RecordRepairs {
             return None;
         }
         // A task already waiting for the record will detect the corruption itself.
-        std::iter::from_fn(|| self.queue.pop_front()).find(|place| replica.store().is_in_gap(place) && !replica.is_held(place))
+        std::iter::from_fn(|| self.queue.pop_front()).find(|key_id| replica.store().is_in_gap(key_id) && !replica.is_held(key_id))
     }
 
     /// The key being repaired under this operation id.
@@ -57,11 +57,11 @@ impl RecordRepairs {
     }
 
     /// Records a member's response to a repair query. Returns false if it is unusable.
-    pub fn on_response(&mut self, place: &(PartitionId, Bytes), from: MemberId, fetched: &Fetched) -> bool {
+    pub fn on_response(&mut self, key_id: &(PartitionId, Bytes), from: MemberId, fetched: &Fetched) -> bool {
         if fetched.mode == FetchMode::Full
             && !fetched.entry.is_empty()
             && let Ok(entry) = unpack(&fetched.entry)
-            && let Some(repair) = self.by_key.get_mut(place)
+            && let Some(repair) = self.by_key.get_mut(key_id)
         {
             repair.responses.insert(from, entry);
             return true;
@@ -126,25 +126,25 @@ impl RecordRepairs {
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
-        place: (PartitionId, Bytes),
+        key_id: (PartitionId, Bytes),
         tasks: VecDeque<Task>,
         reason: &str,
     ) -> Result<bool, VecDeque<Task>> {
-        let Some(lost) = corrupt_record(cx.cluster, replica, &place) else {
+        let Some(lost) = corrupt_record(cx.cluster, replica, &key_id) else {
             return Err(tasks);
         };
-        let known = self.by_key.get(&place);
+        let known = self.by_key.get(&key_id);
         if known.is_some_and(|repair| {
             repair.lost.location() == lost.location() && cx.now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS
         }) {
             return Err(tasks);
         }
-        replica.hold(place.clone(), REPAIR_TICKET, tasks);
+        replica.hold(key_id.clone(), REPAIR_TICKET, tasks);
         if known.is_some_and(|repair| repair.lost.location() == lost.location()) {
             return Ok(false);
         }
         tracing::warn!(%reason, "corrupt record; repairing it from the other owners");
-        self.remove_repair(&place);
+        self.remove_repair(&key_id);
         let operation = cx.next_operation_id();
         let repair = RecordRepair {
             operation,
@@ -153,8 +153,8 @@ impl RecordRepairs {
             begun_ms: cx.now.monotonic_ms,
             resend_ms: cx.now.monotonic_ms,
         };
-        self.keys.insert(operation, place.clone());
-        self.by_key.insert(place, repair);
+        self.keys.insert(operation, key_id.clone());
+        self.by_key.insert(key_id, repair);
         Ok(true)
     }
 
@@ -162,17 +162,17 @@ impl RecordRepairs {
     pub fn send_queries(&mut self, cx: &mut Cx<'_>) -> Vec<(PartitionId, Bytes)> {
         let due = |repair: &&mut RecordRepair| cx.now.monotonic_ms >= repair.resend_ms;
         let mut late = Vec::new();
-        for (place, repair) in &mut self.by_key {
+        for (key_id, repair) in &mut self.by_key {
             let Some(repair) = Some(repair).filter(due) else { continue };
             repair.resend_ms = cx.now.monotonic_ms + RESEND_MS;
-            let fetch = Fetch { operation: repair.operation, key: place.1.clone(), mode: FetchMode::Full, hash: 0 };
+            let fetch = Fetch { operation: repair.operation, key: key_id.1.clone(), mode: FetchMode::Full, hash: 0 };
             // Non-owners may hold a hint for the key.
             let others = cx.cluster.placement().into_iter().flat_map(|placement| placement.members()).map(|founder| founder.member);
             for member in others.filter(|member| *member != cx.cluster.me()) {
                 cx.outgoing.effects().send(member, Message::Fetch(fetch.clone()));
             }
             if cx.now.monotonic_ms >= repair.begun_ms + TASKS_WAIT_MS {
-                late.push(place.clone());
+                late.push(key_id.clone());
             }
         }
         cx.flush_effects();
@@ -180,30 +180,32 @@ impl RecordRepairs {
     }
 
     /// If the responses suffice, rewrites the record and returns true.
-    pub fn try_finish(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, place: &(PartitionId, Bytes)) -> bool {
-        let Some(repair) = self.by_key.get(place) else { return false };
+    pub fn try_finish(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, key_id: &(PartitionId, Bytes)) -> bool {
+        let Some(repair) = self.by_key.get(key_id) else { return false };
         let lost = match repair.lost.clone() {
             Corrupt::Record(lost) => lost,
-            Corrupt::Hint(lost) => return self.try_finish_hint_repair(cx, replica, place, &lost),
+            Corrupt::Hint(lost) => return self.try_finish_hint_repair(cx, replica, key_id, &lost),
         };
-        let Some(Rebuild { versions, merged, unaccounted }) = plan_rebuild(cx, replica, place, repair, &lost) else { return false };
+        let Some(Rebuild { versions, merged, unaccounted }) = plan_rebuild(cx, replica, key_id, repair, &lost) else {
+            return false;
+        };
         let given_up = !unaccounted.is_empty();
-        self.remove_repair(place);
+        self.remove_repair(key_id);
         let store = replica.store_mut();
-        if store.mend(place.0, &place.1, &lost, versions).is_some() {
-            tracing::info!(partition = place.0.0, given_up, "repaired a corrupt record");
+        if store.mend(key_id.0, &key_id.1, &lost, versions).is_some() {
+            tracing::info!(partition = key_id.0.0, given_up, "repaired a corrupt record");
             // Any additional versions from the other replicas go through the normal merge.
-            if let Err(error) = replica.store_mut().take(place.0, &place.1, &pack(&merged), None) {
+            if let Err(error) = replica.store_mut().take(key_id.0, &key_id.1, &pack(&merged), None) {
                 tracing::warn!(?error, "cannot apply repair data for a corrupt record; anti-entropy will repair the key");
             }
             if given_up {
                 replica.store_mut().give_up(lost.location);
-                replica.record_loss(place, &unaccounted);
-                let key = String::from_utf8_lossy(&place.1).into_owned();
+                replica.record_loss(key_id, &unaccounted);
+                let key = String::from_utf8_lossy(&key_id.1).into_owned();
                 cx.stats.alarm(format!(
                     "the record of the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
                      acknowledged writes of that key may be missing",
-                    place.0.0
+                    key_id.0.0
                 ));
             }
         }
@@ -215,34 +217,34 @@ impl RecordRepairs {
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
-        place: &(PartitionId, Bytes),
+        key_id: &(PartitionId, Bytes),
         lost: &LostHint,
     ) -> bool {
-        let Some(repair) = self.by_key.get(place) else { return false };
-        let present = replica.store().lost_hint(place.0, &place.1);
+        let Some(repair) = self.by_key.get(key_id) else { return false };
+        let present = replica.store().lost_hint(key_id.0, &key_id.1);
         // No repair is needed if the hint has since been delivered from memory or replaced.
         if present.is_some_and(|present| present.location == lost.location) {
-            let Some((entry, given_up)) = plan_hint_rebuild(cx, place.0, repair, lost) else { return false };
+            let Some((entry, given_up)) = plan_hint_rebuild(cx, key_id.0, repair, lost) else { return false };
             let store = replica.store_mut();
-            if store.mend_hint(place.0, &place.1, lost, &entry).is_some() {
-                tracing::info!(partition = place.0.0, given_up, "repaired a corrupt hint");
+            if store.mend_hint(key_id.0, &key_id.1, lost, &entry).is_some() {
+                tracing::info!(partition = key_id.0.0, given_up, "repaired a corrupt hint");
                 if given_up {
                     store.give_up(lost.location);
-                    let key = String::from_utf8_lossy(&place.1).into_owned();
+                    let key = String::from_utf8_lossy(&key_id.1).into_owned();
                     cx.stats.alarm(format!(
                         "the hint for the key {key:?} in partition {} was corrupt, and no other peer has all of its versions: \
                          acknowledged writes of that key may be missing",
-                        place.0.0
+                        key_id.0.0
                     ));
                 }
             }
         }
-        self.remove_repair(place);
+        self.remove_repair(key_id);
         true
     }
 
-    fn remove_repair(&mut self, place: &(PartitionId, Bytes)) {
-        if let Some(repair) = self.by_key.remove(place) {
+    fn remove_repair(&mut self, key_id: &(PartitionId, Bytes)) {
+        if let Some(repair) = self.by_key.remove(key_id) {
             self.keys.remove(&repair.operation);
         }
     }
@@ -267,18 +269,18 @@ fn plan_rebuild(
 ) -> Option<Rebuild> {
     let restored = |versions, merged| Some(Rebuild { versions, merged, unaccounted: Seen::new() });
     let merged = repair.merged();
-    for (member, answer) in &repair.responses {
-        if replica.store().is_lost_state(key, lost, answer.versions()) {
-            return restored(answer.versions().to_vec(), merged);
+    for (member, response) in &repair.responses {
+        if replica.store().is_lost_state(key, lost, response.versions()) {
+            return restored(response.versions().to_vec(), merged);
         }
         let Some(dot) = lost.dot else { continue };
-        let same: Vec<Version> = answer.versions().iter().filter(|version| version.dot == dot).cloned().collect();
+        let same: Vec<Version> = response.versions().iter().filter(|version| version.dot == dot).cloned().collect();
         if replica.store().is_lost_state(key, lost, &same) {
             return restored(same, merged);
         }
         // The version has been superseded, and this replica was merely stale.
-        let is_gone = !answer.is_live(dot) && answer.context().contains(dot);
-        if is_gone && cx.cluster.owners_of(*partition).contains(member) {
+        let is_superseded = !response.is_live(dot) && response.context().contains(dot);
+        if is_superseded && cx.cluster.owners_of(*partition).contains(member) {
             return restored(Vec::new(), merged);
         }
     }
@@ -315,10 +317,10 @@ fn plan_hint_rebuild(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair,
     }
     let (mut versions, _) = merged.into_parts();
     versions.retain(|version| lost.live.contains(version.dot));
-    let mut gone = lost.live.clone();
-    gone.subtract(&versions.iter().map(|version| version.dot).collect());
+    let mut superseded = lost.live.clone();
+    superseded.subtract(&versions.iter().map(|version| version.dot).collect());
     let mut context = lost.context.clone();
-    context.union_with(&gone);
+    context.union_with(&superseded);
     context.subtract(&unknown);
     Some((Entry::new(versions, context), given_up))
 }
@@ -328,14 +330,14 @@ fn have_all_answered(cx: &Cx<'_>, partition: PartitionId, repair: &RecordRepair)
     let may_be_silent = |member: MemberId| repair.is_old(cx.now) && !cx.cluster.owners_of(partition).contains(&member);
     let is_answered =
         |member: MemberId| member == cx.cluster.me() || repair.responses.contains_key(&member) || may_be_silent(member);
-    cx.cluster.founders().iter().all(|founder| is_answered(founder.member))
+    cx.cluster.members().iter().all(|founder| is_answered(founder.member))
 }
 
 impl RecordRepair {
     /// The merge of all responses.
     fn merged(&self) -> Entry {
-        self.responses.values().fold(Entry::default(), |mut merged, answer| {
-            merged.merge(answer.clone());
+        self.responses.values().fold(Entry::default(), |mut merged, response| {
+            merged.merge(response.clone());
             merged
         })
     }

@@ -16,7 +16,7 @@ use smallvec::smallvec;
 use std::collections::BTreeSet;
 
 impl AntiEntropy {
-    /// See [`Peer::set_comparing`](crate::peer::Peer::set_comparing).
+    /// See [`Peer::set_anti_entropy_interval`](crate::peer::Peer::set_anti_entropy_interval).
     pub fn set_round(&mut self, round_ms: Option<u64>) {
         self.rounds.set_round(round_ms);
     }
@@ -31,22 +31,22 @@ impl AntiEntropy {
         self.rounds.set_pairs(now_ms, pairs);
     }
 
-    /// Handles an anti-entropy message sent in generation `start`.
-    pub fn on_exchange(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, start: Start, message: Comparing) {
-        let Some(message) = self.defer_unless_loaded(replica, from, start, message) else { return };
+    /// Handles an anti-entropy message sent in generation `generation`.
+    pub fn on_exchange(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, generation: Start, message: Comparing) {
+        let Some(message) = self.defer_unless_loaded(replica, from, generation, message) else { return };
         match message {
             Comparing::Compare(_) | Comparing::Walk(_) | Comparing::FetchEntries(_) => {
                 self.on_exchange_request(cx, replica, from, message);
             }
-            answer => self.on_exchange_response(cx, replica, from, start, answer),
+            response => self.on_exchange_response(cx, replica, from, generation, response),
         }
     }
 
-    fn on_exchange_request(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, question: Comparing) {
-        let pull = question.pull();
-        let partition = PartitionId(match &question {
+    fn on_exchange_request(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, request: Comparing) {
+        let pull = request.pull();
+        let partition = PartitionId(match &request {
             Comparing::Compare(compare) => compare.partition,
-            Comparing::Walk(walk) => walk.partition,
+            Comparing::Walk(preference_list) => preference_list.partition,
             Comparing::FetchEntries(fetch) => fetch.partition,
             _ => return,
         });
@@ -56,74 +56,81 @@ impl AntiEntropy {
             return respond_to_exchange(cx, replica, from, Comparing::Declined(Declined { pull, reason }));
         }
         let complete = replica.store().is_complete(partition);
-        let answer = match question {
+        let response = match request {
             Comparing::Compare(compare) => {
                 let store = replica.store_mut();
                 self.serving.compare(cx.now.monotonic_ms, from, &compare, complete, store)
             }
-            Comparing::Walk(walk) => Serving::walk(&walk, replica.store()),
+            Comparing::Walk(preference_list) => Serving::walk(&preference_list, replica.store()),
             Comparing::FetchEntries(fetch) => match self.serving.begin_entries(from, fetch, replica.store()) {
-                Ok((answer, keys)) => {
-                    for (key, place) in keys.into_iter().zip(0u16..) {
-                        self.serve(cx, replica, partition, key, answer, place);
+                Ok((response, keys)) => {
+                    for (key, slot) in keys.into_iter().zip(0u16..) {
+                        self.serve(cx, replica, partition, key, response, slot);
                     }
                     // Completes a request that has no keys.
-                    return self.finish_entries(cx, replica, answer);
+                    return self.finish_entries(cx, replica, response);
                 }
                 Err(reason) => Comparing::Declined(Declined { pull, reason }),
             },
             _ => return,
         };
-        respond_to_exchange(cx, replica, from, answer);
+        respond_to_exchange(cx, replica, from, response);
     }
 
     /// Adds an entry to a pull response, in order with the other tasks for its key.
-    pub fn serve(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, partition: PartitionId, key: Bytes, answer: u64, place: u16) {
+    pub fn serve(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, partition: PartitionId, key: Bytes, response: u64, slot: u16) {
         let ready = replica.check_ready(partition, &key);
-        if let Err(blocked) = ready.and_then(|()| Ok(self.try_serve(cx, replica, partition, &key, answer, place)?))
-            && replica.defer(cx, partition, Task::Serve(key, answer, place), blocked).is_err()
+        if let Err(blocked) = ready.and_then(|()| Ok(self.try_serve(cx, replica, partition, &key, response, slot)?))
+            && replica.defer(cx, partition, Task::Serve(key, response, slot), blocked).is_err()
         {
-            self.reject_serve(cx, replica, answer, place);
+            self.reject_serve(cx, replica, response, slot);
         }
     }
 
-    /// Reads an entry into slot `place` of a pull response.
+    /// Reads an entry into slot `slot` of a pull response.
     fn try_serve(
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         partition: PartitionId,
         key: &[u8],
-        answer: u64,
-        place: u16,
+        response: u64,
+        slot: u16,
     ) -> Result<(), StoreError> {
-        let Some(clock) = self.serving.clock_of(answer) else { return Ok(()) };
+        let Some(clock) = self.serving.clock_of(response) else { return Ok(()) };
         let entry = replica.store_mut().read_beside(partition, key, clock)?;
-        self.serving.add_entry(answer, place, Some(&entry));
-        self.finish_entries(cx, replica, answer);
+        self.serving.add_entry(response, slot, Some(&entry));
+        self.finish_entries(cx, replica, response);
         Ok(())
     }
 
     /// Marks an entry of a pull response as unreadable.
-    pub fn reject_serve(&mut self, cx: &mut Cx<'_>, replica: &Replica, answer: u64, place: u16) {
-        self.serving.add_entry(answer, place, None);
-        self.finish_entries(cx, replica, answer);
+    pub fn reject_serve(&mut self, cx: &mut Cx<'_>, replica: &Replica, response: u64, slot: u16) {
+        self.serving.add_entry(response, slot, None);
+        self.finish_entries(cx, replica, response);
     }
 
-    fn finish_entries(&mut self, cx: &mut Cx<'_>, replica: &Replica, answer: u64) {
-        if let Some((to, entries)) = self.serving.take_entries(answer) {
+    fn finish_entries(&mut self, cx: &mut Cx<'_>, replica: &Replica, response: u64) {
+        if let Some((to, entries)) = self.serving.take_entries(response) {
             respond_to_exchange(cx, replica, to, entries);
         }
     }
 
-    fn on_exchange_response(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, start: Start, answer: Comparing) {
-        let id = answer.pull();
-        let Some(pull) = self.pulls.accept_response(cx.now.monotonic_ms, from, start, &answer) else { return };
+    fn on_exchange_response(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        from: MemberId,
+        generation: Start,
+        response: Comparing,
+    ) {
+        let id = response.pull();
+        let Some(pull) = self.pulls.accept_response(cx.now.monotonic_ms, from, generation, &response) else { return };
         let partition = pull.partition();
-        match pull.on_answer(answer, replica.store_mut()) {
-            Ok(takings) => {
-                for taking in takings {
-                    self.apply_pulled(cx, replica, partition, id, taking);
+        match pull.on_answer(response, replica.store_mut()) {
+            Ok(items) => {
+                for item in items {
+                    self.apply_pulled(cx, replica, partition, id, item);
                 }
                 self.pulls.mark_ready(id);
             }
@@ -138,11 +145,11 @@ impl AntiEntropy {
         replica: &mut Replica,
         partition: PartitionId,
         pull: OperationId,
-        taking: Taking,
+        item: Taking,
     ) {
-        let ready = replica.check_ready(partition, taking.key());
-        if let Err(blocked) = ready.and_then(|()| Ok(self.try_apply_pulled(cx, replica, partition, pull, &taking)?))
-            && let Err(reason) = replica.defer(cx, partition, Task::ApplyPulled(pull, taking), blocked)
+        let ready = replica.check_ready(partition, item.key());
+        if let Err(blocked) = ready.and_then(|()| Ok(self.try_apply_pulled(cx, replica, partition, pull, &item)?))
+            && let Err(reason) = replica.defer(cx, partition, Task::ApplyPulled(pull, item), blocked)
         {
             self.reject_pulled(pull, reason);
         }
@@ -155,20 +162,20 @@ impl AntiEntropy {
         replica: &mut Replica,
         partition: PartitionId,
         pull: OperationId,
-        taking: &Taking,
+        item: &Taking,
     ) -> Result<(), StoreError> {
-        let key = taking.key();
-        if let Err(reason) = cx.cluster.serves(key).and_then(|own| match own == partition {
+        let key = item.key();
+        if let Err(reason) = cx.cluster.serves(key).and_then(|local| match local == partition {
             true => Ok(()),
             false => {
-                Err(format!("received a key of partition {} in an anti-entropy exchange for partition {}", own.0, partition.0))
+                Err(format!("received a key of partition {} in an anti-entropy exchange for partition {}", local.0, partition.0))
             }
         }) {
             self.reject_pulled(pull, reason);
             return Ok(());
         }
         let store = replica.store_mut();
-        let packed = match taking {
+        let packed = match item {
             Taking::Context { hash, .. } if store.state_hash(partition, key) != *hash => {
                 if let Some(pull) = self.pulls.get_mut(pull) {
                     pull.on_changed(key.clone());
@@ -186,7 +193,7 @@ impl AntiEntropy {
         let taken = replica.store_mut().take(partition, key, &packed, None)?;
         cx.clock.follow(taken.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX);
         if let Some(in_flight) = self.pulls.get_mut(pull) {
-            in_flight.on_taken(taking, replica.store_mut());
+            in_flight.on_taken(item, replica.store_mut());
             self.pulls.mark_ready(pull);
         }
         Ok(())
@@ -206,7 +213,7 @@ impl AntiEntropy {
         let mut outstanding = self.pulls.requests_in_flight();
         while let Some((id, next)) = self.pulls.poll(cx.now.monotonic_ms, replica.store_mut(), &mut outstanding) {
             match next {
-                Next::Ask(question, _) => self.send_pull_request(cx, id, question),
+                Next::Ask(request, _) => self.send_pull_request(cx, id, request),
                 Next::Wait => {}
                 Next::Finish => {
                     self.pulls.finish(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id);
@@ -220,22 +227,22 @@ impl AntiEntropy {
         }
     }
 
-    fn send_pull_request(&mut self, cx: &mut Cx<'_>, id: OperationId, question: Comparing) {
+    fn send_pull_request(&mut self, cx: &mut Cx<'_>, id: OperationId, request: Comparing) {
         let Some(to) = self.pulls.get_mut(id).map(|pull| pull.partner()) else { return };
         if cx.cluster.links().contains_key(&to) {
-            cx.outbox.push(Output::Send { to: smallvec![to], message: Message::Comparing(Box::new(question)), after: Position(0) });
+            cx.outbox.push(Output::Send { to: smallvec![to], message: Message::Comparing(Box::new(request)), after: Position(0) });
         }
     }
 
     /// Starts scheduled and requested pulls, up to the concurrency limits.
     pub(super) fn begin_pulls(&mut self, cx: &mut Cx<'_>) {
-        let room = self.pulls.free_slots();
+        let free_slots = self.pulls.free_slots();
         let live: BTreeSet<MemberId> = cx.cluster.links().keys().copied().filter(|member| cx.cluster.is_live(*member)).collect();
-        let begun = self.rounds.begin(cx.now.monotonic_ms, room, |member| live.contains(&member));
+        let begun = self.rounds.begin(cx.now.monotonic_ms, free_slots, |member| live.contains(&member));
         for (partition, partner, known) in begun {
-            let Some(start) = cx.cluster.links().get(&partner).map(|link| link.start) else { continue };
+            let Some(generation) = cx.cluster.links().get(&partner).map(|link| link.start) else { continue };
             let id = cx.next_operation_id();
-            self.pulls.insert(id, Pull::new(id, partition, partner, start, known));
+            self.pulls.insert(id, Pull::new(id, partition, partner, generation, known));
         }
     }
 
@@ -244,12 +251,12 @@ impl AntiEntropy {
         for id in self.pulls.overdue(cx.now.monotonic_ms) {
             let Some(pull) = self.pulls.get_mut(id) else { continue };
             match pull.ask_again(cx.now.monotonic_ms) {
-                Next::Ask(question, _) => self.send_pull_request(cx, id, question),
+                Next::Ask(request, _) => self.send_pull_request(cx, id, request),
                 Next::Fail(reason) => self.pulls.abandon(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, id, &reason),
                 Next::Wait | Next::Finish => {}
             }
         }
-        if self.rounds.next_wake().is_some_and(|at| at <= cx.now.monotonic_ms) {
+        if self.rounds.next_wake().is_some_and(|index| index <= cx.now.monotonic_ms) {
             self.begin_pulls(cx);
         }
     }
@@ -265,8 +272,8 @@ impl AntiEntropy {
 
     /// Starts anti-entropy immediately with a member that has become reachable, since either side may have missed writes.
     pub fn start_exchanges_with(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
-        let start = cx.cluster.links().get(&member).map(|link| link.start);
-        let stale = |pull: &&Pull| pull.partner() == member && Some(pull.start()) != start;
+        let generation = cx.cluster.links().get(&member).map(|link| link.start);
+        let stale = |pull: &&Pull| pull.partner() == member && Some(pull.start()) != generation;
         self.pulls.abandon_all(cx.now.monotonic_ms, replica.store_mut(), &mut self.rounds, stale, "the remote peer restarted");
         self.rounds.want_all_with(member);
         self.begin_pulls(cx);
@@ -303,11 +310,11 @@ impl AntiEntropy {
         &mut self,
         replica: &mut Replica,
         from: MemberId,
-        start: Start,
+        generation: Start,
         message: Comparing,
     ) -> Option<Comparing> {
         let partition = match &message {
-            Comparing::Walk(walk) => Some(PartitionId(walk.partition)),
+            Comparing::Walk(preference_list) => Some(PartitionId(preference_list.partition)),
             Comparing::Walked(_) => self.pulls.partition_of(message.pull()),
             Comparing::Compared(compared) if !compared.contexts.is_empty() => self.pulls.partition_of(message.pull()),
             _ => None,
@@ -315,14 +322,14 @@ impl AntiEntropy {
         if replica.store_mut().ensure_some_loaded(partition.into_iter()) {
             return Some(message);
         }
-        self.deferred.push((from, start, message));
+        self.deferred.push((from, generation, message));
         None
     }
 }
 
 /// Sends a response behind the same durability barrier as an ack, since the requester relies on its contents.
-fn respond_to_exchange(cx: &mut Cx<'_>, replica: &Replica, to: MemberId, answer: Comparing) {
+fn respond_to_exchange(cx: &mut Cx<'_>, replica: &Replica, to: MemberId, response: Comparing) {
     let store = replica.store();
     let after = store.promise(store.appended());
-    replica.respond(cx, to, Message::Comparing(Box::new(answer)), after);
+    replica.respond(cx, to, Message::Comparing(Box::new(response)), after);
 }

@@ -35,8 +35,8 @@ impl HintSender {
         if store.hints() == 0 || !store.takes_removals() {
             return;
         }
-        let debtors: Vec<MemberId> = store.debtors().collect();
-        for member in debtors {
+        let targets: Vec<MemberId> = store.debtors().collect();
+        for member in targets {
             if cx.cluster.is_live(member) {
                 self.deliver_hints_to(cx, replica, member);
             } else {
@@ -72,13 +72,13 @@ impl HintSender {
 
     /// Sends a hint, provided that its record is in memory.
     fn try_deliver_hint(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) -> Result<(), StoreError> {
-        let Some(payment) = self.handoff.payment(id).cloned() else { return Ok(()) };
+        let Some(delivery) = self.handoff.payment(id).cloned() else { return Ok(()) };
         // Drop expired versions only if the wall clock is trusted.
         let wall_ms = cx.cluster.is_clock_trusted(cx.now).then_some(cx.now.wall_ms);
-        match delivery_message(replica.store_mut(), id, &payment, wall_ms)? {
+        match delivery_message(replica.store_mut(), id, &delivery, wall_ms)? {
             Some(apply) => {
-                cx.outbox.push(Output::Send { to: smallvec![payment.member], message: Message::Apply(apply), after: Position(0) });
-                mutant!(HintDropped, self.on_hint_delivered(replica, payment.member, id));
+                cx.outbox.push(Output::Send { to: smallvec![delivery.member], message: Message::Apply(apply), after: Position(0) });
+                mutant!(HintDropped, self.on_hint_delivered(replica, delivery.member, id));
             }
             // The hint has been updated and will be sent from its new LSN, or it is no longer needed.
             None => self.handoff.cancel(id),
@@ -104,30 +104,30 @@ impl HintSender {
 
     /// Backs off after a hint's record could not be read. The hint is retried later.
     pub fn on_hint_unreadable(&mut self, now: Now, id: OperationId, reason: &str) {
-        if let Some(member) = self.handoff.payment(id).map(|payment| payment.member) {
+        if let Some(member) = self.handoff.payment(id).map(|delivery| delivery.member) {
             tracing::warn!(owed_to = ?member, reason, "cannot read a hint");
             self.handoff.on_refused(now.monotonic_ms, id, member);
         }
     }
 
     fn on_hint_delivered(&mut self, replica: &mut Replica, from: MemberId, id: OperationId) {
-        if let Some(payment) = self.handoff.on_paid(id, from) {
-            replica.store_mut().pay_hint(payment.partition, &payment.key, payment.member, payment.position);
+        if let Some(delivery) = self.handoff.on_paid(id, from) {
+            replica.store_mut().pay_hint(delivery.partition, &delivery.key, delivery.member, delivery.position);
         }
     }
 
     /// The pending hints per target, for the status report.
     pub fn pending_hints(&self, now: Now, cluster: &Cluster, replica: &Replica) -> Vec<DebtStatus> {
-        let status = |debt: crate::storage::Debt| {
-            let founder = cluster.founders().iter().find(|founder| founder.member == debt.member);
-            let (paid, in_flight) = self.handoff.progress(debt.member);
+        let status = |backlog: crate::storage::Debt| {
+            let founder = cluster.members().iter().find(|founder| founder.member == backlog.member);
+            let (delivered, in_flight) = self.handoff.progress(backlog.member);
             DebtStatus {
-                member: debt.member,
-                name: founder.map_or_else(|| format!("{:?}", debt.member), |founder| founder.name.clone()),
-                hints: debt.hints,
-                bytes: debt.bytes,
-                oldest_ms: now.wall_ms.saturating_sub(debt.since_ms),
-                paid,
+                member: backlog.member,
+                name: founder.map_or_else(|| format!("{:?}", backlog.member), |founder| founder.name.clone()),
+                hints: backlog.hints,
+                bytes: backlog.bytes,
+                oldest_ms: now.wall_ms.saturating_sub(backlog.since_ms),
+                paid: delivered,
                 in_flight,
             }
         };

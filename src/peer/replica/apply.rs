@@ -22,15 +22,15 @@ pub(in crate::peer) struct WriteAck {
 }
 
 impl Replica {
-    /// Validates and applies replicated writes in order. `found` holds the prefetched lookups, if any.
-    pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, (all, found): (&[Apply], &[Whereabouts])) {
-        let mut found = found.iter().copied();
+    /// Validates and applies replicated writes in order. `lookup` holds the prefetched lookups, if any.
+    pub fn apply_all(&mut self, cx: &mut Cx<'_>, from: MemberId, (all, lookup): (&[Apply], &[Whereabouts])) {
+        let mut lookup = lookup.iter().copied();
         for apply in all {
-            let found = found.next().unwrap_or_default();
-            let partition = found.partition.unwrap_or_else(|| cx.cluster.partition_of(&apply.key));
+            let lookup = lookup.next().unwrap_or_default();
+            let partition = lookup.partition.unwrap_or_else(|| cx.cluster.partition_of(&apply.key));
             if let Err(reason) = self.validate_apply(cx.cluster, from, partition, apply) {
                 self.reject_write(cx, from, apply.operation, reason);
-            } else if let Some(ack) = self.apply_in_order(cx, from, (partition, found), apply, None) {
+            } else if let Some(ack) = self.apply_in_order(cx, from, (partition, lookup), apply, None) {
                 self.acknowledge(cx, from, apply, ack);
             }
         }
@@ -49,12 +49,12 @@ impl Replica {
         &mut self,
         cx: &mut Cx<'_>,
         from: MemberId,
-        (partition, found): (PartitionId, Whereabouts),
+        (partition, lookup): (PartitionId, Whereabouts),
         apply: &Apply,
         dedup_entry: Option<&RetryNote>,
     ) -> Option<WriteAck> {
         let ready = self.check_ready(partition, &apply.key);
-        match ready.and_then(|()| Ok(self.try_apply(cx, from, (partition, found), apply, dedup_entry)?)) {
+        match ready.and_then(|()| Ok(self.try_apply(cx, from, (partition, lookup), apply, dedup_entry)?)) {
             Ok(ack) => Some(ack),
             Err(blocked) => {
                 let task = Task::Apply(from, apply.clone(), dedup_entry.cloned().map(Box::new));
@@ -71,11 +71,11 @@ impl Replica {
     #[inline]
     pub fn check_space(&self, cluster: &Cluster, partition: PartitionId, key: &Bytes, packed: &Bytes) -> Result<(), String> {
         let store = self.store();
-        let brings_something = || unpack(packed).is_ok_and(|entry| !entry.versions().is_empty());
-        if store.has_no_room() || (store.is_full() && brings_something()) {
+        let has_versions = || unpack(packed).is_ok_and(|entry| !entry.versions().is_empty());
+        if store.has_no_room() || (store.is_full() && has_versions()) {
             return Err(format!("the disk of {} is full", cluster.config().name));
         }
-        if store.is_out_of_memory() && !store.knows(partition, key) && brings_something() {
+        if store.is_out_of_memory() && !store.knows(partition, key) && has_versions() {
             return Err(format!("{} has no memory left for new keys", cluster.config().name));
         }
         Ok(())
@@ -87,13 +87,13 @@ impl Replica {
         &mut self,
         cx: &mut Cx<'_>,
         from: MemberId,
-        (partition, found): (PartitionId, Whereabouts),
+        (partition, lookup): (PartitionId, Whereabouts),
         apply: &Apply,
         dedup_entry: Option<&RetryNote>,
     ) -> Result<WriteAck, StoreError> {
         let (store, is_owner) = (&mut self.store, cx.cluster.is_owner(partition));
         let taken = match is_owner {
-            true => store.apply_at(partition, (&apply.key, found), &apply.entry, dedup_entry)?,
+            true => store.apply_at(partition, (&apply.key, lookup), &apply.entry, dedup_entry)?,
             false => store.take_hint(partition, &apply.key, &apply.entry, &apply.owed, cx.now.wall_ms)?,
         };
         if !cx.clock.follow(taken.newest, cx.now.wall_ms, CLOCK_AHEAD_MS_MAX) && cx.now.monotonic_ms >= self.next_warning_ms {
@@ -170,8 +170,8 @@ fn superseded_dots(naming: &Uncovered, entry: &Entry) -> Dots {
 fn replaces(scope: &Scope, path: &Path, kind: Kind) -> bool {
     let holds = |paths: &[Path], path: &Path| paths.binary_search(path).is_ok();
     let lies_above_one_of = |paths: &[Path]| {
-        let at = paths.partition_point(|other| other < path);
-        paths.get(at).is_some_and(|other| path.contains(other))
+        let index = paths.partition_point(|other| other < path);
+        paths.get(index).is_some_and(|other| path.contains(other))
     };
     // A coordinator that sets a path inside an array has not seen that array, which must survive as a sibling.
     (if kind == Kind::Array { holds(&scope.set, path) } else { lies_above_one_of(&scope.set) })

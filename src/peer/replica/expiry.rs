@@ -52,7 +52,7 @@ impl Replica {
         }
         let mut cutoff_ms = cx.now.wall_ms.saturating_sub(EXPIRED_KEPT_MS);
         mutant!(ExpiredEarly, cutoff_ms = cx.now.wall_ms);
-        self.expiry.reading.retain(|place| self.waiting.contains_key(place));
+        self.expiry.reading.retain(|key_id| self.waiting.contains_key(key_id));
         for _ in self.expiry.reading.len()..EXPIRED_PER_TURN {
             let store = self.store();
             // Each reclaimed key costs a log record, which would pile up in memory while the disk has no room for it.
@@ -60,13 +60,13 @@ impl Replica {
                 return;
             };
             cursor = next.clone();
-            let place = (cursor.1, cursor.2.clone());
-            if self.expiry.reading.contains(&place) {
+            let key_id = (cursor.1, cursor.2.clone());
+            if self.expiry.reading.contains(&key_id) {
                 continue;
             }
-            self.expire(cx, place.0, place.1.clone(), cutoff_ms);
-            if self.is_held(&place) {
-                self.expiry.reading.push(place);
+            self.expire(cx, key_id.0, key_id.1.clone(), cutoff_ms);
+            if self.is_held(&key_id) {
+                self.expiry.reading.push(key_id);
             }
         }
         self.expiry.cursor = Some(cursor);

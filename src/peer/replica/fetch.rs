@@ -1,7 +1,7 @@
 //! Serves reads and scans from the store, for this peer and for other coordinators.
 
 use super::{Replica, Task};
-use crate::coordinator::Own;
+use crate::coordinator::LocalRead;
 use crate::message::{Agreed, Fetch, FetchMode, Fetched, Holding, Message, OperationId, Position, ScanAsk, ScanItem, ScanPage};
 use crate::peer::cluster::Cluster;
 use crate::peer::env::Cx;
@@ -23,46 +23,46 @@ impl Replica {
         cluster.is_owner(partition) && self.check_ready(partition, key).is_ok()
     }
 
-    /// Reads a key locally, if it holds a plain value that is available immediately. `found` is the prefetched lookup.
+    /// Reads a key locally, if it holds a plain value that is available immediately. `lookup` is the prefetched lookup.
     pub fn read_local_plain(
         &mut self,
         cluster: &Cluster,
         partition: PartitionId,
         key: &Bytes,
-        found: Whereabouts,
+        lookup: Whereabouts,
     ) -> Option<(Plain, Bytes)> {
         if !self.can_read_locally(cluster, partition, key) {
             return None;
         }
-        let (plain, value, position) = self.store.read_plain(partition, key, found)?;
-        (self.read_barrier(position) <= self.store().durable()).then_some((plain, value))
+        let (plain, value, lsn) = self.store.read_plain(partition, key, lookup)?;
+        (self.read_barrier(lsn) <= self.store().durable()).then_some((plain, value))
     }
 
     /// Reads an owned key locally, if its entry is available immediately.
-    pub fn read_local(&mut self, cluster: &Cluster, partition: PartitionId, key: &Bytes) -> Option<Own> {
+    pub fn read_local(&mut self, cluster: &Cluster, partition: PartitionId, key: &Bytes) -> Option<LocalRead> {
         if !self.can_read_locally(cluster, partition, key) {
             return None;
         }
-        let (mut entry, position, hash) = self.store.read_with_hash(partition, key).ok()?;
-        if self.read_barrier(position) > self.store().durable() {
+        let (mut entry, lsn, hash) = self.store.read_with_hash(partition, key).ok()?;
+        if self.read_barrier(lsn) > self.store().durable() {
             return None;
         }
         entry.fill(self.store.clock(partition));
-        Some(Own { entry, hash, complete: self.counts_as_complete(partition) })
+        Some(LocalRead { entry, hash, complete: self.counts_as_complete(partition) })
     }
 
     /// Responds with a page of this replica's keys in the requested partitions.
-    pub fn on_scan_ask(&mut self, cx: &mut Cx<'_>, from: MemberId, ask: &ScanAsk) {
-        if !self.can_scan(from, ask) {
+    pub fn on_scan_ask(&mut self, cx: &mut Cx<'_>, from: MemberId, request: &ScanAsk) {
+        if !self.can_scan(from, request) {
             return;
         }
         let store = self.store();
-        let (items, more) = store.scan_page(ask, cx.now.wall_ms);
+        let (items, more) = store.scan_page(request, cx.now.wall_ms);
         let item = |Listed { key, hash, hidden_ms }: Listed| ScanItem { key: key.into(), hash, hidden_ms };
         let items = items.into_iter().map(item).collect();
         let incomplete: Vec<u16> =
-            ask.partitions.iter().copied().filter(|partition| !self.counts_as_complete(PartitionId(*partition))).collect();
-        let page = ScanPage { operation: ask.operation, items, more, complete: incomplete.is_empty(), incomplete };
+            request.partitions.iter().copied().filter(|partition| !self.counts_as_complete(PartitionId(*partition))).collect();
+        let page = ScanPage { operation: request.operation, items, more, complete: incomplete.is_empty(), incomplete };
         let after = store.promise(store.appended());
         self.respond(cx, from, Message::ScanPage(page), after);
     }
@@ -81,25 +81,25 @@ impl Replica {
     fn try_fetch(&mut self, cx: &mut Cx<'_>, partition: PartitionId, from: MemberId, fetch: &Fetch) -> Result<(), StoreError> {
         let is_owner = cx.cluster.is_owner(partition);
         let complete = is_owner && self.counts_as_complete(partition);
-        if is_owner && let Some(position) = self.store.agrees(partition, &fetch.key, fetch.hash) {
+        if is_owner && let Some(lsn) = self.store.agrees(partition, &fetch.key, fetch.hash) {
             let agreed = Agreed { operation: fetch.operation, complete };
-            self.respond(cx, from, Message::Agreed(agreed), self.read_barrier(position));
+            self.respond(cx, from, Message::Agreed(agreed), self.read_barrier(lsn));
             return Ok(());
         }
-        let (mut entry, position) = match fetch.mode {
+        let (mut entry, lsn) = match fetch.mode {
             // A fallback node serves its hint with the explicit context only, because it keeps no trace of delivered hints.
             _ if !is_owner => self.store.read_hint(partition, &fetch.key)?.unwrap_or_default(),
             FetchMode::Full | FetchMode::Explain => self.store.read(partition, &fetch.key)?,
             FetchMode::Dots => self.store.read_dots(partition, &fetch.key)?,
         };
         let holding = (fetch.mode == FetchMode::Explain).then(|| {
-            let owed = if is_owner { Vec::new() } else { self.store.hint_owed(partition, &fetch.key) };
-            Box::new(Holding { context_intervals: entry.context().interval_count() as u32, owed })
+            let hint_targets = if is_owner { Vec::new() } else { self.store.hint_owed(partition, &fetch.key) };
+            Box::new(Holding { context_intervals: entry.context().interval_count() as u32, owed: hint_targets })
         });
         if is_owner {
             entry.fill(self.store.clock(partition));
         }
-        let after = self.read_barrier(position);
+        let after = self.read_barrier(lsn);
         let entry = match fetch.mode {
             FetchMode::Full | FetchMode::Explain => pack(&entry),
             FetchMode::Dots => pack_bare(&entry),
@@ -110,11 +110,11 @@ impl Replica {
     }
 
     /// True if the scan's partitions are loaded. Otherwise defers the scan.
-    fn can_scan(&mut self, from: MemberId, ask: &ScanAsk) -> bool {
-        let partitions = ask.partitions.iter().map(|partition| PartitionId(*partition));
+    fn can_scan(&mut self, from: MemberId, request: &ScanAsk) -> bool {
+        let partitions = request.partitions.iter().map(|partition| PartitionId(*partition));
         let can = self.store_mut().ensure_some_loaded(partitions);
         if !can {
-            self.deferred_scans.push((from, ask.clone()));
+            self.deferred_scans.push((from, request.clone()));
         }
         can
     }

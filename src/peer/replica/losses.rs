@@ -14,32 +14,32 @@ use std::collections::BTreeMap;
 /// Dots of this store's own actor that may have been lost.
 #[derive(Debug, Default)]
 pub(in crate::peer) struct Losses {
-    of_keys: BTreeMap<(PartitionId, Bytes), Seen>,
-    of_partitions: BTreeMap<PartitionId, Seen>,
+    by_key: BTreeMap<(PartitionId, Bytes), Seen>,
+    by_partition: BTreeMap<PartitionId, Seen>,
 }
 
 impl Losses {
     /// Records the dots that an unrepairable record may have held.
-    pub fn note_record(&mut self, place: &(PartitionId, Bytes), lost: &Seen, own: Actor) {
-        self.of_keys.entry(place.clone()).or_default().union_with(&of(own, lost));
+    pub fn add_record(&mut self, key_id: &(PartitionId, Bytes), lost: &Seen, local: Actor) {
+        self.by_key.entry(key_id.clone()).or_default().union_with(&dots_by(local, lost));
     }
 
     /// Records the dots that a dropped partition copy may have held.
-    pub fn note_copy(&mut self, partition: PartitionId, lost: &Seen, own: Actor) {
-        self.of_partitions.entry(partition).or_default().union_with(&of(own, lost));
+    pub fn add_partition(&mut self, partition: PartitionId, lost: &Seen, local: Actor) {
+        self.by_partition.entry(partition).or_default().union_with(&dots_by(local, lost));
     }
 
     /// True if a dot of a key may have been lost here. Requires: it is not live.
-    pub fn may_hold(&self, place: &(PartitionId, Bytes), dot: Dot) -> bool {
-        let lost = self.of_keys.get(place).into_iter().chain(self.of_partitions.get(&place.0));
+    pub fn may_have_lost(&self, key_id: &(PartitionId, Bytes), dot: Dot) -> bool {
+        let lost = self.by_key.get(key_id).into_iter().chain(self.by_partition.get(&key_id.0));
         lost.into_iter().any(|lost| lost.contains(dot))
     }
 }
 
-fn of(actor: Actor, seen: &Seen) -> Seen {
-    let mut own = Seen::new();
-    seen.intervals(actor).iter().for_each(|interval| own.insert_interval(*interval));
-    own
+fn dots_by(actor: Actor, seen: &Seen) -> Seen {
+    let mut local = Seen::new();
+    seen.intervals(actor).iter().for_each(|interval| local.insert_interval(*interval));
+    local
 }
 
 #[cfg(test)]
@@ -48,16 +48,16 @@ mod tests {
 
     #[test]
     fn tracks_own_dots_per_lost_record_and_per_dropped_partition() {
-        let (own, other) = (Actor(1), Actor(2));
+        let (local, other) = (Actor(1), Actor(2));
         let dot = |actor, counter| Dot { actor, counter };
-        let place = |partition, key: &'static str| (PartitionId(partition), Bytes::from_static(key.as_bytes()));
-        let seen: Seen = [dot(own, 3), dot(own, 4), dot(other, 3)].into_iter().collect();
+        let key_id = |partition, key: &'static str| (PartitionId(partition), Bytes::from_static(key.as_bytes()));
+        let seen: Seen = [dot(local, 3), dot(local, 4), dot(other, 3)].into_iter().collect();
         let mut losses = Losses::default();
-        losses.note_record(&place(0, "a"), &seen, own);
-        assert!(losses.may_hold(&place(0, "a"), dot(own, 4)) && !losses.may_hold(&place(0, "a"), dot(own, 5)));
-        assert!(!losses.may_hold(&place(0, "a"), dot(other, 3)), "whoever issued it remembers what became of it");
-        assert!(!losses.may_hold(&place(0, "b"), dot(own, 3)) && !losses.may_hold(&place(1, "a"), dot(own, 3)));
-        losses.note_copy(PartitionId(0), &seen, own);
-        assert!(losses.may_hold(&place(0, "b"), dot(own, 3)) && !losses.may_hold(&place(1, "b"), dot(own, 3)));
+        losses.add_record(&key_id(0, "a"), &seen, local);
+        assert!(losses.may_have_lost(&key_id(0, "a"), dot(local, 4)) && !losses.may_have_lost(&key_id(0, "a"), dot(local, 5)));
+        assert!(!losses.may_have_lost(&key_id(0, "a"), dot(other, 3)), "whoever issued it remembers what became of it");
+        assert!(!losses.may_have_lost(&key_id(0, "b"), dot(local, 3)) && !losses.may_have_lost(&key_id(1, "a"), dot(local, 3)));
+        losses.add_partition(PartitionId(0), &seen, local);
+        assert!(losses.may_have_lost(&key_id(0, "b"), dot(local, 3)) && !losses.may_have_lost(&key_id(1, "b"), dot(local, 3)));
     }
 }

@@ -102,8 +102,8 @@ impl Replica {
 
     /// True if a write from `member` is queued on disk I/O. Member 0 matches any sender.
     pub fn has_queued_write_from(&self, member: MemberId) -> bool {
-        let is_of = |task: &Task| matches!(task, Task::Apply(from, ..) if *from == member || member == MemberId(0));
-        self.waiting.values().any(|(_, tasks)| tasks.iter().any(is_of))
+        let is_from = |task: &Task| matches!(task, Task::Apply(from, ..) if *from == member || member == MemberId(0));
+        self.waiting.values().any(|(_, tasks)| tasks.iter().any(is_from))
     }
 
     pub fn store(&self) -> &Store {
@@ -115,8 +115,8 @@ impl Replica {
     }
 
     /// Queues `tasks` and blocks later tasks for the key behind them.
-    pub fn hold(&mut self, place: (PartitionId, Bytes), ticket: u64, tasks: VecDeque<Task>) {
-        self.waiting.entry(place).or_insert_with(|| (ticket, VecDeque::new())).1.extend(tasks);
+    pub fn hold(&mut self, key_id: (PartitionId, Bytes), ticket: u64, tasks: VecDeque<Task>) {
+        self.waiting.entry(key_id).or_insert_with(|| (ticket, VecDeque::new())).1.extend(tasks);
     }
 
     /// The key of the disk read with this ticket.
@@ -125,8 +125,8 @@ impl Replica {
     }
 
     /// True if the key has queued tasks.
-    pub fn is_held(&self, place: &(PartitionId, Bytes)) -> bool {
-        self.waiting.contains_key(place)
+    pub fn is_held(&self, key_id: &(PartitionId, Bytes)) -> bool {
+        self.waiting.contains_key(key_id)
     }
 
     /// True if any key has queued tasks.
@@ -136,24 +136,24 @@ impl Replica {
 
     /// Dequeues the tasks that were waiting for a partition to load, preserving per-key order.
     pub fn release_loaded(&mut self, partition: PartitionId) -> Vec<Task> {
-        let of_partition = self.waiting.range((partition, Bytes::new())..).take_while(|(place, _)| place.0 == partition);
-        let waiting = of_partition.filter(|(_, (ticket, _))| *ticket == LOADING);
-        let places: Vec<_> = waiting.map(|(place, _)| place.clone()).collect();
-        places.iter().flat_map(|place| self.release(place, LOADING)).collect()
+        let in_partition = self.waiting.range((partition, Bytes::new())..).take_while(|(key_id, _)| key_id.0 == partition);
+        let waiting = in_partition.filter(|(_, (ticket, _))| *ticket == LOADING);
+        let places: Vec<_> = waiting.map(|(key_id, _)| key_id.clone()).collect();
+        places.iter().flat_map(|key_id| self.release(key_id, LOADING)).collect()
     }
 
     /// Dequeues a key's tasks, in order, if they are waiting on `ticket`.
-    pub fn release(&mut self, place: &(PartitionId, Bytes), ticket: u64) -> VecDeque<Task> {
-        match self.waiting.get(place) {
-            Some((of, _)) if *of == ticket => self.waiting.remove(place).map(|(_, tasks)| tasks).unwrap_or_default(),
+    pub fn release(&mut self, key_id: &(PartitionId, Bytes), ticket: u64) -> VecDeque<Task> {
+        match self.waiting.get(key_id) {
+            Some((awaited, _)) if *awaited == ticket => self.waiting.remove(key_id).map(|(_, tasks)| tasks).unwrap_or_default(),
             _ => VecDeque::new(),
         }
     }
 
-    /// The LSN that must be durable before a read of the record at `position` is answered.
-    pub fn read_barrier(&self, position: Position) -> Position {
+    /// The LSN that must be durable before a read of the record at `lsn` is answered.
+    pub fn read_barrier(&self, lsn: Position) -> Position {
         mutant!(ReadEarly, return Position(0));
-        self.store.promise(position)
+        self.store.promise(lsn)
     }
 
     /// Whether this peer's responses for a partition count as those of a complete replica, one that has lost no data.
@@ -196,9 +196,9 @@ impl Replica {
 
     /// Dequeues the tasks that were waiting for a disk read, and returns them with their key.
     pub fn release_read(&mut self, ticket: u64) -> Option<((PartitionId, Bytes), VecDeque<Task>)> {
-        let place = self.tickets.remove(&ticket)?;
-        let (_, tasks) = self.waiting.remove(&place)?;
-        Some((place, tasks))
+        let key_id = self.tickets.remove(&ticket)?;
+        let (_, tasks) = self.waiting.remove(&key_id)?;
+        Some((key_id, tasks))
     }
 
     pub fn take_deferred_scans(&mut self) -> Vec<(MemberId, ScanAsk)> {
@@ -210,13 +210,13 @@ impl Replica {
     }
 
     /// Records the dots that an unrepairable record may have held.
-    pub fn record_loss(&mut self, place: &(PartitionId, Bytes), dots: &Seen) {
-        self.losses.note_record(place, dots, self.store.actor());
+    pub fn record_loss(&mut self, key_id: &(PartitionId, Bytes), dots: &Seen) {
+        self.losses.add_record(key_id, dots, self.store.actor());
     }
 
     /// Drops the local copy of a partition. Returns the LSN that must be durable for that to take effect.
     pub fn drop_partition(&mut self, partition: PartitionId) -> Position {
-        self.losses.note_copy(partition, self.store.clock(partition), self.store.actor());
+        self.losses.add_partition(partition, self.store.clock(partition), self.store.actor());
         self.store.begin_anew(partition)
     }
 

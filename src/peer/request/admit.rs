@@ -5,7 +5,7 @@ use super::operation::{Caller, Machine, Operation, PendingWrite, ReadParams, Rep
 use super::prepare::rejection;
 use super::retry::WriteId;
 use super::write_request::WriteRequest;
-use crate::coordinator::{Demand, Intent, Scan, quorum_size};
+use crate::coordinator::{Intent, Scan, WriteConcern, quorum_size};
 use crate::limits::{
     CONTEXT_BYTES_MAX, KEY_BYTES_MAX, READ_STAND_INS_MAX, REQUEST_DEADLINE_MS, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX,
     RETRY_HINT_MS, SCAN_PAGE_KEYS_MAX, TTL_MS_MAX,
@@ -29,13 +29,13 @@ impl From<Rejection> for Reply {
 }
 
 impl Requests {
-    /// Starts or rejects a data request, and may move out of it. `found` is the prefetched lookup of its key.
+    /// Starts or rejects a data request, and may move out of it. `lookup` is the prefetched lookup of its key.
     #[inline]
-    pub fn admit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, to: ReplyTo, request: &mut Request, found: Whereabouts) {
+    pub fn admit(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, to: ReplyTo, request: &mut Request, lookup: Whereabouts) {
         let admitted = match request {
-            Request::Get(get) => self.admit_get(cx, replica, to, get, found),
+            Request::Get(get) => self.admit_get(cx, replica, to, get, lookup),
             Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) => {
-                self.admit_write(cx, replica, to, request, found)
+                self.admit_write(cx, replica, to, request, lookup)
             }
             Request::List(list) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_scan(cx, to, list)),
             Request::Why(why) => self.check_serving(cx.cluster, replica).and_then(|()| self.start_why(cx, replica, to, why)),
@@ -70,12 +70,12 @@ impl Requests {
 
     /// The checks common to reads and writes. Returns the key's partition.
     #[inline]
-    fn admit_key(&self, cluster: &Cluster, replica: &Replica, key: &[u8], found: Whereabouts) -> Result<PartitionId, Rejection> {
+    fn admit_key(&self, cluster: &Cluster, replica: &Replica, key: &[u8], lookup: Whereabouts) -> Result<PartitionId, Rejection> {
         self.check_serving(cluster, replica)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Err(bad_key_length(key));
         }
-        Ok(found.partition.unwrap_or_else(|| cluster.partition_of(key)))
+        Ok(lookup.partition.unwrap_or_else(|| cluster.partition_of(key)))
     }
 
     fn admit_write(
@@ -84,10 +84,10 @@ impl Requests {
         replica: &mut Replica,
         to: ReplyTo,
         request: &Request,
-        found: Whereabouts,
+        lookup: Whereabouts,
     ) -> Result<(), Rejection> {
-        let write = &WriteRequest::of(request).expect("the request is a write");
-        let partition = self.admit_key(cx.cluster, replica, write.key, found)?;
+        let write = &WriteRequest::from_request(request).expect("the request is a write");
+        let partition = self.admit_key(cx.cluster, replica, write.key, lookup)?;
         if let Some(target) = self.forward_to(cx, replica, to, partition, Some(write))? {
             self.forward(cx, replica, to, target, request.clone());
             return Ok(());
@@ -103,29 +103,29 @@ impl Requests {
         let intent = intent.map_err(|error| rejection(&error.into()))?;
         let w = quorum(cx.cluster, write.w, partition, "W")?;
         let needs_owners = write.context.is_empty() && intent.removes();
-        let demand = Demand { w, strict: write.strict, needs_owners };
-        check_write_quorum(cx.cluster, partition, demand)?;
+        let concern = WriteConcern { w, strict: write.strict, needs_owners };
+        check_write_quorum(cx.cluster, partition, concern)?;
         let is_expiry = matches!(intent, Intent::Expire { .. });
         if !cx.cluster.is_owner(partition) && (write.context.is_empty() || is_expiry) && intent.needs_view() {
             let message = "no owner of the key is reachable, and changing an expiry, or a path without a context, requires the \
                  current value: try again when an owner is up, or write the whole key";
             return Err(Rejection(FailureKind::Unavailable, message.to_string(), RETRY_HINT_MS));
         }
-        let sealed = open_context(cx.cluster, write.key, write.context)?;
+        let signed = open_context(cx.cluster, write.key, write.context)?;
         let id = write.retry.map(|retry| WriteId { session: retry.session, number: retry.number, digest: write.digest(request) });
-        let again = match write.retry.zip(id) {
+        let first_attempt = match write.retry.zip(id) {
             Some((retry, id)) => self.dedup_lookup(cx, replica, retry, id.digest)?,
             None => None,
         };
-        if again.is_none() {
+        if first_attempt.is_none() {
             check_memory(cx.cluster, replica, partition, write, &intent)?;
         }
         check_ttl(cx, write.ttl_ms, write.expiry_ms.is_some())?;
         let expiry_ms = expiry_of(cx.now, write)?;
         let caller = Caller { to, deadline_ms: deadline(cx.now, write.deadline_ms), wants_context: write.wants_context };
         let key = write.key.clone();
-        let pending = PendingWrite { partition, key, intent, sealed, demand, expiry_ms, id, has_caught_up: false, again };
-        self.start_write(cx, replica, caller, pending, found);
+        let pending = PendingWrite { partition, key, intent, signed, concern, expiry_ms, id, has_caught_up: false, first_attempt };
+        self.start_write(cx, replica, caller, pending, lookup);
         Ok(())
     }
 
@@ -136,9 +136,9 @@ impl Requests {
         replica: &mut Replica,
         to: ReplyTo,
         get: &mut Get,
-        found: Whereabouts,
+        lookup: Whereabouts,
     ) -> Result<(), Rejection> {
-        let partition = self.admit_key(cx.cluster, replica, &get.key, found)?;
+        let partition = self.admit_key(cx.cluster, replica, &get.key, lookup)?;
         if !cx.cluster.is_owner(partition)
             && let Some(target) = self.forward_to(cx, replica, to, partition, None)?
         {
@@ -149,7 +149,7 @@ impl Requests {
         let r = quorum(cx.cluster, get.r, partition, "R")?;
         check_read_quorum(cx.cluster, partition, r)?;
         let path = Path::parse(&get.path).map_err(|error| Rejection(FailureKind::BadRequest, error.to_string(), 0))?;
-        let must_see = open_context(cx.cluster, &get.key, &get.session)?.filter(|sealed| !sealed.live.is_empty());
+        let must_see = open_context(cx.cluster, &get.key, &get.session)?.filter(|signed| !signed.live.is_empty());
         let params = ReadParams {
             id: cx.next_operation_id(),
             to,
@@ -157,12 +157,12 @@ impl Requests {
             partition,
             key: std::mem::take(&mut get.key),
             r,
-            must_see: must_see.map(|sealed| Box::new(sealed.live)),
+            must_see: must_see.map(|signed| Box::new(signed.live)),
             path,
             last_writer_wins: get.last_writer_wins,
             wants_context: get.wants_context,
         };
-        self.read(cx, replica, params, found);
+        self.read(cx, replica, params, lookup);
         Ok(())
     }
 
@@ -189,7 +189,7 @@ impl Requests {
         });
         let bounds = (list.prefix.clone(), list.after.clone(), list.limit as usize);
         let scan = Scan::new(bounds, live_owners, r, cx.cluster.me())
-            .map_err(|(partition, live)| too_few(cx.cluster, live, r, "owner", PartitionId(partition)))?;
+            .map_err(|(partition, live)| too_few_replicas(cx.cluster, live, r, "owner", PartitionId(partition)))?;
         let id = cx.next_operation_id();
         scan.send(id, cx.outgoing.effects());
         let operation = Operation {
@@ -216,8 +216,8 @@ fn check_memory(
         return Ok(());
     }
     let is_new_key = !matches!(intent, Intent::Expire { .. }) && !store.knows(partition, write.key);
-    let is_to_expire = write.ttl_ms > 0 || write.expiry_ms.is_some_and(|expiry_ms| expiry_ms > 0);
-    if !is_new_key && (!is_to_expire || store.expires(partition, write.key)) {
+    let sets_expiry = write.ttl_ms > 0 || write.expiry_ms.is_some_and(|expiry_ms| expiry_ms > 0);
+    if !is_new_key && (!sets_expiry || store.expires(partition, write.key)) {
         return Ok(());
     }
     let advice = match store.has_oversized_partition() {
@@ -251,10 +251,10 @@ fn check_ttl(cx: &Cx<'_>, ttl_ms: u64, is_absolute: bool) -> Result<(), Rejectio
     if ttl_ms == 0 && !is_absolute {
         return Ok(());
     }
-    match cx.cluster.clock_trouble(cx.now) {
-        Some(trouble) => {
+    match cx.cluster.clock_skew_warning(cx.now) {
+        Some(skew) => {
             let message =
-                format!("{} cannot set an expiry: {trouble}. Correct its clock, or use another peer", cx.cluster.config().name);
+                format!("{} cannot set an expiry: {skew}. Correct its clock, or use another peer", cx.cluster.config().name);
             Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS))
         }
         None => Ok(()),
@@ -272,35 +272,35 @@ fn check_read_quorum(cluster: &Cluster, partition: PartitionId, r: usize) -> Res
     if owners >= r || owners + cluster.live_fallbacks(partition).take(READ_STAND_INS_MAX).count() >= r {
         Ok(())
     } else {
-        Err(too_few(cluster, owners, r, "R", partition))
+        Err(too_few_replicas(cluster, owners, r, "R", partition))
     }
 }
 
 /// Rejects a write if fewer than W eligible replicas are reachable.
-fn check_write_quorum(cluster: &Cluster, partition: PartitionId, demand: Demand) -> Result<(), Rejection> {
-    let Demand { w, strict, needs_owners } = demand;
+fn check_write_quorum(cluster: &Cluster, partition: PartitionId, concern: WriteConcern) -> Result<(), Rejection> {
+    let WriteConcern { w, strict, needs_owners } = concern;
     let live = cluster.live_owners(partition);
     if live >= w {
         return Ok(());
     }
-    let walk = cluster.preference_list(partition);
+    let preference_list = cluster.preference_list(partition);
     // A fallback node counts once, even if it holds hints for several owners.
-    let takers = live + walk.stand_ins.len().min(walk.down.len());
-    if takers >= w && !strict && !needs_owners {
+    let eligible = live + preference_list.stand_ins.len().min(preference_list.down.len());
+    if eligible >= w && !strict && !needs_owners {
         return Ok(());
     }
-    if needs_owners && takers >= w && !strict {
-        let down = walk.down.iter().map(|owner| cluster.name_of(*owner)).collect::<Vec<_>>().join(", ");
+    if needs_owners && eligible >= w && !strict {
+        let down = preference_list.down.iter().map(|owner| cluster.name_of(*owner)).collect::<Vec<_>>().join(", ");
         let message = format!(
             "a delete without a context needs {w} owners of the key, and {live} can be reached (down: {down}): nothing was \
              done; read the key first and delete with the returned context, or wait until they are back"
         );
         return Err(Rejection(FailureKind::Unavailable, message, RETRY_HINT_MS));
     }
-    Err(too_few(cluster, live, w, "W", partition))
+    Err(too_few_replicas(cluster, live, w, "W", partition))
 }
 
-pub(super) fn too_few(cluster: &Cluster, live: usize, needed: usize, name: &str, partition: PartitionId) -> Rejection {
+pub(super) fn too_few_replicas(cluster: &Cluster, live: usize, needed: usize, name: &str, partition: PartitionId) -> Rejection {
     let owners = cluster.owners_of(partition);
     let down = owners.iter().filter(|owner| !cluster.is_live(**owner)).map(|owner| cluster.name_of(*owner)).collect::<Vec<_>>();
     let message = format!(
@@ -323,7 +323,7 @@ fn verify_context(cluster: &Cluster, key: &[u8], context: &[u8]) -> Result<Box<S
         return Err(Rejection(FailureKind::TooLarge, message, 0));
     }
     match Sealed::open(context, &cluster.seal_keys(), key) {
-        Ok(sealed) => Ok(Box::new(sealed)),
+        Ok(signed) => Ok(Box::new(signed)),
         Err(error) => Err(Rejection(FailureKind::BadContext, error.to_string(), 0)),
     }
 }
@@ -359,7 +359,7 @@ pub(super) fn deadline_of(request: &Request) -> u32 {
     }
 }
 
-pub(super) fn deadline(now: Now, asked_ms: u32) -> u64 {
-    let wait = if asked_ms == 0 { REQUEST_DEADLINE_MS } else { u64::from(asked_ms).min(REQUEST_DEADLINE_MS_MAX) };
+pub(super) fn deadline(now: Now, requested_ms: u32) -> u64 {
+    let wait = if requested_ms == 0 { REQUEST_DEADLINE_MS } else { u64::from(requested_ms).min(REQUEST_DEADLINE_MS_MAX) };
     now.monotonic_ms + wait
 }

@@ -12,7 +12,7 @@ use super::Requests;
 use super::hedge::{HEDGE_RETRY_MS, probe_slow_owners};
 use super::operation::{ReadParams, send_reply};
 use crate::broken::mutant;
-use crate::coordinator::{Merged, Pace, found_or_missing, plain_found};
+use crate::coordinator::{Merged, Responsiveness, found_or_missing, plain_found};
 use crate::limits::REST_MS;
 use crate::message::{Confirm, Confirmed, Message, OperationId, Position, Quorum};
 use crate::peer::env::Cx;
@@ -103,18 +103,18 @@ impl DigestReads {
 }
 
 impl Requests {
-    /// Serves a read locally (R = 1), adds it to a digest round, or else starts a quorum read. `found` is the prefetched lookup, if
+    /// Serves a read locally (R = 1), adds it to a digest round, or else starts a quorum read. `lookup` is the prefetched lookup, if
     /// any.
     #[inline]
-    pub fn read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams, found: Whereabouts) {
+    pub fn read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams, lookup: Whereabouts) {
         if params.must_see.is_none() && cx.cluster.is_owner(params.partition) {
             if params.r == 1 {
-                if reply_from_local(cx, replica, &params, found) {
+                if reply_from_local(cx, replica, &params, lookup) {
                     return;
                 }
-            } else if let Some((at, hash)) = self.round_for(cx, replica, &params) {
+            } else if let Some((index, hash)) = self.round_for(cx, replica, &params) {
                 self.resend_budget.earn();
-                self.digest_reads.unsent[at].reads.push(Waiting { params, hash, is_confirmed: true });
+                self.digest_reads.unsent[index].reads.push(Waiting { params, hash, is_confirmed: true });
                 self.digest_reads.reads += 1;
                 return;
             }
@@ -132,10 +132,10 @@ impl Requests {
             return None;
         }
         let owners = &cx.cluster.owners()[usize::from(partition.0)];
-        let is_for_it =
+        let is_compatible =
             |round: &Round| round.waits_for.len() == params.r - 1 && round.waits_for.iter().all(|other| owners.contains(other));
-        if let Some(at) = self.digest_reads.unsent.iter().position(is_for_it) {
-            return Some((at, hash));
+        if let Some(index) = self.digest_reads.unsent.iter().position(is_compatible) {
+            return Some((index, hash));
         }
         let waits_for = self.digest_targets(cx, params)?;
         let reads = std::mem::take(&mut self.digest_reads.spare);
@@ -174,7 +174,8 @@ impl Requests {
         let mut owners = cx.classify_owners(params.partition);
         probe_slow_owners(cx, &params.key, &owners);
         self.shuffle(&mut owners);
-        let quick = owners.iter().filter(|(owner, pace)| *owner != cx.cluster.me() && *pace == Pace::Quick);
+        let quick =
+            owners.iter().filter(|(owner, responsiveness)| *owner != cx.cluster.me() && *responsiveness == Responsiveness::Quick);
         let others: Others = quick.map(|(owner, _)| *owner).take(params.r - 1).collect();
         (others.len() == params.r - 1).then_some(others)
     }
@@ -182,8 +183,8 @@ impl Requests {
     /// Sends the digest requests of this batch.
     pub fn send_digest_requests(&mut self, cx: &mut Cx<'_>) {
         for mut round in std::mem::take(&mut self.digest_reads.unsent) {
-            let sums = round.reads.iter().map(|read| (read.params.partition, read.hash)).collect();
-            let confirm = Message::Confirm(Confirm { operation: round.id(), sums });
+            let hashes = round.reads.iter().map(|read| (read.params.partition, read.hash)).collect();
+            let confirm = Message::Confirm(Confirm { operation: round.id(), sums: hashes });
             cx.outgoing.effects().send_to_all(round.waits_for.iter().copied().collect(), confirm);
             round.sent_ms = cx.now.monotonic_ms;
             round.due_ms = cx.latency.plan_shared_hedge(&round.waits_for, cx.now.monotonic_ms);
@@ -194,9 +195,9 @@ impl Requests {
     /// Responds to a digest request with the indexes of the hashes that this peer cannot confirm.
     pub fn on_digest_request(&mut self, cx: &mut Cx<'_>, replica: &Replica, from: MemberId, confirm: &Confirm) {
         let mut others = Vec::new();
-        for (place, (partition, hash)) in (0..).zip(&confirm.sums) {
+        for (slot, (partition, hash)) in (0..).zip(&confirm.sums) {
             if !self.digest_matches(cx, replica, *partition, *hash) {
-                others.push(place);
+                others.push(slot);
             }
         }
         let confirmed = Confirmed { operation: confirm.operation, others };
@@ -217,36 +218,36 @@ impl Requests {
 
     /// Handles a digest response, which lists the mismatches.
     pub fn on_digest_response(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, confirmed: &Confirmed) {
-        let at = self.digest_reads.sent.iter().position(|round| round.id() == confirmed.operation);
-        let took_ms = at.map(|at| cx.now.monotonic_ms.saturating_sub(self.digest_reads.sent[at].sent_ms));
+        let index = self.digest_reads.sent.iter().position(|round| round.id() == confirmed.operation);
+        let took_ms = index.map(|index| cx.now.monotonic_ms.saturating_sub(self.digest_reads.sent[index].sent_ms));
         cx.latency.on_read_response(from, confirmed.operation, took_ms, cx.now.monotonic_ms);
-        let Some(at) = at else { return };
-        let round = &mut self.digest_reads.sent[at];
+        let Some(index) = index else { return };
+        let round = &mut self.digest_reads.sent[index];
         round.waits_for.retain(|other| *other != from);
-        for place in &confirmed.others {
-            if let Some(read) = round.reads.get_mut(*place as usize) {
+        for slot in &confirmed.others {
+            if let Some(read) = round.reads.get_mut(*slot as usize) {
                 read.is_confirmed = false;
             }
         }
         if round.waits_for.is_empty() {
-            self.end_round(cx, replica, at);
+            self.end_round(cx, replica, index);
         }
     }
 
     /// Serves the reads that every queried owner confirmed, and starts quorum reads for the rest.
-    fn end_round(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, at: usize) {
-        let Some(mut round) = self.digest_reads.sent.remove(at) else { return };
+    fn end_round(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, index: usize) {
+        let Some(mut round) = self.digest_reads.sent.remove(index) else { return };
         for other in &round.waits_for {
-            cx.latency.note_waited(*other, cx.now.monotonic_ms.saturating_sub(round.sent_ms));
+            cx.latency.record_wait(*other, cx.now.monotonic_ms.saturating_sub(round.sent_ms));
         }
         self.digest_reads.reads -= round.reads.len();
         let has_all = round.waits_for.is_empty();
         let store = replica.store();
-        let found = store.look_ahead(round.reads.iter().map(|read| Some((read.params.partition, &read.params.key[..], true))));
-        for (Waiting { params, hash, is_confirmed }, found) in round.reads.drain(..).zip(found) {
+        let lookup = store.look_ahead(round.reads.iter().map(|read| Some((read.params.partition, &read.params.key[..], true))));
+        for (Waiting { params, hash, is_confirmed }, lookup) in round.reads.drain(..).zip(lookup) {
             // Local changes made since the request are unconfirmed.
             let is_confirmed = is_confirmed && has_all && self.cached_hash(cx, replica, params.partition).hash == hash;
-            if !(is_confirmed && reply_from_local(cx, replica, &params, found)) {
+            if !(is_confirmed && reply_from_local(cx, replica, &params, lookup)) {
                 self.digest_reads.back_off(params.partition, cx.now.monotonic_ms);
                 self.begin_read(cx, replica, params);
             }
@@ -260,46 +261,46 @@ impl Requests {
     /// queried owner is unresponsive. Treating a request as lost is budgeted too: when everything is late, few requests are
     /// actually lost, and quorum reads would multiply the load on a busy cluster.
     pub fn wake_digest_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica) {
-        while let Some(at) = self.digest_reads.sent.iter().position(|round| round.due_ms <= cx.now.monotonic_ms) {
-            let round = &self.digest_reads.sent[at];
+        while let Some(index) = self.digest_reads.sent.iter().position(|round| round.due_ms <= cx.now.monotonic_ms) {
+            let round = &self.digest_reads.sent[index];
             let waited_ms = cx.now.monotonic_ms.saturating_sub(round.sent_ms);
             let is_lost = waited_ms >= WAIT_MS_MAX || (waited_ms >= CHECK_MS && self.resend_budget.take_all(round.reads.len()));
             let is_late = round.waits_for.iter().any(|other| cx.latency.is_late(*other, cx.now.monotonic_ms));
             if is_lost || is_late || cx.latency.may_hedge() {
-                self.end_round(cx, replica, at);
+                self.end_round(cx, replica, index);
             } else {
-                self.digest_reads.sent[at].due_ms = cx.now.monotonic_ms + HEDGE_RETRY_MS;
+                self.digest_reads.sent[index].due_ms = cx.now.monotonic_ms + HEDGE_RETRY_MS;
             }
         }
     }
 
     /// Falls back to quorum reads for the rounds waiting on a member that has become unreachable.
     pub(super) fn fail_over_digest_reads(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, member: MemberId) {
-        while let Some(at) = self.digest_reads.sent.iter().position(|round| round.waits_for.contains(&member)) {
-            self.end_round(cx, replica, at);
+        while let Some(index) = self.digest_reads.sent.iter().position(|round| round.waits_for.contains(&member)) {
+            self.end_round(cx, replica, index);
         }
     }
 }
 
 /// Serves a read from the local copy, which R owners are known to hold. Returns false if that is not possible immediately.
-/// `found` is the prefetched lookup.
-fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams, found: Whereabouts) -> bool {
+/// `lookup` is the prefetched lookup.
+fn reply_from_local(cx: &mut Cx<'_>, replica: &mut Replica, params: &ReadParams, lookup: Whereabouts) -> bool {
     if !replica.counts_as_complete(params.partition) {
         return false;
     }
     let answered = params.r as u8;
     if params.path.is_root()
         && !params.wants_context
-        && let Some((plain, value)) = replica.read_local_plain(cx.cluster, params.partition, &params.key, found)
+        && let Some((plain, value)) = replica.read_local_plain(cx.cluster, params.partition, &params.key, lookup)
         && let Some(reply) = plain_found(&plain, value, answered, cx.now.wall_ms)
     {
         send_reply(cx, params.to, reply, Position(0));
         return true;
     }
-    let Some(own) = replica.read_local(cx.cluster, params.partition, &params.key) else { return false };
-    let merged = Merged { entry: own.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
-    let seal = params.wants_context.then(|| cx.cluster.seal_keys());
-    let reply = found_or_missing(&merged, &params.key, &params.path, cx.now.wall_ms, params.last_writer_wins, seal);
+    let Some(local) = replica.read_local(cx.cluster, params.partition, &params.key) else { return false };
+    let merged = Merged { entry: local.entry, answered, agreed: answered, stood_in: 0, behind: Vec::new() };
+    let signing_keys = params.wants_context.then(|| cx.cluster.seal_keys());
+    let reply = found_or_missing(&merged, &params.key, &params.path, cx.now.wall_ms, params.last_writer_wins, signing_keys);
     send_reply(cx, params.to, reply, Position(0));
     true
 }

@@ -41,7 +41,7 @@ impl Drain {
         }
     }
 
-    pub(super) fn note_work(&mut self) {
+    pub(super) fn record_work(&mut self) {
         if let Some(round) = &mut self.round {
             round.had_work = true;
         }
@@ -96,6 +96,9 @@ impl Requests {
 
     /// True if another member has announced that it is stopping, and has not restarted since.
     pub(super) fn is_draining(&self, cluster: &Cluster, member: MemberId) -> bool {
-        self.drain.others.get(&member).is_some_and(|start| cluster.links().get(&member).is_some_and(|link| link.start == *start))
+        self.drain
+            .others
+            .get(&member)
+            .is_some_and(|generation| cluster.links().get(&member).is_some_and(|link| link.start == *generation))
     }
 }

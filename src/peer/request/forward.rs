@@ -6,13 +6,13 @@
 //! written.
 
 use super::Requests;
-use super::admit::{Rejection, deadline, deadline_of, too_few};
+use super::admit::{Rejection, deadline, deadline_of, too_few_replicas};
 use super::drain::DRAIN_NOTICE;
 use super::hedge::probe_slow_owners;
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
 use super::write_request::WriteRequest;
 use crate::broken::mutant;
-use crate::coordinator::Pace;
+use crate::coordinator::Responsiveness;
 use crate::limits::RETRY_HINT_MS;
 use crate::message::{Attempt, FailureKind, Forward, Forwarded, Message, OperationId, Position, Reply, Request, Retry};
 use crate::peer::cluster::Cluster;
@@ -24,11 +24,11 @@ use crate::ring::{MemberId, PartitionId};
 #[derive(Debug)]
 pub(in crate::peer) struct Forwarding {
     /// Each target and its send time (monotonic milliseconds). The time is `None` once the target has responded or gone down.
-    asked: Vec<(MemberId, Option<u64>)>,
+    targets: Vec<(MemberId, Option<u64>)>,
     /// The request, kept so that another owner can be tried. `None` for a write that is tied to one coordinator.
     request: Option<Box<Request>>,
     /// The session and sequence number, if this is the first attempt of a write and this peer owns the key.
-    first_try: Option<(u64, u64)>,
+    write_id: Option<(u64, u64)>,
 }
 
 impl Forwarding {
@@ -38,27 +38,27 @@ impl Forwarding {
 
     /// The owner that it was forwarded to last.
     pub(super) fn target(&self) -> MemberId {
-        self.asked[self.asked.len() - 1].0
+        self.targets[self.targets.len() - 1].0
     }
 
     /// The targets that may still respond, with their send times (monotonic milliseconds).
     pub(super) fn waits_for(&self) -> impl Iterator<Item = (MemberId, u64)> {
-        self.asked.iter().filter_map(|(member, since)| Some((*member, (*since)?)))
+        self.targets.iter().filter_map(|(member, since)| Some((*member, (*since)?)))
     }
 
     /// Stops waiting for a member. Returns the send time if its response was outstanding.
     fn take(&mut self, member: MemberId) -> Option<u64> {
-        self.asked.iter_mut().find(|(asked, _)| *asked == member)?.1.take()
+        self.targets.iter_mut().find(|(target, _)| *target == member)?.1.take()
     }
 }
 
 impl Requests {
     /// The first reachable owner. Slow ones are chosen only if there is no other, and draining ones last of all.
     fn best_owner(&self, cx: &Cx<'_>, partition: PartitionId, counts: impl Fn(MemberId) -> bool) -> Option<MemberId> {
-        let paces = cx.classify_owners(partition).into_iter();
-        let best = paces
-            .filter(|(owner, pace)| *pace != Pace::Down && counts(*owner))
-            .min_by_key(|(owner, pace)| (self.is_draining(cx.cluster, *owner), *pace));
+        let ranked = cx.classify_owners(partition).into_iter();
+        let best = ranked
+            .filter(|(owner, responsiveness)| *responsiveness != Responsiveness::Down && counts(*owner))
+            .min_by_key(|(owner, responsiveness)| (self.is_draining(cx.cluster, *owner), *responsiveness));
         best.map(|(owner, _)| owner)
     }
 
@@ -66,9 +66,9 @@ impl Requests {
     pub(super) fn another_owner(&self, cx: &Cx<'_>, forwarding: &Forwarding) -> Option<MemberId> {
         let key = match forwarding.request.as_deref()? {
             Request::Get(get) => &get.key,
-            write => WriteRequest::of(write)?.key,
+            write => WriteRequest::from_request(write)?.key,
         };
-        let is_new = |owner| forwarding.asked.iter().all(|(asked, _)| *asked != owner);
+        let is_new = |owner| forwarding.targets.iter().all(|(target, _)| *target != owner);
         self.best_owner(cx, cx.cluster.partition_of(key), is_new)
     }
 
@@ -107,7 +107,7 @@ impl Requests {
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
-        if retry.is_some_and(|retry| self.retries.get(retry.session, retry.number).is_some()) {
+        if retry.is_some_and(|retry| self.dedup.get(retry.session, retry.number).is_some()) {
             // This peer has already started the write, as an owner or a fallback node, and no other coordinator could deduplicate
             // it. This also applies to a first attempt that arrives after its retry.
             return Ok(None);
@@ -135,7 +135,7 @@ impl Requests {
             Some(owner) => Ok(Some(owner)),
             // Any peer can coordinate a read from fallback nodes.
             None if !is_write => Ok(None),
-            None => Err(too_few(cx.cluster, 0, 1, "owner", partition)),
+            None => Err(too_few_replicas(cx.cluster, 0, 1, "owner", partition)),
         }
     }
 
@@ -143,10 +143,10 @@ impl Requests {
     /// possibly to this one.
     fn first_coordinator(&self, cluster: &Cluster, replica: &Replica, retry: &Retry) -> Option<Attempt> {
         let first = retry.first?;
-        if self.retries.get(retry.session, retry.number).is_some() {
+        if self.dedup.get(retry.session, retry.number).is_some() {
             return Some(Attempt { member: cluster.me(), start: replica.store().start() });
         }
-        match self.retries.handed_on(retry.session, retry.number) {
+        match self.dedup.forwarded_to(retry.session, retry.number) {
             Some(to) if first.member == cluster.me() && first.start == replica.store().start() => Some(to),
             _ => Some(first),
         }
@@ -177,9 +177,9 @@ impl Requests {
                 retry.first = Some(first);
                 None
             }
-            (None, Some(linked)) => {
-                let to = Attempt { member: target, start: linked.start };
-                self.retries.hand_on(cx.now.monotonic_ms, retry, to);
+            (None, Some(link)) => {
+                let to = Attempt { member: target, start: link.start };
+                self.dedup.record_forward(cx.now.monotonic_ms, retry, to);
                 Some((retry.session, retry.number))
             }
             (None, None) => None,
@@ -196,10 +196,10 @@ impl Requests {
 
     pub fn forward(&mut self, cx: &mut Cx<'_>, replica: &Replica, to: ReplyTo, target: MemberId, mut request: Request) {
         let id = cx.next_operation_id();
-        let first_try = self.track_forwarded_write(cx, replica, target, &mut request);
+        let write_id = self.track_forwarded_write(cx, replica, target, &mut request);
         let deadline_ms = deadline(cx.now, deadline_of(&request));
         // A retry belongs to the coordinator of its first attempt, and an owner that forwards has recorded the target for retries.
-        let is_tied = WriteRequest::of(&request).is_some_and(|write| {
+        let is_tied = WriteRequest::from_request(&request).is_some_and(|write| {
             write.retry.is_some_and(|retry| retry.first.is_some()) || cx.cluster.is_owner(cx.cluster.partition_of(write.key))
         });
         let kept = (!is_tied).then(|| Box::new(request.clone()));
@@ -207,7 +207,7 @@ impl Requests {
             let owners = cx.classify_owners(cx.cluster.partition_of(&get.key));
             probe_slow_owners(cx, &get.key, &owners);
         }
-        let forwarding = Forwarding { asked: vec![(target, Some(cx.now.monotonic_ms))], request: kept, first_try };
+        let forwarding = Forwarding { targets: vec![(target, Some(cx.now.monotonic_ms))], request: kept, write_id };
         let is_read = !forwarding.is_write();
         self.begin(cx.now, id, Operation { to, deadline_ms, machine: Machine::Forward(forwarding), wants_context: false });
         cx.outgoing.effects().send(target, Message::Forward(Box::new(Forward { operation: id, request })));
@@ -226,7 +226,7 @@ impl Requests {
             return false;
         };
         let Some(request) = forwarding.request.as_deref().cloned() else { return false };
-        forwarding.asked.push((another, Some(cx.now.monotonic_ms)));
+        forwarding.targets.push((another, Some(cx.now.monotonic_ms)));
         cx.outgoing.effects().send(another, Message::Forward(Box::new(Forward { operation: id, request })));
         true
     }
@@ -235,7 +235,7 @@ impl Requests {
     pub fn on_forward(&mut self, cx: &mut Cx<'_>, from: MemberId, id: OperationId) {
         match id {
             DRAIN_NOTICE => self.on_drain_notice(cx, from),
-            _ => self.drain.note_work(),
+            _ => self.drain.record_work(),
         }
     }
 
@@ -252,7 +252,7 @@ impl Requests {
         let Some(since) = forwarding.take(from) else { return };
         let is_last = forwarding.waits_for().next().is_none();
         if !forwarding.is_write() {
-            cx.latency.note_forward(from, cx.now.monotonic_ms.saturating_sub(since), true);
+            cx.latency.record_forward(from, cx.now.monotonic_ms.saturating_sub(since), true);
         }
         // An owner that has just restarted may be linked to this peer before it reaches a quorum.
         let is_unavailable = matches!(&forwarded.reply, Reply::Failed(failure) if failure.kind == FailureKind::Unavailable);
@@ -265,12 +265,14 @@ impl Requests {
         {
             if let Machine::Forward(forwarding) = &operation.machine {
                 let late = forwarding.waits_for();
-                late.for_each(|(member, since)| cx.latency.note_forward(member, cx.now.monotonic_ms.saturating_sub(since), false));
-                if let (Some((session, number)), Reply::Failed(failure)) = (forwarding.first_try, &forwarded.reply)
+                late.for_each(|(member, since)| {
+                    cx.latency.record_forward(member, cx.now.monotonic_ms.saturating_sub(since), false)
+                });
+                if let (Some((session, number)), Reply::Failed(failure)) = (forwarding.write_id, &forwarded.reply)
                     && failure.kind != FailureKind::Unknown
                 {
                     // Nothing was written, so the next attempt counts as a first attempt at any coordinator.
-                    self.retries.take_back(session, number);
+                    self.dedup.cancel_forward(session, number);
                 }
             }
             send_reply(cx, operation.to, forwarded.reply, Position(0));

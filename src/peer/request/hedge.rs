@@ -6,7 +6,7 @@
 
 use super::Requests;
 use super::operation::Machine;
-use crate::coordinator::{OwnerPaces, Pace, Reach};
+use crate::coordinator::{RankedOwners, ReadTargets, Responsiveness};
 use crate::limits::READ_STAND_INS_MAX;
 use crate::message::{Fetch, FetchMode, Message, OperationId};
 use crate::peer::env::Cx;
@@ -19,7 +19,7 @@ pub(super) const HEDGE_RETRY_MS: u64 = 10;
 impl Requests {
     /// Orders owners for reads by rendezvous hashing (Thaler, Ravishankar 1998) with a per-batch salt. Load spreads across batches,
     /// while the reads of one batch prefer the same peer, so they share a socket write and their responses arrive together.
-    pub(super) fn shuffle(&self, owners: &mut OwnerPaces) {
+    pub(super) fn shuffle(&self, owners: &mut RankedOwners) {
         const ODD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
         owners.sort_unstable_by_key(|(owner, _)| (owner.0 ^ self.batch_salt).wrapping_mul(ODD));
     }
@@ -42,7 +42,7 @@ impl Requests {
     /// The earliest hedge time among a read's outstanding requests, or `None` if there is no other owner to query.
     fn hedge_due(&self, cx: &Cx<'_>, id: OperationId) -> Option<u64> {
         match &self.operations.get(&id)?.machine {
-            Machine::Read { read, .. } if read.has_another() => {
+            Machine::Read { read, .. } if read.has_next_owner() => {
                 let others = read.waits_for().filter(|(member, _)| *member != cx.cluster.me());
                 others.map(|(member, since)| cx.latency.read_hedge_at(member, since)).min()
             }
@@ -64,7 +64,7 @@ impl Requests {
             let is_overdue = self.waits_for_overdue(cx, id);
             if cx.latency.take_hedge(is_overdue) {
                 if let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-                    read.ask_another(id, cx.now.monotonic_ms, cx.outgoing.effects());
+                    read.query_next_owner(id, cx.now.monotonic_ms, cx.outgoing.effects());
                 } else {
                     self.forward_to_next(cx, id);
                 }
@@ -90,20 +90,20 @@ impl Requests {
 
 /// The replicas that a read can query, and their responsiveness. While all owners are live, fallback nodes are needed only for
 /// versions that a session has seen.
-pub(super) fn reach(cx: &Cx<'_>, partition: PartitionId, has_session: bool) -> Reach {
+pub(super) fn read_targets(cx: &Cx<'_>, partition: PartitionId, has_session: bool) -> ReadTargets {
     let owners = cx.classify_owners(partition);
-    let is_owner_down = owners.iter().any(|(_, pace)| *pace == Pace::Down);
-    let stand_ins = match is_owner_down || has_session {
+    let is_owner_down = owners.iter().any(|(_, responsiveness)| *responsiveness == Responsiveness::Down);
+    let fallbacks = match is_owner_down || has_session {
         true => cx.cluster.live_fallbacks(partition).take(READ_STAND_INS_MAX).collect(),
         false => Vec::new(),
     };
-    Reach { owners, stand_ins }
+    ReadTargets { owners, stand_ins: fallbacks }
 }
 
 /// Occasionally probes slow owners with a request that no read waits for. Reads avoid them, so their recovery would otherwise
 /// go unnoticed.
-pub(super) fn probe_slow_owners(cx: &mut Cx<'_>, key: &Bytes, owners: &[(MemberId, Pace)]) {
-    for (owner, _) in owners.iter().filter(|(_, pace)| *pace == Pace::Slow) {
+pub(super) fn probe_slow_owners(cx: &mut Cx<'_>, key: &Bytes, owners: &[(MemberId, Responsiveness)]) {
+    for (owner, _) in owners.iter().filter(|(_, responsiveness)| *responsiveness == Responsiveness::Slow) {
         if cx.latency.take_probe(*owner, cx.now.monotonic_ms) {
             let fetch = Fetch { operation: OperationId(0), key: key.clone(), mode: FetchMode::Dots, hash: 0 };
             cx.outgoing.effects().send(*owner, Message::Fetch(fetch));
@@ -112,8 +112,8 @@ pub(super) fn probe_slow_owners(cx: &mut Cx<'_>, key: &Bytes, owners: &[(MemberI
 }
 
 /// Records latency lower bounds for the members that had not responded when a read ended.
-pub(super) fn note_unanswered(cx: &mut Cx<'_>, read: &crate::coordinator::Read) {
+pub(super) fn record_unanswered(cx: &mut Cx<'_>, read: &crate::coordinator::Read) {
     for (member, since) in read.waits_for().filter(|(member, _)| *member != cx.cluster.me()) {
-        cx.latency.note_waited(member, cx.now.monotonic_ms.saturating_sub(since));
+        cx.latency.record_wait(member, cx.now.monotonic_ms.saturating_sub(since));
     }
 }

@@ -21,7 +21,7 @@ mod write_request;
 
 use super::Now;
 use super::replica::Replica;
-use crate::coordinator::{Folding, RetryMemory};
+use crate::coordinator::{CounterCompaction, DedupTable};
 use crate::fetch::{fetch, fetch_bytes};
 use crate::hedging::Budget;
 use crate::limits::{ASKED_AGAIN_BURST, ASKED_AGAIN_PERCENT, REQUESTS_IN_FLIGHT_MAX};
@@ -32,7 +32,7 @@ use drain::Drain;
 use operation::Machine;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
-use retry::remembered;
+use retry::to_dedup_entry;
 use std::collections::VecDeque;
 use table::OperationTable;
 
@@ -44,8 +44,8 @@ pub(super) struct Requests {
     checks: VecDeque<(u64, OperationId)>,
     /// Retransmission budget.
     resend_budget: Budget,
-    retries: RetryMemory,
-    counter_compaction: Folding,
+    dedup: DedupTable,
+    counter_compaction: CounterCompaction,
     digest_reads: DigestReads,
     /// Random salt, drawn per batch, that selects the replicas its reads query.
     batch_salt: u128,
@@ -56,16 +56,16 @@ pub(super) struct Requests {
 impl Requests {
     /// `persisted` holds the dedup entries recovered from the WAL.
     pub fn new(persisted: impl IntoIterator<Item = RetryNote>, seed: u64, now: Now) -> Requests {
-        let mut retries = RetryMemory::default();
+        let mut dedup = DedupTable::default();
         for note in persisted {
-            retries.insert(now.monotonic_ms, note.session, note.number, remembered(&note, 0));
+            dedup.insert(now.monotonic_ms, note.session, note.number, to_dedup_entry(&note, 0));
         }
         Requests {
             operations: OperationTable::new(),
             checks: VecDeque::new(),
             resend_budget: Budget::new(ASKED_AGAIN_PERCENT, ASKED_AGAIN_BURST),
-            retries,
-            counter_compaction: Folding::default(),
+            dedup,
+            counter_compaction: CounterCompaction::default(),
             digest_reads: DigestReads::default(),
             batch_salt: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -85,8 +85,8 @@ impl Requests {
         answered.clone().for_each(|operation| fetch(&operation.deadline_ms));
         answered.for_each(|operation| match &operation.machine {
             // A digest match completes the read, which then returns the local value.
-            Machine::Read { read, .. } => read.at_hand().into_iter().for_each(fetch_bytes),
-            Machine::Write { write, .. } => write.fetch(),
+            Machine::Read { read, .. } => read.local_value().into_iter().for_each(fetch_bytes),
+            Machine::Write { write, .. } => write.prefetch(),
             _ => {}
         });
     }
@@ -106,7 +106,7 @@ impl Requests {
         self.in_flight() >= REQUESTS_IN_FLIGHT_MAX || replica.store().has_much_to_write()
     }
 
-    pub fn dedup_table(&self) -> &RetryMemory {
-        &self.retries
+    pub fn dedup_table(&self) -> &DedupTable {
+        &self.dedup
     }
 }

@@ -5,7 +5,7 @@ use super::Requests;
 use super::forward::Forwarding;
 use super::read::read_failure;
 use super::retry::WriteId;
-use crate::coordinator::{Demand, Inquiry, Intent, Read, Remembered, Scan, Walk, Write};
+use crate::coordinator::{DedupEntry, Intent, PreferenceList, Read, Scan, WhyQuery, Write, WriteConcern};
 use crate::limits::RETRY_HINT_MS;
 use crate::message::{Failure, FailureKind, Forwarded, Message, OperationId, Position, Reply};
 use crate::peer::env::Cx;
@@ -68,11 +68,11 @@ pub(in crate::peer) enum Machine {
     /// A write being replicated. `removal` is the session and sequence number of a delete whose result is kept for retries.
     Write { write: Write, removal: Option<(u64, u64)> },
     /// A read and its response options.
-    Read { read: Read, answer: ReplyOptions },
+    Read { read: Read, options: ReplyOptions },
     /// A scan.
     Scan(Box<Scan>),
     /// A `why` request. `path` is in the client's syntax.
-    Why { inquiry: Inquiry, path: String },
+    Why { query: WhyQuery, path: String },
     /// A forwarded request.
     Forward(Forwarding),
 }
@@ -84,8 +84,8 @@ pub(in crate::peer) struct PendingWrite {
     pub partition: PartitionId,
     pub key: Bytes,
     pub intent: Intent,
-    pub sealed: Option<Box<Sealed>>,
-    pub demand: Demand,
+    pub signed: Option<Box<Sealed>>,
+    pub concern: WriteConcern,
     /// The expiry time (Unix milliseconds), or 0 for none.
     pub expiry_ms: u64,
     /// Present if the client may retry the write.
@@ -94,21 +94,21 @@ pub(in crate::peer) struct PendingWrite {
     pub has_caught_up: bool,
     /// For a retry, the dedup entry of the first attempt. The key's current state is replicated again, unless
     /// `waits_for_first_attempt` or `repeated_delete` applies.
-    pub again: Option<Box<Remembered>>,
+    pub first_attempt: Option<Box<DedupEntry>>,
 }
 
 impl PendingWrite {
     /// True for a retried delete that has no context and created no dot. It replicates nothing and reports the first attempt's
     /// result.
     pub fn waits_for_first_attempt(&self) -> bool {
-        self.sealed.is_none() && self.again.as_ref().is_some_and(|first| first.count == 0)
+        self.signed.is_none() && self.first_attempt.as_ref().is_some_and(|first| first.count == 0)
     }
 
     /// For a retried delete that has a context and created no dot, the dots that the first attempt superseded. Such a delete is
     /// prepared again: it is idempotent, as it removes only versions in its context, and local state does not show whether the
     /// first attempt was applied.
     pub fn repeated_delete(&self) -> Option<&Seen> {
-        self.again.as_ref().filter(|first| self.sealed.is_some() && first.count == 0).map(|first| &first.covered)
+        self.first_attempt.as_ref().filter(|first| self.signed.is_some() && first.count == 0).map(|first| &first.covered)
     }
 }
 
@@ -147,7 +147,7 @@ impl Requests {
     /// Ends an operation at its deadline. Otherwise resends its unanswered requests, if the retransmission budget allows.
     fn check(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         let Some(operation) = self.operations.get(&id) else { return };
-        let is_hopeless = matches!(&operation.machine, Machine::Write { write, .. } if write.is_hopeless());
+        let is_hopeless = matches!(&operation.machine, Machine::Write { write, .. } if write.is_quorum_impossible());
         if cx.now.monotonic_ms >= operation.deadline_ms || is_hopeless {
             return self.end_without_quorum(cx, replica, id);
         }
@@ -160,23 +160,23 @@ impl Requests {
         }
         let Some(operation) = self.operations.get(&id) else { return };
         let next = (cx.now.monotonic_ms + CHECK_MS).min(operation.deadline_ms);
-        let at = self.checks.partition_point(|check| check.0 <= next);
-        self.checks.insert(at, (next, id));
+        let index = self.checks.partition_point(|check| check.0 <= next);
+        self.checks.insert(index, (next, id));
         // Reachability may have changed without any response arriving: a link came up, or a member was marked dead.
         self.refresh_read_targets(cx, replica, id);
     }
 
     /// Resends an operation's unanswered requests.
     fn resend(&mut self, cx: &mut Cx<'_>, id: OperationId) {
-        let walk = match self.operations.get(&id).map(|operation| &operation.machine) {
+        let preference_list = match self.operations.get(&id).map(|operation| &operation.machine) {
             Some(Machine::Write { write, .. }) => cx.cluster.preference_list(cx.cluster.partition_of(write.key())),
-            _ => Walk::default(),
+            _ => PreferenceList::default(),
         };
         match self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-            Some(Machine::Write { write, .. }) => write.send(id, &walk, cx.outgoing.effects()),
-            Some(Machine::Read { read, .. }) => read.again(id, cx.now.monotonic_ms, cx.outgoing.effects()),
+            Some(Machine::Write { write, .. }) => write.send(id, &preference_list, cx.outgoing.effects()),
+            Some(Machine::Read { read, .. }) => read.resend(id, cx.now.monotonic_ms, cx.outgoing.effects()),
             Some(Machine::Scan(scan)) => scan.send(id, cx.outgoing.effects()),
-            Some(Machine::Why { inquiry, .. }) => inquiry.send(id, cx.outgoing.effects()),
+            Some(Machine::Why { query, .. }) => query.send(id, cx.outgoing.effects()),
             Some(Machine::PendingWrite(_) | Machine::Forward(_)) | None => {}
         }
     }
@@ -209,8 +209,8 @@ impl Requests {
     pub(super) fn end_without_quorum(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         if let Machine::Read { read, .. } = &mut operation.machine {
-            read.judge_at(cx.now.wall_ms);
-            if let Some(merged) = read.settle() {
+            read.set_wall_time(cx.now.wall_ms);
+            if let Some(merged) = read.partial_result() {
                 return self.finish_read(cx, replica, id, &merged);
             }
         }
@@ -220,7 +220,7 @@ impl Requests {
         }
         let (kind, message) = match &operation.machine {
             Machine::Why { .. } => unreachable!("the operation was already answered with a partial result"),
-            Machine::PendingWrite(pending) if pending.again.is_some() => (
+            Machine::PendingWrite(pending) if pending.first_attempt.is_some() => (
                 FailureKind::Unknown,
                 "the first attempt timed out. It may or may not take effect: read the key to check".to_string(),
             ),
@@ -238,8 +238,8 @@ impl Requests {
             }
             Machine::Read { read, .. } => (FailureKind::Unavailable, read_failure(&read.failure())),
             Machine::Scan(scan) => {
-                let (answered, asked) = scan.progress();
-                (FailureKind::Unavailable, format!("{answered} of {asked} peers answered the scan in time: try again"))
+                let (answered, queried) = scan.progress();
+                (FailureKind::Unavailable, format!("{answered} of {queried} peers answered the scan in time: try again"))
             }
             Machine::Forward(forwarding) if forwarding.is_write() => {
                 let name = cx.cluster.name_of(forwarding.target());

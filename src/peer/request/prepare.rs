@@ -7,7 +7,7 @@ use super::admit::Rejection;
 use super::operation::{Caller, Machine, PendingWrite, ReadParams, ReplyTo, send_reply};
 use super::retry::plan_retry;
 use crate::broken::mutant;
-use crate::coordinator::{Draft, DraftError, Intent, Plan, PrepareError, Question, View, Write};
+use crate::coordinator::{Draft, DraftError, Intent, Plan, PrepareError, ReadFilter, View, Write};
 use crate::limits::RETRY_HINT_MS;
 use crate::message::{FailureKind, Missing, OperationId, Position, Reply};
 use crate::peer::cluster::Cluster;
@@ -50,15 +50,15 @@ impl From<Rejection> for NotPrepared {
 
 impl PendingWrite {
     #[inline]
-    fn read_state(&self, store: &mut Store, is_owner: bool, found: Whereabouts) -> Result<LocalState, StoreError> {
+    fn read_state(&self, store: &mut Store, is_owner: bool, lookup: Whereabouts) -> Result<LocalState, StoreError> {
         let (partition, key) = (self.partition, &self.key);
-        let is_plain = is_owner && self.sealed.is_none() && self.again.is_none() && self.intent.plain_leaf().is_some();
-        if is_plain && let Some(current) = store.plain_held(partition, key, found) {
+        let is_plain = is_owner && self.signed.is_none() && self.first_attempt.is_none() && self.intent.plain_leaf().is_some();
+        if is_plain && let Some(current) = store.plain_held(partition, key, lookup) {
             return Ok(LocalState::Plain(current.dot));
         }
         let (entry, _) = match is_owner {
             // A patch needs the document's paths, and a retry replicates the values.
-            true if self.again.is_some() || self.intent.needs_values() => store.read(partition, key)?,
+            true if self.first_attempt.is_some() || self.intent.needs_values() => store.read(partition, key)?,
             true => store.read_dots(partition, key)?,
             // A fallback node has only its hint for the key.
             false => store.read_hint(partition, key)?.unwrap_or_default(),
@@ -68,7 +68,7 @@ impl PendingWrite {
 }
 
 impl Requests {
-    /// Starts an admitted write. `found` is the prefetched lookup of its key.
+    /// Starts an admitted write. `lookup` is the prefetched lookup of its key.
     #[inline]
     pub(super) fn start_write(
         &mut self,
@@ -76,16 +76,16 @@ impl Requests {
         replica: &mut Replica,
         caller: Caller,
         pending: PendingWrite,
-        found: Whereabouts,
+        lookup: Whereabouts,
     ) {
         let partition = pending.partition;
-        if matches!(pending.intent, Intent::Expire { .. }) && pending.again.is_none() {
+        if matches!(pending.intent, Intent::Expire { .. }) && pending.first_attempt.is_none() {
             // An expiry applies to every acknowledged write, so it reads a majority.
             return self.read_first(cx, replica, caller, pending, cx.cluster.owners_of(partition).len() / 2 + 1);
         }
         let ready = replica.check_ready(partition, &pending.key);
-        match ready.and_then(|()| Ok(pending.read_state(replica.store_mut(), cx.cluster.is_owner(partition), found)?)) {
-            Ok(state) => self.continue_write(cx, replica, caller, pending, (state, found)),
+        match ready.and_then(|()| Ok(pending.read_state(replica.store_mut(), cx.cluster.is_owner(partition), lookup)?)) {
+            Ok(state) => self.continue_write(cx, replica, caller, pending, (state, lookup)),
             Err(blocked) => {
                 let (key, id) = (pending.key.clone(), self.suspend(cx, caller, pending));
                 if let Err(reason) = replica.defer(cx, partition, Task::Prepare(key, id), blocked) {
@@ -117,15 +117,15 @@ impl Requests {
         let Some(operation) = self.operations.get_mut(&id) else { return Ok(()) };
         let caller = operation.caller();
         let Machine::PendingWrite(pending) = &mut operation.machine else { return Ok(()) };
-        if let (None, Some(write)) = (&pending.again, pending.id) {
+        if let (None, Some(write)) = (&pending.first_attempt, pending.id) {
             // Another attempt may have been prepared in the meantime.
-            let first = self.retries.get(write.session, write.number);
-            pending.again = first.filter(|first| first.digest == write.digest).cloned().map(Box::new);
+            let first = self.dedup.get(write.session, write.number);
+            pending.first_attempt = first.filter(|first| first.digest == write.digest).cloned().map(Box::new);
         }
-        let found = Whereabouts::default();
-        let state = pending.read_state(replica.store_mut(), cx.cluster.is_owner(pending.partition), found)?;
+        let lookup = Whereabouts::default();
+        let state = pending.read_state(replica.store_mut(), cx.cluster.is_owner(pending.partition), lookup)?;
         if let Some(Machine::PendingWrite(pending)) = self.operations.remove(&id).map(|operation| operation.machine) {
-            self.continue_write(cx, replica, caller, *pending, (state, found));
+            self.continue_write(cx, replica, caller, *pending, (state, lookup));
         }
         Ok(())
     }
@@ -136,7 +136,7 @@ impl Requests {
         replica: &mut Replica,
         caller: Caller,
         pending: PendingWrite,
-        (state, found): (LocalState, Whereabouts),
+        (state, lookup): (LocalState, Whereabouts),
     ) {
         let prepared = match state {
             LocalState::Plain(current) => prepare_plain(cx, replica, &pending, current, caller.wants_context),
@@ -146,11 +146,11 @@ impl Requests {
             Ok(Prepared { plan, first_dot }) => {
                 let dedup_entry =
                     pending.id.zip(first_dot).map(|(id, first)| self.record_attempt(cx.now, id, &plan, first, caller.deadline_ms));
-                let is_blind_delete = pending.sealed.is_none() && plan.dots.is_empty();
+                let is_blind_delete = pending.signed.is_none() && plan.dots.is_empty();
                 let removal = dedup_entry.as_ref().filter(|_| is_blind_delete).map(|entry| (entry.session, entry.number));
-                let write = Write::new(plan, cx.cluster.owners_of(pending.partition), pending.demand);
+                let write = Write::new(plan, cx.cluster.owners_of(pending.partition), pending.concern);
                 let operation = caller.operation(Machine::Write { write, removal });
-                self.replicate(cx, replica, operation, (pending.partition, found), dedup_entry.as_ref());
+                self.replicate(cx, replica, operation, (pending.partition, lookup), dedup_entry.as_ref());
             }
             Err(NotPrepared::ReadFirst(r)) => self.read_first(cx, replica, caller, pending, r),
             Err(NotPrepared::WaitsForFirstAttempt) => {
@@ -174,14 +174,14 @@ impl Requests {
         let is_increment = matches!(pending.intent, Intent::Increment { .. });
         let mut is_repeated = pending.repeated_delete().is_some();
         mutant!(IncrementAgain, is_repeated |= is_increment);
-        if let Some(again) = pending.again.as_ref().filter(|_| !is_repeated) {
-            return Ok(Prepared { plan: plan_retry(cx, replica, pending, entry, again)?, first_dot: None });
+        if let Some(first_attempt) = pending.first_attempt.as_ref().filter(|_| !is_repeated) {
+            return Ok(Prepared { plan: plan_retry(cx, replica, pending, entry, first_attempt)?, first_dot: None });
         }
         let mut draft = self.draft(cx, replica, pending, entry, is_repeated)?;
         let first = issue_dots(cx.cluster, replica, pending.partition, draft.dots())?;
-        if is_increment && !draft.covered().is_empty() {
-            draft.cover_too(&self.counter_compaction.below(&pending.key, draft.covered()));
-            self.counter_compaction.begin(&pending.key, first, draft.covers().clone());
+        if is_increment && !draft.superseded().is_empty() {
+            draft.extend_context(&self.counter_compaction.superseded_by(&pending.key, draft.superseded()));
+            self.counter_compaction.begin(&pending.key, first, draft.context().clone());
         }
         let plan = draft.plan(pending.key.clone(), first, cx.clock.issue(cx.now.wall_ms), pending.expiry_ms);
         Ok(Prepared { plan, first_dot: Some(first) })
@@ -203,13 +203,13 @@ impl Requests {
         if must_read {
             return Err(NotPrepared::ReadFirst(live_majority(cx.cluster, *partition)));
         }
-        let folds =
+        let compaction_bound =
             if matches!(intent, Intent::Increment { .. }) { self.compaction_bound(cx.cluster, replica, key, entry) } else { None };
-        let view = View { folds, ..as_view(cx, replica, entry, *partition) };
+        let view = View { folds: compaction_bound, ..as_view(cx, replica, entry, *partition) };
         let drafted = match is_repeated {
             // The first attempt has taken effect, so its retry must not be rejected or turn into an array edit.
-            true => intent.draw_up(view, pending.sealed.as_deref()).map_err(PrepareError::from),
-            false => intent.prepare(view, pending.sealed.as_deref(), pending.expiry_ms != 0),
+            true => intent.draft(view, pending.signed.as_deref()).map_err(PrepareError::from),
+            false => intent.prepare(view, pending.signed.as_deref(), pending.expiry_ms != 0),
         };
         let mut draft = drafted.map_err(|error| match error {
             // The read also waits for the versions that the client saw.
@@ -219,15 +219,15 @@ impl Requests {
             _ if may_read => NotPrepared::ReadFirst(live_majority(cx.cluster, *partition)),
             _ => rejection(&error).into(),
         })?;
-        pending.repeated_delete().into_iter().for_each(|covered| draft.cover_again(covered));
+        pending.repeated_delete().into_iter().for_each(|superseded| draft.supersede(superseded));
         if matches!(intent, Intent::Expire { .. }) {
-            if !(Question { path: Path::ROOT, wall_ms: cx.now.wall_ms }).shows_any(entry) {
+            if !(ReadFilter { path: Path::ROOT, wall_ms: cx.now.wall_ms }).any_visible(entry) {
                 return Err(NotPrepared::Reply(Box::new(missing(cx.cluster, replica, pending, entry))));
             }
             if (1..=cx.now.wall_ms).contains(&pending.expiry_ms) {
                 // A counter's TTL hides only amounts written before it ends, so a time in the past must remove them.
                 let amounts = entry.versions().iter().filter(|version| version.kind == Kind::Amount);
-                draft.cover_again(&amounts.map(|version| version.dot).collect());
+                draft.supersede(&amounts.map(|version| version.dot).collect());
             }
         }
         Ok(draft)
@@ -245,14 +245,14 @@ impl Requests {
             self.counter_compaction.sweep(|key, dot| store.clock(placement.partition(key)).contains(dot));
         }
         let clock = store.clock(partition);
-        let may_fold = self.counter_compaction.may_fold(key, |dot| clock.contains(dot) || entry.has_seen(dot));
-        may_fold.then(|| store.began_behind(partition))
+        let may_compact = self.counter_compaction.may_compact(key, |dot| clock.contains(dot) || entry.has_seen(dot));
+        may_compact.then(|| store.began_behind(partition))
     }
 
     /// Suspends a write until the local replica has been updated from `r` owners.
     fn read_first(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, caller: Caller, pending: PendingWrite, r: usize) {
         let (partition, key) = (pending.partition, pending.key.clone());
-        let must_see = pending.sealed.as_ref().map(|sealed| sealed.live.clone()).filter(|live| !live.is_empty());
+        let must_see = pending.signed.as_ref().map(|signed| signed.live.clone()).filter(|live| !live.is_empty());
         let params = ReadParams {
             to: ReplyTo::Write(self.suspend(cx, caller, PendingWrite { has_caught_up: true, ..pending })),
             id: cx.next_operation_id(),
@@ -316,8 +316,8 @@ fn missing(cluster: &Cluster, replica: &Replica, pending: &PendingWrite, entry: 
     let mut entry = entry.clone();
     entry.fill(clock_for(cluster, replica, pending.partition));
     let answered = (cluster.owners_of(pending.partition).len() / 2 + 1) as u8;
-    let sealed = Sealed { live: Seen::new(), context: entry.context().clone() };
-    Reply::Missing(Missing { context: sealed.seal(&cluster.seal_keys(), &pending.key), answered })
+    let signed = Sealed { live: Seen::new(), context: entry.context().clone() };
+    Reply::Missing(Missing { context: signed.seal(&cluster.seal_keys(), &pending.key), answered })
 }
 
 /// The client's error for a write that cannot be prepared.

@@ -1,9 +1,9 @@
 //! Coordination of quorum reads and scans.
 
 use super::Requests;
-use super::hedge::{note_unanswered, probe_slow_owners, reach};
+use super::hedge::{probe_slow_owners, read_targets, record_unanswered};
 use super::operation::{Machine, Operation, ReadParams, ReplyOptions, ReplyTo, send_reply};
-use crate::coordinator::{Merged, Outcome, Question, Read, ReadFailure, ScanStep, found_or_missing, repair};
+use crate::coordinator::{Merged, Outcome, Read, ReadFailure, ReadFilter, ScanStep, found_or_missing, repair};
 use crate::message::{Agreed, Apply, Fetched, Listed, Naming, OperationId, Position, Reply, ScanPage};
 use crate::peer::env::Cx;
 use crate::peer::replica::Replica;
@@ -15,15 +15,15 @@ impl Requests {
     /// Starts a read.
     pub(super) fn begin_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, params: ReadParams) {
         let ReadParams { id, to, deadline_ms, partition, key, r, must_see, path, last_writer_wins, wants_context } = params;
-        let mut reach = reach(cx, partition, must_see.is_some());
-        probe_slow_owners(cx, &key, &reach.owners);
-        self.shuffle(&mut reach.owners);
-        let own = replica.read_local(cx.cluster, partition, &key);
-        let question = Question { path: path.clone(), wall_ms: cx.now.wall_ms };
-        let mut read = Read::new((key, question), reach, (r, must_see.map(|seen| *seen).unwrap_or_default()), cx.cluster.me());
-        let outcome = read.begin(id, cx.now.monotonic_ms, own, cx.outgoing.effects());
-        let answer = ReplyOptions { path, last_writer_wins };
-        let machine = Machine::Read { read, answer };
+        let mut targets = read_targets(cx, partition, must_see.is_some());
+        probe_slow_owners(cx, &key, &targets.owners);
+        self.shuffle(&mut targets.owners);
+        let local = replica.read_local(cx.cluster, partition, &key);
+        let filter = ReadFilter { path: path.clone(), wall_ms: cx.now.wall_ms };
+        let mut read = Read::new((key, filter), targets, (r, must_see.map(|seen| *seen).unwrap_or_default()), cx.cluster.me());
+        let outcome = read.begin(id, cx.now.monotonic_ms, local, cx.outgoing.effects());
+        let options = ReplyOptions { path, last_writer_wins };
+        let machine = Machine::Read { read, options };
         self.begin(cx.now, id, Operation { to, deadline_ms, machine, wants_context });
         if let Outcome::Done(merged) = outcome {
             return self.finish_read(cx, replica, id, &merged);
@@ -36,27 +36,27 @@ impl Requests {
         let id = fetched.operation;
         self.record_latency(cx, from, id);
         let Some(operation) = self.operations.get_mut(&id) else { return };
-        if let Machine::Why { inquiry, .. } = &mut operation.machine {
-            if inquiry.on_fetched(from, fetched) == Outcome::Done(()) {
+        if let Machine::Why { query, .. } = &mut operation.machine {
+            if query.on_fetched(from, fetched) == Outcome::Done(()) {
                 self.end_without_quorum(cx, replica, id);
             }
             return;
         }
         let Machine::Read { read, .. } = &mut operation.machine else { return };
-        read.judge_at(cx.now.wall_ms);
+        read.set_wall_time(cx.now.wall_ms);
         let outcome = read.on_fetched(id, cx.now.monotonic_ms, (from, fetched), cx.outgoing.effects());
         self.advance_read(cx, replica, id, outcome);
     }
 
     /// Handles a digest match: the replica holds the same state as this one.
-    pub fn on_agreed(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, agreed: Agreed) {
+    pub fn on_digest_match(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, from: MemberId, agreed: Agreed) {
         let id = agreed.operation;
         self.record_latency(cx, from, id);
         let Some(Machine::Read { read, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
-        read.judge_at(cx.now.wall_ms);
-        let outcome = read.on_agreed(cx.now.monotonic_ms, (from, agreed), cx.outgoing.effects());
+        read.set_wall_time(cx.now.wall_ms);
+        let outcome = read.on_digest_match(cx.now.monotonic_ms, (from, agreed), cx.outgoing.effects());
         self.advance_read(cx, replica, id, outcome);
     }
 
@@ -81,14 +81,14 @@ impl Requests {
 
     pub(super) fn finish_read(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId, merged: &Merged) {
         let Some(operation) = self.operations.remove(&id) else { return };
-        let Machine::Read { read, answer } = &operation.machine else { return };
+        let Machine::Read { read, options } = &operation.machine else { return };
         cx.stats.record_read(merged.behind.len(), merged.stood_in > 0);
-        note_unanswered(cx, read);
+        record_unanswered(cx, read);
         repair(read.key(), merged, OperationId(0), cx.outgoing.effects());
         match operation.to {
             ReplyTo::Scan(scan) => {
-                let everything = Question { path: Path::ROOT, wall_ms: cx.now.wall_ms };
-                let is_visible = everything.shows_any(&merged.entry);
+                let everything = ReadFilter { path: Path::ROOT, wall_ms: cx.now.wall_ms };
+                let is_visible = everything.any_visible(&merged.entry);
                 self.on_scan_key(cx, scan, read.key(), is_visible);
             }
             ReplyTo::Write(write) => {
@@ -106,9 +106,9 @@ impl Requests {
                 self.resume_write(cx, replica, cx.cluster.partition_of(read.key()), read.key().clone(), write);
             }
             to => {
-                let lww = answer.last_writer_wins;
-                let seal = operation.wants_context.then(|| cx.cluster.seal_keys());
-                let reply = found_or_missing(merged, read.key(), &answer.path, cx.now.wall_ms, lww, seal);
+                let lww = options.last_writer_wins;
+                let signing_keys = operation.wants_context.then(|| cx.cluster.seal_keys());
+                let reply = found_or_missing(merged, read.key(), &options.path, cx.now.wall_ms, lww, signing_keys);
                 send_reply(cx, to, reply, Position(0));
             }
         }
@@ -191,11 +191,11 @@ impl Requests {
         let Some(Machine::Read { read, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else {
             return;
         };
-        let reach = reach(cx, cx.cluster.partition_of(read.key()), read.has_session());
+        let targets = read_targets(cx, cx.cluster.partition_of(read.key()), read.has_session());
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let Machine::Read { read, .. } = &mut operation.machine else { return };
-        read.judge_at(cx.now.wall_ms);
-        let outcome = read.look(id, cx.now.monotonic_ms, &reach, cx.outgoing.effects());
+        read.set_wall_time(cx.now.wall_ms);
+        let outcome = read.update_targets(id, cx.now.monotonic_ms, &targets, cx.outgoing.effects());
         self.advance_read(cx, replica, id, outcome);
     }
 

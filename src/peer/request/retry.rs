@@ -5,7 +5,7 @@ use super::admit::Rejection;
 use super::operation::{Machine, PendingWrite, send_reply};
 use super::prepare::{as_view, clock_for};
 use crate::broken::mutant;
-use crate::coordinator::{Draft, FirstTry, Plan, Remembered, Shown};
+use crate::coordinator::{DedupEntry, Draft, FirstAttempt, Plan, ReceiptContext};
 use crate::message::{FailureKind, Naming, OperationId, Position, Reply, Retry, Uncovered};
 use crate::peer::Now;
 use crate::peer::env::Cx;
@@ -31,9 +31,9 @@ impl Requests {
         replica: &Replica,
         retry: Retry,
         digest: u64,
-    ) -> Result<Option<Box<Remembered>>, Rejection> {
-        let again = self.retries.get(retry.session, retry.number);
-        match again {
+    ) -> Result<Option<Box<DedupEntry>>, Rejection> {
+        let first_attempt = self.dedup.get(retry.session, retry.number);
+        match first_attempt {
             Some(first) if first.digest != digest => {
                 let message = format!(
                     "write number {} of this session was already used for a different request: give each write a unique number",
@@ -43,8 +43,9 @@ impl Requests {
             }
             _ => {}
         }
-        let start = replica.store().start();
-        if again.is_none() && retry.first.is_some_and(|first| first.member == cx.cluster.me() && first.start != start) {
+        let generation = replica.store().start();
+        if first_attempt.is_none() && retry.first.is_some_and(|first| first.member == cx.cluster.me() && first.start != generation)
+        {
             let message = format!(
                 "{} has restarted since the first attempt and has no record of it: read the key to see whether it took effect",
                 cx.cluster.config().name
@@ -52,41 +53,42 @@ impl Requests {
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
         let is_retry_here = retry.first.is_some_and(|first| first.member == cx.cluster.me());
-        if again.is_none() && is_retry_here && self.retries.may_have_evicted(cx.now.monotonic_ms, retry.session, retry.number) {
+        if first_attempt.is_none() && is_retry_here && self.dedup.may_have_evicted(cx.now.monotonic_ms, retry.session, retry.number)
+        {
             let message = format!(
                 "{} has handled too many writes since the first attempt to recognize it: read the key to see whether it took effect",
                 cx.cluster.config().name
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));
         }
-        Ok(again.cloned().map(Box::new))
+        Ok(first_attempt.cloned().map(Box::new))
     }
 
     /// Adds a first attempt, whose dots start at `first`, to the dedup table. Returns the entry to log with the write.
     pub(super) fn record_attempt(&mut self, now: Now, id: WriteId, plan: &Plan, first: Dot, deadline_ms: u64) -> RetryNote {
         let WriteId { session, number, digest } = id;
-        let (count, covered) = (plan.dots.len() as u32, plan.covered.iter().copied().collect());
-        let entry = RetryNote { session, number, digest, wall_ms: now.wall_ms, first, count, covered };
+        let (count, superseded) = (plan.dots.len() as u32, plan.covered.iter().copied().collect());
+        let entry = RetryNote { session, number, digest, wall_ms: now.wall_ms, first, count, covered: superseded };
         // Use the monotonic clock, so that a wall clock jump cannot evict a write that may still be retried.
-        self.retries.insert(now.monotonic_ms, session, number, remembered(&entry, deadline_ms));
+        self.dedup.insert(now.monotonic_ms, session, number, to_dedup_entry(&entry, deadline_ms));
         entry
     }
 
-    /// Gives a retried delete without a context the result of its first attempt, once that has ended. `FirstTry` explains why
+    /// Gives a retried delete without a context the result of its first attempt, once that has ended. `FirstAttempt` explains why
     /// nothing is replicated.
     pub(super) fn reply_to_retried_delete(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, id: OperationId) {
         let Some(Machine::PendingWrite(pending)) = self.operations.get(&id).map(|operation| &operation.machine) else {
             return;
         };
-        let remembered = pending.id.and_then(|id| self.retries.get(id.session, id.number));
-        match remembered.map_or(FirstTry::Unknown, |first| first.first_try(cx.now.monotonic_ms, pending.demand)) {
+        let entry = pending.id.and_then(|id| self.dedup.get(id.session, id.number));
+        match entry.map_or(FirstAttempt::Unknown, |first| first.first_attempt(cx.now.monotonic_ms, pending.concern)) {
             // `check` polls again.
-            FirstTry::UnderWay => {}
-            FirstTry::Acknowledged(acknowledged) => {
+            FirstAttempt::UnderWay => {}
+            FirstAttempt::Acknowledged(acknowledged) => {
                 let Some(operation) = self.operations.remove(&id) else { return };
                 send_reply(cx, operation.to, Reply::Written(acknowledged.receipt.clone()), Position(0));
             }
-            FirstTry::Unknown => {
+            FirstAttempt::Unknown => {
                 let message = format!(
                     "{} started this delete earlier and has no record of its acknowledgement. It may or may not have taken \
                      effect: read the key to check, or delete it again with a new write number",
@@ -104,18 +106,18 @@ pub(super) fn plan_retry(
     replica: &Replica,
     pending: &PendingWrite,
     entry: &Entry,
-    again: &Remembered,
+    first_attempt: &DedupEntry,
 ) -> Result<Plan, Rejection> {
     let (partition, key) = (pending.partition, pending.key.clone());
-    if !cx.cluster.is_owner(partition) && !still_holds(entry, again, pending.sealed.as_deref()) {
+    if !cx.cluster.is_owner(partition) && !still_holds(entry, first_attempt, pending.signed.as_deref()) {
         let message =
             "this peer accepted the write as a fallback node and has since delivered it to the owners: read the key to check"
                 .to_string();
         return Err(Rejection(FailureKind::Unknown, message, 0));
     }
-    let place = (partition, key);
-    let is_lost = |dot: Dot| !entry.is_live(dot) && replica.losses().may_hold(&place, dot);
-    let mut has_lost_dot = again.dots().into_iter().any(is_lost);
+    let key_id = (partition, key);
+    let is_lost = |dot: Dot| !entry.is_live(dot) && replica.losses().may_have_lost(&key_id, dot);
+    let mut has_lost_dot = first_attempt.dots().into_iter().any(is_lost);
     mutant!(LossesForgotten, has_lost_dot = false);
     if has_lost_dot {
         // The version is missing without having been superseded.
@@ -126,10 +128,10 @@ pub(super) fn plan_retry(
         );
         return Err(Rejection(FailureKind::Unknown, message, 0));
     }
-    let (_, key) = place;
+    let (_, key) = key_id;
     let clock = clock_for(cx.cluster, replica, partition);
     let is_unseen = |dot: Dot| !entry.has_seen(dot) && !clock.contains(dot);
-    if again.dots().into_iter().any(is_unseen) || entry.dots().any(|dot| again.covered.contains(dot)) {
+    if first_attempt.dots().into_iter().any(is_unseen) || entry.dots().any(|dot| first_attempt.covered.contains(dot)) {
         // The local state predates the write, so replicating it would not include the write.
         let message = format!(
             "{} has not applied the first attempt yet, which is waiting for disk I/O: read the key to see whether it took \
@@ -139,46 +141,46 @@ pub(super) fn plan_retry(
         return Err(Rejection(FailureKind::Unknown, message, 0));
     }
     // Replicas must not report versions newer than the first attempt for superseding: they may have been acknowledged since.
-    let written = entry.versions().iter().find(|version| version.dot == again.first);
+    let written = entry.versions().iter().find(|version| version.dot == first_attempt.first);
     let before = written.map(|version| version.time);
     let is_array_edit = written.zip(pending.intent.target()).is_some_and(|(version, path)| version.is_array_above(path));
-    let scope = match pending.sealed.is_none() && !is_array_edit {
-        true => pending.intent.draw_up(as_view(cx, replica, entry, partition), None).ok().and_then(Draft::scope),
+    let scope = match pending.signed.is_none() && !is_array_edit {
+        true => pending.intent.draft(as_view(cx, replica, entry, partition), None).ok().and_then(Draft::scope),
         false => None,
     };
     let naming = scope
         .zip(before)
-        .map_or(Naming::Nothing, |(scope, before)| Naming::Of(Arc::new(Uncovered { scope, dots: again.dots(), before })));
+        .map_or(Naming::Nothing, |(scope, before)| Naming::Of(Arc::new(Uncovered { scope, dots: first_attempt.dots(), before })));
     let mut entry = entry.clone();
     entry.fill(clock);
     // Return the context that the first attempt would have, including the client's own (a retry carries the same one). An
     // increment does not require this replica to have the versions the client has seen, so the session must keep requiring
     // them.
-    let (mut context, mut left) = (again.covered.clone(), Seen::new());
-    if let Some(sealed) = &pending.sealed {
-        context.union_with(&sealed.context);
-        context.union_with(&sealed.live);
-        left = sealed.live.clone();
-        left.subtract(&again.covered);
+    let (mut context, mut remaining) = (first_attempt.covered.clone(), Seen::new());
+    if let Some(signed) = &pending.signed {
+        context.union_with(&signed.context);
+        context.union_with(&signed.live);
+        remaining = signed.live.clone();
+        remaining.subtract(&first_attempt.covered);
     }
     Ok(Plan {
         key,
         entry: pack(&entry),
         naming,
-        dots: again.dots(),
-        covered: again.covered.dots().collect(),
-        shown: Some(Box::new(Shown { context, left })),
+        dots: first_attempt.dots(),
+        covered: first_attempt.covered.dots().collect(),
+        shown: Some(Box::new(ReceiptContext { context, left: remaining })),
     })
 }
 
 /// True if a fallback node's hint still has every dot that the first attempt created or superseded. An owner keeps them
 /// permanently, a fallback node only until delivery. Replicating less would acknowledge a write that the replicas do not hold.
-fn still_holds(entry: &Entry, again: &Remembered, sealed: Option<&Sealed>) -> bool {
-    let mut needed: Seen = again.dots().into_iter().collect();
-    needed.union_with(&again.covered);
-    if let Some(sealed) = sealed {
-        needed.union_with(&sealed.context);
-        needed.union_with(&sealed.live);
+fn still_holds(entry: &Entry, first_attempt: &DedupEntry, signed: Option<&Sealed>) -> bool {
+    let mut needed: Seen = first_attempt.dots().into_iter().collect();
+    needed.union_with(&first_attempt.covered);
+    if let Some(signed) = signed {
+        needed.union_with(&signed.context);
+        needed.union_with(&signed.live);
     }
     needed.subtract(entry.context());
     needed.subtract(&entry.dots().collect());
@@ -187,7 +189,7 @@ fn still_holds(entry: &Entry, again: &Remembered, sealed: Option<&Sealed>) -> bo
 
 /// Converts a persisted dedup entry to its in-memory form. `until_ms` is the first attempt's deadline, or 0 if it ran in an earlier
 /// generation.
-pub(in crate::peer) fn remembered(note: &RetryNote, until_ms: u64) -> Remembered {
+pub(in crate::peer) fn to_dedup_entry(note: &RetryNote, until_ms: u64) -> DedupEntry {
     let RetryNote { digest, first, count, .. } = *note;
-    Remembered { digest, first, count, covered: note.covered.clone(), until_ms, acknowledged: None }
+    DedupEntry { digest, first, count, covered: note.covered.clone(), until_ms, acknowledged: None }
 }

@@ -176,9 +176,9 @@ mod tests {
                 assert_eq!(operations.remove(&id), map.remove(&id));
                 assert_eq!(operations.get(&id), None);
             }
-            let asked = OperationId(next - rng.random_range(0..6_000));
-            assert_eq!(operations.get(&asked), map.get(&asked));
-            assert_eq!(operations.get_mut(&asked).copied(), map.get(&asked).copied());
+            let targets = OperationId(next - rng.random_range(0..6_000));
+            assert_eq!(operations.get(&targets), map.get(&targets));
+            assert_eq!(operations.get_mut(&targets).copied(), map.get(&targets).copied());
             assert_eq!((operations.len(), operations.contains_key(&OperationId(0))), (map.len(), false));
         }
         assert!(!operations.overflow.is_empty() && operations.window.len() <= WINDOW_MAX);

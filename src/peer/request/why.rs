@@ -3,7 +3,7 @@
 use super::Requests;
 use super::admit::{Rejection, deadline, not_formed};
 use super::operation::{Machine, Operation, ReplyTo, send_reply};
-use crate::coordinator::{Inquiry, Outcome, Question};
+use crate::coordinator::{Outcome, ReadFilter, WhyQuery};
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::{Explained, FailureKind, OperationId, Position, Reply, Why};
 use crate::peer::cluster::Cluster;
@@ -27,14 +27,14 @@ impl Requests {
         let others = placement.stand_ins(partition).iter().map(member).filter(|member| cx.cluster.is_live(*member));
         let count = owners.len();
         let members: Vec<MemberId> = owners.iter().copied().chain(others).collect();
-        let question = Question { path, wall_ms: cx.now.wall_ms };
-        let inquiry = Inquiry::new((why.key.clone(), question), (members, count), |member| cx.cluster.is_live(member));
+        let filter = ReadFilter { path, wall_ms: cx.now.wall_ms };
+        let query = WhyQuery::new((why.key.clone(), filter), (members, count), |member| cx.cluster.is_live(member));
         let id = cx.next_operation_id();
-        inquiry.send(id, cx.outgoing.effects());
-        let nobody = inquiry.is_done();
-        let machine = Machine::Why { inquiry, path: why.path.clone() };
+        query.send(id, cx.outgoing.effects());
+        let is_done = query.is_done();
+        let machine = Machine::Why { query, path: why.path.clone() };
         self.begin(cx.now, id, Operation { to, deadline_ms: deadline(cx.now, why.deadline_ms), machine, wants_context: false });
-        if nobody {
+        if is_done {
             self.finish_why(cx, replica, id);
         }
         Ok(())
@@ -42,10 +42,10 @@ impl Requests {
 
     /// Stops waiting for a member that has become unreachable.
     pub(super) fn fail_over_why(&mut self, cx: &mut Cx<'_>, replica: &Replica, id: OperationId, member: MemberId) {
-        let Some(Machine::Why { inquiry, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
+        let Some(Machine::Why { query, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) else {
             return;
         };
-        if inquiry.give_up(member) == Outcome::Done(()) {
+        if query.stop_waiting_for(member) == Outcome::Done(()) {
             self.finish_why(cx, replica, id);
         }
     }
@@ -53,13 +53,13 @@ impl Requests {
     /// Sends the result, once all reachable members have responded or the deadline has passed.
     pub(super) fn finish_why(&mut self, cx: &mut Cx<'_>, replica: &Replica, id: OperationId) {
         let Some(operation) = self.operations.remove(&id) else { return };
-        let Machine::Why { inquiry, path } = operation.machine else { return };
-        let finding = inquiry.finding(|actor| member_of_actor(cx.cluster, replica, actor));
-        let (owners, others) = inquiry.members();
+        let Machine::Why { query, path } = operation.machine else { return };
+        let report = query.report(|actor| member_of_actor(cx.cluster, replica, actor));
+        let (owners, others) = query.members();
         let members = owners.iter().map(|owner| (owner, true)).chain(others.iter().map(|other| (other, false)));
         let describe = |((member, is_owner), held): ((&MemberId, bool), _)| {
-            let founder = cx.cluster.founders().iter().find(|founder| founder.member == *member);
-            let text = |of: fn(&Founder) -> &String| founder.map(of).cloned().unwrap_or_default();
+            let founder = cx.cluster.members().iter().find(|founder| founder.member == *member);
+            let text = |field: fn(&Founder) -> &String| founder.map(field).cloned().unwrap_or_default();
             crate::message::Replica {
                 member: *member,
                 name: text(|founder| &founder.name),
@@ -70,7 +70,7 @@ impl Requests {
                 held,
             }
         };
-        let key = inquiry.key();
+        let key = query.key();
         let explained = Explained {
             key: key.clone(),
             path,
@@ -78,10 +78,10 @@ impl Requests {
             hash: group_hash(key),
             partition: cx.cluster.partition_of(key).0,
             partitions: cx.cluster.owners().len() as u16,
-            replicas: members.zip(finding.held).map(describe).collect(),
-            versions: finding.versions,
-            more: finding.more,
-            quorums: finding.quorums,
+            replicas: members.zip(report.held).map(describe).collect(),
+            versions: report.versions,
+            more: report.more,
+            quorums: report.quorums,
         };
         send_reply(cx, operation.to, Reply::Explained(Box::new(explained)), Position(0));
     }
@@ -92,5 +92,5 @@ fn member_of_actor(cluster: &Cluster, replica: &Replica, actor: Actor) -> Option
     if actor == replica.store().actor() {
         return Some(cluster.me());
     }
-    cluster.links().iter().find(|(_, linked)| linked.actor == actor).map(|(member, _)| *member)
+    cluster.links().iter().find(|(_, link)| link.actor == actor).map(|(member, _)| *member)
 }

@@ -19,7 +19,7 @@ impl Requests {
         cx: &mut Cx<'_>,
         replica: &mut Replica,
         mut operation: Operation,
-        (partition, found): (PartitionId, Whereabouts),
+        (partition, lookup): (PartitionId, Whereabouts),
         dedup_entry: Option<&RetryNote>,
     ) {
         let Machine::Write { write, .. } = &mut operation.machine else { return };
@@ -28,7 +28,7 @@ impl Requests {
         self.begin(cx.now, id, operation);
         let Some(apply) = local else { return };
         mutant!(FoldsUnseen, return replica.send_loopback(cx, Message::Apply(apply), Position(0)));
-        match replica.apply_in_order(cx, me, (partition, found), &apply, dedup_entry) {
+        match replica.apply_in_order(cx, me, (partition, lookup), &apply, dedup_entry) {
             Some(ack) if ack.after <= replica.store().durable() => self.on_write_applied(cx, replica, me, id, &ack.applied),
             Some(ack) => replica.acknowledge(cx, me, &apply, ack),
             None => {}
@@ -57,9 +57,9 @@ impl Requests {
         let Some(Machine::Write { write, .. }) = self.operations.get(&id).map(|operation| &operation.machine) else {
             return;
         };
-        let walk = cx.cluster.preference_list(cx.cluster.partition_of(write.key()));
+        let preference_list = cx.cluster.preference_list(cx.cluster.partition_of(write.key()));
         if let Some(Machine::Write { write, .. }) = self.operations.get_mut(&id).map(|operation| &mut operation.machine) {
-            write.send_to_new(id, &walk, cx.outgoing.effects());
+            write.send_to_new(id, &preference_list, cx.outgoing.effects());
         }
     }
 
@@ -68,10 +68,10 @@ impl Requests {
         let Machine::Write { write, removal } = &operation.machine else { return };
         self.counter_compaction.acknowledge(write.key(), &written.dots);
         let coordinator = Attempt { member: cx.cluster.me(), start: replica.store().start() };
-        let seal = operation.wants_context.then(|| cx.cluster.seal_keys());
-        let receipt = receipt(written, coordinator, write.key(), seal);
+        let signing_keys = operation.wants_context.then(|| cx.cluster.seal_keys());
+        let receipt = receipt(written, coordinator, write.key(), signing_keys);
         if let Some((session, number)) = *removal {
-            self.retries.acknowledge(session, number, Acknowledged { demand: write.demand(), receipt: receipt.clone() });
+            self.dedup.acknowledge(session, number, Acknowledged { demand: write.concern(), receipt: receipt.clone() });
         }
         let to = operation.to;
         self.operations.end(&id);

@@ -24,7 +24,7 @@ pub(in crate::peer) struct WriteRequest<'a> {
 impl WriteRequest<'_> {
     /// Returns `None` if the request is not a write.
     #[inline]
-    pub fn of(request: &Request) -> Option<WriteRequest<'_>> {
+    pub fn from_request(request: &Request) -> Option<WriteRequest<'_>> {
         let ttl_ms = match request {
             Request::Put(put) => put.ttl_ms,
             Request::Update(update) => update.ttl_ms,

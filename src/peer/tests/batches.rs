@@ -3,13 +3,13 @@
 use super::*;
 use crate::limits::STALE_MS;
 use crate::message::Naming;
-use crate::peer::Introduction;
+use crate::peer::NodeIdentity;
 
 #[test]
 fn write_sees_earlier_writes_of_the_same_batch() {
     let mut cluster = TestCluster::new(3);
     let owner = cluster.owners("k")[0];
-    cluster.offered = Some(Vec::new());
+    cluster.sent_log = Some(Vec::new());
     let ids =
         submit_batch(&mut cluster, owner, [put("k", "1", &NONE), put("other", "0", &NONE), put("k", "2", &NONE), get("k", "")]);
     let [first, _, second, found] = ids.map(|id| cluster.replies.remove(&id).expect("it is answered at once"));
@@ -17,7 +17,7 @@ fn write_sees_earlier_writes_of_the_same_batch() {
     assert!(matches!(found, Reply::Found(Found { value, conflicts, .. }) if value == json("2") && conflicts.is_empty()));
     let covers_later =
         |(_, message): &(usize, Message)| matches!(message, Message::Apply(apply) if apply.naming == Naming::Nothing);
-    assert!(!cluster.take_offered().iter().any(covers_later), "nothing had to be covered in a second round");
+    assert!(!cluster.take_sent().iter().any(covers_later), "nothing had to be covered in a second round");
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn whole_batch_is_dropped_after_a_very_long_pause() {
     let ms = STALE_MS + 60_000;
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + ms, wall_ms: cluster.now.wall_ms + ms };
     // The other peers were paused too. Let them detect it first.
-    (0..3).filter(|at| *at != owner).for_each(|at| cluster.step(at, Input::Wake));
+    (0..3).filter(|node| *node != owner).for_each(|node| cluster.step(node, Input::Wake));
     let unread = submit_batch(&mut cluster, owner, [put("k", "1", &NONE), put("k", "2", &NONE)]);
     let read = submit_batch(&mut cluster, owner, [put("k", "3", &NONE)]);
     assert!(unread.iter().all(|id| !cluster.replies.contains_key(id)));
@@ -45,11 +45,11 @@ fn replica_choice_is_shared_within_a_batch_and_varies_between_batches() {
     keys.iter().for_each(|key| drop(cluster.put(0, key, "1", &NONE)));
     let mut asked = [0; 3];
     for _ in 0..32 {
-        cluster.offered = Some(Vec::new());
+        cluster.sent_log = Some(Vec::new());
         let ids = submit_batch(&mut cluster, 0, keys.map(|key| get(key, "")));
         assert!(ids.iter().all(|id| matches!(cluster.replies.get(id), Some(Reply::Found(_)))));
-        let offered = cluster.take_offered();
-        let fetches = offered.iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
+        let sent_log = cluster.take_sent();
+        let fetches = sent_log.iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
         let to: Vec<usize> = fetches.map(|(to, _)| *to).collect();
         assert_eq!(to, [to[0]; 8]);
         asked[to[0]] += 1;
@@ -66,15 +66,15 @@ fn put_bytes(key: &str, value: &str) -> Request {
 #[test]
 fn writes_of_a_batch_share_one_message_and_one_ack() {
     let mut cluster = TestCluster::new(3);
-    cluster.offered = Some(Vec::new());
+    cluster.sent_log = Some(Vec::new());
     cluster.filter = Box::new(|_, message| !matches!(message, Message::ApplyAll(_)));
     submit_batch(&mut cluster, 0, ["a", "b", "c"].map(|key| put_bytes(key, "1")));
-    let coordinator = cluster.peer(0).introduction();
+    let coordinator = cluster.peer(0).identity();
     let (from, start) = (coordinator.member, coordinator.start);
-    let mut offered = cluster.take_offered();
-    offered.retain(|(_, message)| matches!(message, Message::Apply(_) | Message::ApplyAll(_)));
-    assert_eq!(offered.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1, 2]);
-    let mut input = Input::Message { from, start, message: offered[0].1.clone() };
+    let mut sent_log = cluster.take_sent();
+    sent_log.retain(|(_, message)| matches!(message, Message::Apply(_) | Message::ApplyAll(_)));
+    assert_eq!(sent_log.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1, 2]);
+    let mut input = Input::Message { from, start, message: sent_log[0].1.clone() };
     assert_eq!(input.parts(), 3);
     let (now, mut outbox) = (cluster.now, Vec::new());
     let replica = cluster.machines[1].peer.as_mut().expect("it is up");
@@ -97,12 +97,12 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
     ["1", "2"].iter().for_each(|value| drop(cluster.put(1, "siblings", value, &missing.context)));
     // One replica receives the writes in a batch with other inputs, the other on their own.
     cluster.filter = Box::new(|to, message| !(to == 1 && matches!(message, Message::ApplyAll(_))));
-    cluster.offered = Some(Vec::new());
+    cluster.sent_log = Some(Vec::new());
     let writes = [("held", "3"), ("siblings", "4"), ("new", "5"), ("held", "6"), ("other", "7")];
     let ids = submit_batch(&mut cluster, 0, writes.map(|(key, value)| put_bytes(key, value)));
-    let offered = cluster.take_offered().into_iter().find(|(to, message)| *to == 1 && matches!(message, Message::ApplyAll(_)));
-    let (_, message) = offered.expect("they left together");
-    let Introduction { member: from, start, .. } = cluster.peer(0).introduction();
+    let sent_log = cluster.take_sent().into_iter().find(|(to, message)| *to == 1 && matches!(message, Message::ApplyAll(_)));
+    let (_, message) = sent_log.expect("they left together");
+    let NodeIdentity { member: from, start, .. } = cluster.peer(0).identity();
     let request = |number, key| Input::Request { from: Origin { client: 2, request: number }, request: put_bytes(key, "8") };
     submit_inputs(&mut cluster, 1, vec![request(901, "x"), Input::Message { from, start, message }, request(902, "y")]);
     for id in ids.into_iter().chain([901, 902]) {
@@ -113,8 +113,8 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
         assert_eq!((found.value, found.conflicts.len(), found.agreed), (Some(Value::Bytes(bytes(value))), 0, 2), "{key}");
     }
     for partition in (0..8).map(PartitionId) {
-        let sums = [0, 1, 2].map(|at| cluster.peer(at).store().summary(partition));
-        assert_eq!((sums[0], sums[0]), (sums[1], sums[2]));
+        let hashes = [0, 1, 2].map(|node| cluster.peer(node).store().summary(partition));
+        assert_eq!((hashes[0], hashes[0]), (hashes[1], hashes[2]));
     }
 }
 
@@ -141,13 +141,13 @@ fn read_finds_its_key_after_inserts_invalidate_the_prefetched_lookup() {
 fn documents_ttls_and_single_ack_writes_are_batched_while_a_member_is_down() {
     let mut cluster = TestCluster::new(3);
     cluster.kill(2);
-    cluster.offered = Some(Vec::new());
+    cluster.sent_log = Some(Vec::new());
     let Request::Put(plain) = put_bytes("one", "1") else { unreachable!("it is a put") };
     let single_ack = Request::Put(Put { w: Quorum::Exactly(1), ..plain });
     let requests = [put("document", r#"{"a":1,"b":2}"#, &NONE), get("other", ""), put_for("ttl", "1", 9_000), single_ack];
     let [document, _, ttl, single_ack] = submit_batch(&mut cluster, 0, requests);
     assert!([document, ttl, single_ack].iter().all(|id| matches!(cluster.replies[id], Reply::Written(_))));
-    let sizes: Vec<usize> = cluster.take_offered().iter().map(|(_, message)| message.applies().len()).filter(|n| *n > 0).collect();
+    let sizes: Vec<usize> = cluster.take_sent().iter().map(|(_, message)| message.applies().len()).filter(|n| *n > 0).collect();
     assert_eq!(sizes, [3]);
 }
 

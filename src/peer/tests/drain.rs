@@ -27,10 +27,10 @@ fn a_draining_owner_finishes_forwarded_writes_and_gets_no_new_ones() {
 #[test]
 fn peers_that_drain_together_all_finish() {
     let mut cluster = TestCluster::new(3);
-    (0..3).for_each(|at| cluster.peer_mut(at).begin_drain());
+    (0..3).for_each(|node| cluster.peer_mut(node).begin_drain());
     assert!(!cluster.peer(0).is_ready_to_stop());
     cluster.wait(50);
-    assert!((0..3).all(|at| cluster.peer(at).is_ready_to_stop()));
+    assert!((0..3).all(|node| cluster.peer(node).is_ready_to_stop()));
 }
 
 #[test]
@@ -41,6 +41,6 @@ fn a_request_moves_on_from_an_owner_that_has_no_quorum_yet() {
     for other in [second, third] {
         cluster.step(owner, Input::LinkDown { member: cluster.id(other) });
     }
-    assert_eq!(written(cluster.ask(outsider, remove("k", "", &NONE))).coordinator.member, cluster.id(second));
+    assert_eq!(written(cluster.request(outsider, remove("k", "", &NONE))).coordinator.member, cluster.id(second));
     assert!(matches!(cluster.get(outsider, "k"), Reply::Missing(_)));
 }

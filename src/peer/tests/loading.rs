@@ -17,13 +17,13 @@ impl TestCluster {
             cluster.put(0, &format!("k{number}"), &number.to_string(), &NONE);
         }
         cluster.wait(10_000);
-        assert_eq!([0, 1, 2].map(|at| cluster.loaded(at)), [0; 3], "each partition has keys, and none of them is in memory");
+        assert_eq!([0, 1, 2].map(|node| cluster.loaded(node)), [0; 3], "each partition has keys, and none of them is in memory");
         cluster
     }
 
     /// How many partitions have their keys in memory.
-    fn loaded(&self, at: usize) -> usize {
-        let store = self.peer(at).store();
+    fn loaded(&self, node: usize) -> usize {
+        let store = self.peer(node).store();
         (0..8).filter(|partition| store.is_loaded(PartitionId(*partition))).count()
     }
 }
@@ -36,10 +36,10 @@ fn unloaded_keys_can_be_read_written_deleted_and_listed() {
     }
     let mut cluster = TestCluster::unloaded();
     cluster.put(1, "k7", "\"new\"", &NONE);
-    written(cluster.ask(2, remove("k8", "", &NONE)));
+    written(cluster.request(2, remove("k8", "", &NONE)));
     cluster.put(0, "one more", "1", &NONE);
     let list = List { prefix: bytes("k"), after: NONE, limit: 1_000, r: Quorum::Default, deadline_ms: 0 };
-    let Reply::Listed(listed) = cluster.ask(0, Request::List(list)) else { panic!("it lists") };
+    let Reply::Listed(listed) = cluster.request(0, Request::List(list)) else { panic!("it lists") };
     assert_eq!(listed.keys.len(), KEYS - 1);
     assert_eq!(cluster.found(2, "k7").value, json("\"new\""));
     assert!(matches!(cluster.get(1, "k8"), Reply::Missing(_)));
@@ -54,10 +54,10 @@ fn digest_reads_and_matching_merkle_hashes_do_not_load_a_partition() {
         assert_eq!(cluster.found(owner, "k3").value, json("3"));
         cluster.wait(100);
     }
-    let loaded = [0, 1, 2].map(|at| cluster.loaded(at));
+    let loaded = [0, 1, 2].map(|node| cluster.loaded(node));
     assert_eq!((loaded[owner], loaded.iter().sum::<usize>()), (1, 1));
     cluster.wait(130_000);
-    assert_eq!([0, 1, 2].map(|at| cluster.loaded(at)), [0; 3], "all have been compared with all meanwhile");
+    assert_eq!([0, 1, 2].map(|node| cluster.loaded(node)), [0; 3], "all have been compared with all meanwhile");
 }
 
 #[test]
@@ -70,6 +70,6 @@ fn anti_entropy_repairs_an_unloaded_partition() {
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(130_000);
     let partition = cluster.peer(0).env.cluster.partition_of(b"k5");
-    let summaries = [0, 1, 2].map(|at| cluster.peer(at).store().summary(partition));
+    let summaries = [0, 1, 2].map(|node| cluster.peer(node).store().summary(partition));
     assert_eq!(summaries, [summaries[0]; 3]);
 }

@@ -6,7 +6,7 @@ use crate::message::{FailureKind, Forward, OperationId};
 use crate::peer::cluster::latency::LatencyTracker;
 
 /// Drops all messages to a member.
-fn hold_back(cluster: &mut TestCluster, held: usize) {
+fn drop_messages_to(cluster: &mut TestCluster, held: usize) {
     cluster.filter = Box::new(move |to, _| to != held);
 }
 
@@ -16,7 +16,7 @@ fn read_is_hedged_when_an_owner_is_unresponsive() {
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "1", &NONE);
     for silent in [owners[1], owners[2]] {
-        hold_back(&mut cluster, silent);
+        drop_messages_to(&mut cluster, silent);
         let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).collect();
         pass(&mut cluster, 60, &[]);
         assert!(
@@ -24,7 +24,7 @@ fn read_is_hedged_when_an_owner_is_unresponsive() {
             "long before messages are sent again"
         );
     }
-    let Reply::Status(status) = cluster.ask(owners[0], Request::Status) else { panic!("a status") };
+    let Reply::Status(status) = cluster.request(owners[0], Request::Status) else { panic!("a status") };
     assert!(status.member.hedges > 0);
 }
 
@@ -33,7 +33,7 @@ fn without_hedging_a_read_waits_for_retransmission() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     cluster.machines[owners[0]].peer.as_mut().expect("it is up").env.latency = LatencyTracker::new(false);
-    hold_back(&mut cluster, owners[1]);
+    drop_messages_to(&mut cluster, owners[1]);
     let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).collect();
     pass(&mut cluster, 60, &[]);
     let answered = ids.iter().filter(|id| cluster.replies.contains_key(id)).count();
@@ -46,17 +46,17 @@ fn without_hedging_a_read_waits_for_retransmission() {
 fn unresponsive_owner_is_avoided_until_it_recovers() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    hold_back(&mut cluster, owners[1]);
+    drop_messages_to(&mut cluster, owners[1]);
     let read = |cluster: &mut TestCluster| (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).count();
     let asked =
-        |cluster: &mut TestCluster| cluster.take_offered().iter().filter(|(to, message)| is_fetch(owners[1], *to, message)).count();
+        |cluster: &mut TestCluster| cluster.take_sent().iter().filter(|(to, message)| is_fetch(owners[1], *to, message)).count();
     read(&mut cluster);
     pass(&mut cluster, 300, &[]);
     asked(&mut cluster);
     (0..10).for_each(|_| assert_eq!(read(&mut cluster), 20));
     pass(&mut cluster, 100, &[]);
     let tried = asked(&mut cluster);
-    assert!(tried <= 1, "of 200 reads it was asked by {tried}");
+    assert!(with_retry <= 1, "of 200 reads it was asked by {tried}");
     cluster.filter = Box::new(|_, _| true);
     pass(&mut cluster, 1_000, &[]);
     read(&mut cluster);
@@ -77,29 +77,29 @@ fn hedges_stay_within_budget_when_an_owner_is_always_late() {
     let owners = cluster.owners("k");
     // The owner responds to each request after 20 ms, so it never counts as unresponsive.
     let mut late = VecDeque::new();
-    hold_back(&mut cluster, owners[1]);
-    cluster.take_offered();
+    drop_messages_to(&mut cluster, owners[1]);
+    cluster.take_sent();
     let (mut reads, mut asked) = (0, 0);
     for ms in 0..3_000 {
         (reads, _) = (reads + 1, cluster.begin(owners[0], get("k", "")));
         pass(&mut cluster, 1, &[]);
-        for (to, message) in cluster.take_offered() {
+        for (to, message) in cluster.take_sent() {
             asked += usize::from(to != owners[0] && matches!(message, Message::Fetch(_)));
             if to == owners[1] {
                 late.push_back((ms + 20, message));
             }
         }
-        let introduction = cluster.peer(owners[0]).introduction();
+        let identity = cluster.peer(owners[0]).identity();
         while late.front().is_some_and(|(due, _)| *due <= ms) {
             let (_, message) = late.pop_front().expect("there is one");
             cluster.filter = Box::new(|_, _| true);
-            cluster.step(owners[1], Input::Message { from: introduction.member, start: introduction.start, message });
+            cluster.step(owners[1], Input::Message { from: identity.member, start: identity.start, message });
             cluster.run();
-            hold_back(&mut cluster, owners[1]);
+            drop_messages_to(&mut cluster, owners[1]);
         }
     }
-    let most = reads + reads / 20 + crate::limits::HEDGE_BURST as usize + 10;
-    assert!(asked <= most, "{asked} questions for {reads} reads");
+    let max = reads + reads / 20 + crate::limits::HEDGE_BURST as usize + 10;
+    assert!(asked <= max, "{asked} questions for {reads} reads");
 }
 
 #[test]
@@ -107,18 +107,18 @@ fn finished_read_leaves_no_hedge_timer() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
     pass(&mut cluster, 1_000, &[]);
-    for at in 0..3 {
-        cluster.found(at, "k");
+    for node in 0..3 {
+        cluster.found(node, "k");
     }
-    for at in 0..3 {
-        assert_eq!(cluster.peer(at).env.latency.next_wake(), None);
+    for node in 0..3 {
+        assert_eq!(cluster.peer(node).env.latency.next_wake(), None);
     }
 }
 
 /// The targets of the requests forwarded since the last call.
-fn handed_to(cluster: &mut TestCluster) -> Vec<usize> {
-    let offered = cluster.take_offered().into_iter();
-    offered.filter(|(_, message)| matches!(message, Message::Forward(_))).map(|(to, _)| to).collect()
+fn forward_targets(cluster: &mut TestCluster) -> Vec<usize> {
+    let sent_log = cluster.take_sent().into_iter();
+    sent_log.filter(|(_, message)| matches!(message, Message::Forward(_))).map(|(to, _)| to).collect()
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn forwarded_read_is_hedged_unless_hedging_is_off() {
         let owners = cluster.owners("k");
         cluster.put(owners[0], "k", "1", &NONE);
         cluster.machines[owners[3]].peer.as_mut().expect("it is up").env.latency = LatencyTracker::new(hedges);
-        hold_back(&mut cluster, owners[0]);
+        drop_messages_to(&mut cluster, owners[0]);
         let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[3], get("k", ""))).collect();
         pass(&mut cluster, 60, &[]);
         let answered = ids.iter().filter(|id| matches!(cluster.replies.get(id), Some(Reply::Found(_)))).count();
@@ -140,22 +140,22 @@ fn forwarded_read_is_hedged_unless_hedging_is_off() {
 fn forwarding_avoids_a_slow_owner_until_it_recovers() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
-    hold_back(&mut cluster, owners[0]);
+    drop_messages_to(&mut cluster, owners[0]);
     cluster.begin(owners[3], get("k", ""));
     pass(&mut cluster, 300, &[]);
-    handed_to(&mut cluster);
+    forward_targets(&mut cluster);
     cluster.put(owners[3], "k", "1", &NONE);
     // Use R = 1: the new coordinator has not detected the slow owner yet and might query it.
     let Request::Get(read) = get("k", "") else { unreachable!() };
-    assert!(matches!(cluster.ask(owners[3], Request::Get(Get { r: Quorum::Exactly(1), ..read })), Reply::Found(_)));
-    assert_eq!(handed_to(&mut cluster), [owners[1], owners[1]]);
+    assert!(matches!(cluster.request(owners[3], Request::Get(Get { r: Quorum::Exactly(1), ..read })), Reply::Found(_)));
+    assert_eq!(forward_targets(&mut cluster), [owners[1], owners[1]]);
     cluster.filter = Box::new(|_, _| true);
     // The next read probes the slow owner in the background.
     pass(&mut cluster, 1_000, &[]);
     cluster.found(owners[3], "k");
-    handed_to(&mut cluster);
+    forward_targets(&mut cluster);
     cluster.put(owners[3], "k", "2", &NONE);
-    assert_eq!(handed_to(&mut cluster), [owners[0]]);
+    assert_eq!(forward_targets(&mut cluster), [owners[0]]);
 }
 
 #[test]
@@ -163,11 +163,11 @@ fn forwarded_read_fails_over_but_a_forwarded_write_does_not() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "1", &NONE);
-    hold_back(&mut cluster, owners[0]);
-    cluster.take_offered();
+    drop_messages_to(&mut cluster, owners[0]);
+    cluster.take_sent();
     let written = cluster.begin(owners[3], put("k", "2", &NONE));
     pass(&mut cluster, 1_000, &[]);
-    assert_eq!(handed_to(&mut cluster), [owners[0]], "a second coordinator would make a second write of it");
+    assert_eq!(forward_targets(&mut cluster), [owners[0]], "a second coordinator would make a second write of it");
     cluster.machines[owners[3]].peer.as_mut().expect("it is up").env.latency = LatencyTracker::new(false);
     let read = cluster.begin(owners[3], get("k", ""));
     cluster.kill(owners[0]);
@@ -183,9 +183,13 @@ fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
     let (first, second) = (owners[0], owners[1]);
     let slow = |cluster: &TestCluster| {
         let peer = cluster.peer(first);
-        let paces =
+        let ranked =
             peer.env.latency.classify_owners(&peer.env.cluster, peer.env.cluster.partition_of(b"k"), peer.env.now.monotonic_ms);
-        paces.into_iter().filter(|(_, pace)| *pace == crate::coordinator::Pace::Slow).map(|(owner, _)| owner).collect::<Vec<_>>()
+        ranked
+            .into_iter()
+            .filter(|(_, responsiveness)| *responsiveness == crate::coordinator::Responsiveness::Slow)
+            .map(|(owner, _)| owner)
+            .collect::<Vec<_>>()
     };
     cluster.filter = Box::new(move |to, message| to != second || !matches!(message, Message::Apply(_)));
     cluster.put(first, "k", "1", &NONE);
@@ -194,10 +198,10 @@ fn missing_write_acks_mark_an_owner_slow_but_read_repairs_do_not() {
     cluster.filter = Box::new(|_, _| true);
     cluster.put(first, "k2", "1", &NONE);
     assert_eq!(slow(&cluster), []);
-    cluster.take_offered();
+    cluster.take_sent();
     (0..20).for_each(|_| _ = cluster.found(first, "k"));
     let is_repair = |(to, message): &(usize, Message)| *to == second && matches!(message, Message::Apply(_));
-    assert_eq!(cluster.take_offered().iter().filter(|offered| is_repair(offered)).count(), 1);
+    assert_eq!(cluster.take_sent().iter().filter(|sent_log| is_repair(sent_log)).count(), 1);
     pass(&mut cluster, 300, &[]);
     assert_eq!(slow(&cluster), []);
 }
@@ -208,14 +212,14 @@ fn operation_that_expires_during_a_pause_times_out_despite_queued_acks() {
     let owners = cluster.owners("k");
     let first = owners[0];
     cluster.filter = Box::new(move |to, message| to != first || !matches!(message, Message::Applied(_)));
-    cluster.take_offered();
+    cluster.take_sent();
     let id = cluster.begin(first, put("k", "1", &NONE));
     assert!(cluster.replies.is_empty());
     cluster.filter = Box::new(|_, _| true);
     // The coordinator is paused while the acks wait in its socket buffer.
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + 10_000, wall_ms: cluster.now.wall_ms + 10_000 };
-    let other = cluster.peer(owners[1]).introduction();
-    let held = cluster.take_offered().into_iter().filter(|(to, message)| *to == first && matches!(message, Message::Applied(_)));
+    let other = cluster.peer(owners[1]).identity();
+    let held = cluster.take_sent().into_iter().filter(|(to, message)| *to == first && matches!(message, Message::Applied(_)));
     for (_, message) in held {
         cluster.step(first, Input::Message { from: other.member, start: other.start, message });
     }
@@ -236,13 +240,13 @@ fn short_pause_fails_no_operation() {
     written(cluster.replies.remove(&id).expect("it was sent again, and acknowledged in time"));
 }
 
-/// Delivers a forwarded put to a peer after a pause of `still_ms`, and returns the cluster and the peer's outputs.
-fn handed_on_to_one_who_stood_still(still_ms: u64) -> (TestCluster, Vec<Output>) {
+/// Delivers a forwarded put to a peer after a pause of `pause_ms`, and returns the cluster and the peer's outputs.
+fn forward_to_paused_peer(pause_ms: u64) -> (TestCluster, Vec<Output>) {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    let (from, to) = (cluster.peer(owners[1]).introduction(), owners[0]);
+    let (from, to) = (cluster.peer(owners[1]).identity(), owners[0]);
     let forward = Forward { operation: OperationId(5), request: put("k", "1", &NONE) };
-    cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + still_ms, wall_ms: cluster.now.wall_ms + still_ms };
+    cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + pause_ms, wall_ms: cluster.now.wall_ms + pause_ms };
     let (mut outbox, now) = (Vec::new(), cluster.now);
     let peer = cluster.machines[to].peer.as_mut().expect("it is up");
     let message = Message::Forward(Box::new(forward));
@@ -254,9 +258,9 @@ fn handed_on_to_one_who_stood_still(still_ms: u64) -> (TestCluster, Vec<Output>)
 fn very_long_pause_drops_the_backlog_and_closes_all_connections() {
     let takes = |outbox: &[Output]| outbox.iter().any(|output| matches!(output, Output::Send { message: Message::Apply(_), .. }));
     let hangs_up = |outbox: &[Output]| outbox.iter().any(|output| matches!(output, Output::HangUp));
-    let (_, outbox) = handed_on_to_one_who_stood_still(STALE_MS - 10_000);
+    let (_, outbox) = forward_to_paused_peer(STALE_MS - 10_000);
     assert!(takes(&outbox) && !hangs_up(&outbox), "{outbox:?}");
-    let (mut cluster, outbox) = handed_on_to_one_who_stood_still(STALE_MS + 10_000);
+    let (mut cluster, outbox) = forward_to_paused_peer(STALE_MS + 10_000);
     assert!(!takes(&outbox) && hangs_up(&outbox), "{outbox:?}");
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "2", &NONE);

@@ -2,26 +2,26 @@
 
 use super::*;
 use crate::message::{EndedActor, Gossip, MemberRecord, News};
-use crate::peer::{Introduction, Verdict};
+use crate::peer::{HandshakeVerdict, NodeIdentity};
 use crate::vclock::{Actor, Start};
 
 /// Brings the link of two peers up, and no other.
 fn link(cluster: &mut TestCluster, a: usize, b: usize) {
-    for (at, other) in [(a, b), (b, a)] {
-        let Introduction { member, actor, start, .. } = cluster.peer(other).introduction();
-        cluster.step(at, Input::LinkUp { member, actor, start });
+    for (node, other) in [(a, b), (b, a)] {
+        let NodeIdentity { member, actor, start, .. } = cluster.peer(other).identity();
+        cluster.step(node, Input::LinkUp { member, actor, start });
     }
     cluster.run();
 }
 
-fn tell(cluster: &mut TestCluster, at: usize, from: usize, record: MemberRecord) {
-    let Introduction { member, start, .. } = cluster.peer(from).introduction();
+fn send_record(cluster: &mut TestCluster, node: usize, from: usize, record: MemberRecord) {
+    let NodeIdentity { member, start, .. } = cluster.peer(from).identity();
     let message = Message::Gossip(Box::new(Gossip::Tell { news: vec![News::Record(Box::new(record))] }));
-    cluster.step(at, Input::Message { from: member, start, message });
+    cluster.step(node, Input::Message { from: member, start, message });
 }
 
 /// A peer's gossip record at incarnation `by`.
-fn later_record(peer: &Introduction, by: u32) -> MemberRecord {
+fn later_record(peer: &NodeIdentity, by: u32) -> MemberRecord {
     MemberRecord {
         member: peer.member,
         actor: peer.actor,
@@ -35,88 +35,91 @@ fn later_record(peer: &Introduction, by: u32) -> MemberRecord {
     }
 }
 
-fn is_copy(verdict: &Verdict, words: &[&str]) -> bool {
-    matches!(verdict, Verdict::Copy(reason) if words.iter().all(|word| reason.contains(word)))
+fn is_copy(verdict: &HandshakeVerdict, fragments: &[&str]) -> bool {
+    matches!(verdict, HandshakeVerdict::Copy(reason) if fragments.iter().all(|fragment| reason.contains(fragment)))
 }
 
 #[test]
 fn peer_that_receives_nothing_is_down_despite_its_link_until_traffic_resumes() {
     let mut cluster = TestCluster::new(4);
-    let deaf = cluster.id(3);
+    let isolated = cluster.id(3);
     cluster.wait(3_000);
-    assert!((0..3).all(|at| cluster.peer(at).env.cluster.is_live(deaf)));
+    assert!((0..3).all(|node| cluster.peer(node).env.cluster.is_live(isolated)));
     cluster.filter = Box::new(|to, _| to != 3);
     cluster.wait(30_000);
-    assert!((0..3).all(|at| !cluster.peer(at).env.cluster.is_live(deaf)));
+    assert!((0..3).all(|node| !cluster.peer(node).env.cluster.is_live(isolated)));
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(5_000);
-    assert!((0..4).all(|at| (0..4).all(|other| cluster.peer(at).env.cluster.is_live(cluster.id(other)))));
+    assert!((0..4).all(|node| (0..4).all(|other| cluster.peer(node).env.cluster.is_live(cluster.id(other)))));
     cluster.put(0, "key", "1", &NONE);
 }
 
 #[test]
 fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_actors() {
     let cluster = TestCluster::new(3);
-    let met = cluster.peer(1).introduction();
-    let judge = |other: Introduction| cluster.peer(0).judge(&other);
+    let met = cluster.peer(1).identity();
+    let validate_handshake = |other: NodeIdentity| cluster.peer(0).validate_handshake(&other);
     let Start(start) = met.start;
-    assert_eq!(judge(met.clone()), Verdict::Welcome, "the same start dials again");
-    let older = judge(Introduction { start: Start(start - 1), previous: Start(start - 2), ..met.clone() });
+    assert_eq!(validate_handshake(met.clone()), HandshakeVerdict::Welcome, "the same start dials again");
+    let older = validate_handshake(NodeIdentity { start: Start(start - 1), previous: Start(start - 2), ..met.clone() });
     assert!(is_copy(&older, &["p1 at 127.0.0.1:7402", "p0 at 127.0.0.1:7401", "old or second copy"]), "{older:?}");
-    assert!(is_copy(&judge(Introduction { nonce: !met.nonce, ..met.clone() }), &["with a different nonce"]));
-    let later = |previous, start| Introduction { previous: Start(previous), start: Start(start), nonce: 7, ..met.clone() };
-    assert_eq!(judge(later(start, start + 1)), Verdict::Welcome);
-    assert_eq!(judge(later(start + 2, start + 4)), Verdict::Welcome, "a start that nobody met lies between");
-    assert!(is_copy(&judge(later(start - 1, start + 4)), &["old copy"]), "its folder knows nothing of the start that was met");
-    let past = |past: &[u32]| Introduction {
+    assert!(is_copy(&validate_handshake(NodeIdentity { nonce: !met.nonce, ..met.clone() }), &["with a different nonce"]));
+    let later = |previous, start| NodeIdentity { previous: Start(previous), start: Start(start), nonce: 7, ..met.clone() };
+    assert_eq!(validate_handshake(later(start, start + 1)), HandshakeVerdict::Welcome);
+    assert_eq!(validate_handshake(later(start + 2, start + 4)), HandshakeVerdict::Welcome, "a start that nobody met lies between");
+    assert!(
+        is_copy(&validate_handshake(later(start - 1, start + 4)), &["old copy"]),
+        "its folder knows nothing of the start that was met"
+    );
+    let past = |past: &[u32]| NodeIdentity {
         earlier: past.iter().map(|by| Start(start - 5 + by)).collect(),
         ..later(start + 2, start + 4)
     };
-    assert_eq!(judge(past(&[6, 5, 2])), Verdict::Welcome, "it knows of the start that was met");
+    assert_eq!(validate_handshake(past(&[6, 5, 2])), HandshakeVerdict::Welcome, "it knows of the start that was met");
     assert!(
-        is_copy(&judge(past(&[6, 2])), &["old copy", "has no record of its generation"]),
+        is_copy(&validate_handshake(past(&[6, 2])), &["old copy", "has no record of its generation"]),
         "it was started twice since it was copied"
     );
-    assert_eq!(judge(past(&[7, 6])), Verdict::Welcome, "its memory does not reach so far");
-    let fresh = Introduction { actor: Actor(!met.actor.0), ..later(0, 1) };
-    assert_eq!(judge(fresh.clone()), Verdict::Welcome, "another store, whose starts are its own");
-    assert!(matches!(judge(Introduction { member: MemberId(1), ..fresh }), Verdict::Refused(_)));
+    assert_eq!(validate_handshake(past(&[7, 6])), HandshakeVerdict::Welcome, "its memory does not reach so far");
+    let fresh = NodeIdentity { actor: Actor(!met.actor.0), ..later(0, 1) };
+    assert_eq!(validate_handshake(fresh.clone()), HandshakeVerdict::Welcome, "another store, whose starts are its own");
+    assert!(matches!(validate_handshake(NodeIdentity { member: MemberId(1), ..fresh }), HandshakeVerdict::Refused(_)));
 }
 
 #[test]
 fn handshake_uses_generations_and_ended_actors_learned_from_gossip() {
     let mut cluster = TestCluster::new(3);
     cluster.wait(3_000);
-    let other = cluster.peer(1).introduction();
+    let other = cluster.peer(1).identity();
     cluster.kill(0);
     cluster.now.wall_ms += 5_000;
     cluster.start(0);
-    let older = Introduction { start: Start(other.start.0 - 1), ..other.clone() };
-    assert!(is_copy(&cluster.peer(0).judge(&older), &["old or second copy"]), "it remembers");
+    let older = NodeIdentity { start: Start(other.start.0 - 1), ..other.clone() };
+    assert!(is_copy(&cluster.peer(0).validate_handshake(&older), &["old or second copy"]), "it remembers");
     let newer = MemberRecord { start: Start(other.start.0 + 9), nonce: 5, ..later_record(&other, 0) };
     link(&mut cluster, 0, 2);
-    assert_eq!(cluster.peer(0).judge(&other), Verdict::Welcome);
-    tell(&mut cluster, 0, 2, newer);
-    assert!(is_copy(&cluster.peer(0).judge(&other), &["old or second copy"]), "it was never linked to that start");
+    assert_eq!(cluster.peer(0).validate_handshake(&other), HandshakeVerdict::Welcome);
+    send_record(&mut cluster, 0, 2, newer);
+    assert!(is_copy(&cluster.peer(0).validate_handshake(&other), &["old or second copy"]), "it was never linked to that start");
 
     let ended = vec![EndedActor { actor: other.actor, last: other.start }];
     let replaced = MemberRecord { actor: Actor(99), ended, ..later_record(&other, 0) };
-    let other = Introduction { start: Start(other.start.0 + 9), ..other };
-    tell(&mut cluster, 0, 2, replaced);
-    let verdict = cluster.peer(0).judge(&other);
+    let other = NodeIdentity { start: Start(other.start.0 + 9), ..other };
+    send_record(&mut cluster, 0, 2, replaced);
+    let verdict = cluster.peer(0).validate_handshake(&other);
     assert!(is_copy(&verdict, &["p1 at", "p0 at", "which was retired at generation"]), "{verdict:?}");
 }
 
 #[test]
 fn newest_gossiped_address_wins() {
     let mut cluster = TestCluster::new(3);
-    let other = cluster.peer(1).introduction();
+    let other = cluster.peer(1).identity();
     assert_eq!(cluster.peer(0).address_of(other.member), Some("127.0.0.1:7402"));
     let moved = |by, address: &str| MemberRecord { address: address.into(), ..later_record(&other, by) };
-    tell(&mut cluster, 0, 2, moved(5, "10.0.0.9:1"));
-    tell(&mut cluster, 0, 2, moved(4, "10.0.0.8:1"));
+    send_record(&mut cluster, 0, 2, moved(5, "10.0.0.9:1"));
+    send_record(&mut cluster, 0, 2, moved(4, "10.0.0.8:1"));
     assert_eq!(cluster.peer(0).address_of(other.member), Some("10.0.0.9:1"));
-    let Reply::Ring(table) = cluster.ask(0, Request::Ring) else { panic!("a ring") };
+    let Reply::Ring(table) = cluster.request(0, Request::Ring) else { panic!("a ring") };
     assert!(table.members.iter().any(|founder| founder.member == other.member && founder.address == "10.0.0.9:1"));
 }
 
@@ -124,26 +127,26 @@ fn newest_gossiped_address_wins() {
 fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
     let mut cluster = TestCluster::new(3);
     cluster.wait(3_000);
-    let other = cluster.peer(1).introduction();
+    let other = cluster.peer(1).identity();
     let moved = |by| MemberRecord { address: "10.0.0.9:1".into(), ..later_record(&other, by) };
-    let places = |cluster: &TestCluster| cluster.peer(0).places_of(other.member).join(" ");
-    assert_eq!(places(&cluster), "127.0.0.1:7402");
+    let addresses = |cluster: &TestCluster| cluster.peer(0).addresses_of(other.member).join(" ");
+    assert_eq!(known_addresses(&cluster), "127.0.0.1:7402");
     // Drop all messages, or the member would refute the false address.
     cluster.filter = Box::new(|_, _| false);
-    tell(&mut cluster, 0, 2, moved(5));
+    send_record(&mut cluster, 0, 2, moved(5));
     let written = cluster.peer(0).store().appended();
-    tell(&mut cluster, 0, 2, moved(6));
+    send_record(&mut cluster, 0, 2, moved(6));
     assert_eq!(cluster.peer(0).store().appended(), written, "nothing in it matters after a restart");
     cluster.kill(0);
     cluster.now.wall_ms += 5_000;
     cluster.start(0);
-    assert_eq!(places(&cluster), "10.0.0.9:1 127.0.0.1:7402", "where it was founded counts too");
-    assert_eq!(cluster.peer(0).places().join(" "), "10.0.0.9:1 127.0.0.1:7402 127.0.0.1:7403", "nowhere is it itself");
+    assert_eq!(known_addresses(&cluster), "10.0.0.9:1 127.0.0.1:7402", "where it was founded counts too");
+    assert_eq!(cluster.peer(0).known_addresses().join(" "), "10.0.0.9:1 127.0.0.1:7402 127.0.0.1:7403", "nowhere is it itself");
     let remembered = cluster.peer(0).env.cluster.gossip().record(other.member).expect("it is remembered");
     assert_eq!((remembered.start, remembered.nonce, remembered.incarnation), (other.start, other.nonce, 5));
     // An older record does not replace the persisted one.
     link(&mut cluster, 0, 2);
-    tell(&mut cluster, 0, 2, later_record(&other, 4));
+    send_record(&mut cluster, 0, 2, later_record(&other, 4));
     assert_eq!(cluster.peer(0).address_of(other.member), Some("10.0.0.9:1"));
 }
 
@@ -151,8 +154,8 @@ fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
 fn former_actors_survive_a_restart() {
     let mut cluster = TestCluster::new(3);
     cluster.wait(3_000);
-    let me = cluster.peer(0).introduction();
-    tell(&mut cluster, 0, 2, MemberRecord { actor: Actor(99), start: Start(7), ..later_record(&me, 0) });
+    let me = cluster.peer(0).identity();
+    send_record(&mut cluster, 0, 2, MemberRecord { actor: Actor(99), start: Start(7), ..later_record(&me, 0) });
     cluster.wait(3_000);
     cluster.kill(0);
     cluster.now.wall_ms += 5_000;
@@ -165,31 +168,33 @@ fn former_actors_survive_a_restart() {
 #[test]
 fn self_connection_is_not_mistaken_for_a_copy() {
     let cluster = TestCluster::new(3);
-    let me = cluster.peer(0).introduction();
-    assert!(matches!(cluster.peer(0).judge(&me), Verdict::Myself(_)));
-    let twin = Introduction { nonce: !me.nonce, ..me };
-    assert!(matches!(cluster.peer(0).judge(&twin), Verdict::Refused(reason) if reason.contains("one process per member")));
+    let me = cluster.peer(0).identity();
+    assert!(matches!(cluster.peer(0).validate_handshake(&me), HandshakeVerdict::Myself(_)));
+    let twin = NodeIdentity { nonce: !me.nonce, ..me };
+    assert!(
+        matches!(cluster.peer(0).validate_handshake(&twin), HandshakeVerdict::Refused(reason) if reason.contains("one process per member"))
+    );
 }
 
 #[test]
 fn clock_skew_is_reported() {
     let mut cluster = TestCluster::new(3);
     cluster.wait(5_000);
-    assert_eq!(cluster.peer(0).clock_trouble(), None);
+    assert_eq!(cluster.peer(0).clock_skew_warning(), None);
     let right = cluster.now;
     cluster.now.wall_ms += 120_000;
     cluster.wait(2_000);
     // All clocks jumped together. Earlier measurements show a skew until the next probes replace them.
     cluster.wait(5_000);
-    assert_eq!(cluster.peer(0).clock_trouble(), None);
+    assert_eq!(cluster.peer(0).clock_skew_warning(), None);
     cluster.now.wall_ms = right.wall_ms + 7_000;
-    let (from, start) = (cluster.id(1), cluster.peer(1).introduction().start);
+    let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
     let nothing = Message::Gossip(Box::new(Gossip::Tell { news: Vec::new() }));
     cluster.step(0, Input::Message { from, start, message: nothing });
     assert!(
-        cluster.peer(0).clock_trouble().is_some_and(|trouble| trouble.contains("is 120 s behind")),
+        cluster.peer(0).clock_skew_warning().is_some_and(|skew| skew.contains("is 120 s behind")),
         "{:?}",
-        cluster.peer(0).clock_trouble()
+        cluster.peer(0).clock_skew_warning()
     );
 }
 
@@ -199,7 +204,7 @@ fn idle_peer_wakes_only_a_few_times_per_second() {
     cluster.wait(10_000);
     let mut wakes = 0;
     for _ in 0..200 {
-        if cluster.peer(0).next_wake().is_some_and(|at| at <= cluster.now.monotonic_ms + 50) {
+        if cluster.peer(0).next_wake().is_some_and(|node| node <= cluster.now.monotonic_ms + 50) {
             wakes += 1;
         }
         cluster.wait(50);

@@ -5,78 +5,78 @@ use super::*;
 use crate::storage::{OpenOptions, StoreOptions, replace};
 use crate::vclock::{Actor, Dot, Seen};
 
-fn intervals(cluster: &TestCluster, at: usize) -> Vec<usize> {
-    let clock = |partition| cluster.peer(at).store().clock(PartitionId(partition));
+fn intervals(cluster: &TestCluster, node: usize) -> Vec<usize> {
+    let clock = |partition| cluster.peer(node).store().clock(PartitionId(partition));
     (0..8).flat_map(|partition| clock(partition).runs().map(|(_, intervals)| intervals.len()).collect::<Vec<_>>()).collect()
 }
 
 /// Kills and restarts each peer in turn, with writes and deletes in between.
-fn kills(cluster: &mut TestCluster, rounds: usize) {
+fn rolling_restart(cluster: &mut TestCluster, rounds: usize) {
     for round in 0..rounds {
-        let at = round % 3;
+        let node = round % 3;
         for number in 0..12 {
-            cluster.put(at, &format!("key-{number}"), "1", &NONE);
+            cluster.put(node, &format!("key-{number}"), "1", &NONE);
         }
-        cluster.ask(at, remove(&format!("key-{}", round % 12), "", &NONE));
-        cluster.kill(at);
-        cluster.put((at + 1) % 3, "meanwhile", "2", &NONE);
-        cluster.start(at);
-        cluster.connect(at);
+        cluster.request(node, remove(&format!("key-{}", round % 12), "", &NONE));
+        cluster.kill(node);
+        cluster.put((node + 1) % 3, "meanwhile", "2", &NONE);
+        cluster.start(node);
+        cluster.connect(node);
     }
 }
 
 #[test]
 fn sealing_after_crashes_leaves_one_interval_per_actor_and_no_contexts() {
     let mut cluster = TestCluster::new(3);
-    kills(&mut cluster, 9);
-    assert!((0..3).any(|at| intervals(&cluster, at).iter().any(|count| *count > 1)), "there is nothing to close");
+    rolling_restart(&mut cluster, 9);
+    assert!((0..3).any(|node| intervals(&cluster, node).iter().any(|count| *count > 1)), "there is nothing to close");
     cluster.wait(60_000);
-    for at in 0..3 {
-        assert!(intervals(&cluster, at).iter().all(|count| *count == 1), "{at}: {:?}", intervals(&cluster, at));
-        assert_eq!(cluster.peer(at).store().contexts(), 0);
+    for node in 0..3 {
+        assert!(intervals(&cluster, node).iter().all(|count| *count == 1), "{node}: {:?}", intervals(&cluster, node));
+        assert_eq!(cluster.peer(node).store().contexts(), 0);
     }
-    assert!(matches!(cluster.ask(0, Request::Status), Reply::Status(status) if status.member.open_gaps == 0));
+    assert!(matches!(cluster.request(0, Request::Status), Reply::Status(status) if status.member.open_gaps == 0));
     // Dots of later generations must merge with the sealed intervals.
-    kills(&mut cluster, 3);
+    rolling_restart(&mut cluster, 3);
     cluster.wait(60_000);
-    assert!((0..3).all(|at| intervals(&cluster, at).iter().all(|count| *count == 1)));
+    assert!((0..3).all(|node| intervals(&cluster, node).iter().all(|count| *count == 1)));
 }
 
 #[test]
 fn no_gap_is_sealed_while_a_member_is_down() {
     let mut cluster = TestCluster::new(3);
-    kills(&mut cluster, 3);
+    rolling_restart(&mut cluster, 3);
     cluster.kill(2);
     let before = (intervals(&cluster, 0), intervals(&cluster, 1));
     cluster.wait(60_000);
     assert!(before.0.iter().any(|count| *count > 1));
-    assert!((0..2).all(|at| cluster.peer(at).store().fences().next().is_none()), "nobody was asked for a promise");
+    assert!((0..2).all(|node| cluster.peer(node).store().fences().next().is_none()), "nobody was asked for a promise");
     assert!(intervals(&cluster, 0).iter().any(|count| *count > 1));
 }
 
 /// An orphaned actor: it has a gap, but appears in no gossip record or fence.
-const STRANGER: Actor = Actor(77);
+const ORPHAN: Actor = Actor(77);
 
 /// Three peers, the first of which has seen a dot of the orphaned actor.
-fn with_a_stranger() -> TestCluster {
+fn with_orphan() -> TestCluster {
     let mut cluster = TestCluster::new(3);
-    let gap: Seen = [Dot { actor: STRANGER, counter: Start(9).base() | 3 }].into_iter().collect();
+    let gap: Seen = [Dot { actor: ORPHAN, counter: Start(9).base() | 3 }].into_iter().collect();
     cluster.machines[0].peer.as_mut().expect("it is up").replica.store_mut().take_clock(PartitionId(0), &gap);
     cluster
 }
 
-fn is_closed(cluster: &TestCluster, at: usize) -> bool {
-    let clock = cluster.peer(at).store().clock(PartitionId(0));
+fn is_closed(cluster: &TestCluster, node: usize) -> bool {
+    let clock = cluster.peer(node).store().clock(PartitionId(0));
     let end = Start(u32::MAX).base();
-    clock.intervals(STRANGER).first().is_some_and(|first| (first.first, first.last) == (1, end))
+    clock.intervals(ORPHAN).first().is_some_and(|first| (first.first, first.last) == (1, end))
 }
 
 /// Queries a peer about the orphaned actor and returns its immediate denial, if any.
-fn answer(cluster: &mut TestCluster, at: usize) -> Option<Message> {
-    let (from, start) = (cluster.id(1), cluster.peer(1).introduction().start);
-    let ask = Message::ActorAsk(crate::message::ActorAsk { actor: STRANGER });
+fn answer(cluster: &mut TestCluster, node: usize) -> Option<Message> {
+    let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
+    let ask = Message::ActorAsk(crate::message::ActorAsk { actor: ORPHAN });
     let (mut outbox, now) = (Vec::new(), cluster.now);
-    let peer = cluster.machines[at].peer.as_mut().expect("it is up");
+    let peer = cluster.machines[node].peer.as_mut().expect("it is up");
     peer.step(now, Input::Message { from, start, message: ask }, &mut outbox);
     outbox.into_iter().find_map(|output| match output {
         Output::Send { message: message @ Message::ActorDenial(_), .. } => Some(message),
@@ -86,42 +86,42 @@ fn answer(cluster: &mut TestCluster, at: usize) -> Option<Message> {
 
 #[test]
 fn gaps_of_an_actor_denied_by_all_members_are_sealed() {
-    let mut cluster = with_a_stranger();
+    let mut cluster = with_orphan();
     cluster.wait(90_000);
-    assert!((0..3).all(|at| cluster.peer(at).store().fence(STRANGER) == Some(Start(u32::MAX))));
-    assert!((0..3).all(|at| is_closed(&cluster, at)));
+    assert!((0..3).all(|node| cluster.peer(node).store().fence(ORPHAN) == Some(Start(u32::MAX))));
+    assert!((0..3).all(|node| is_closed(&cluster, node)));
     // The orphan's fence must not block any linked member.
-    for at in 0..3 {
-        cluster.put(at, "later", "1", &NONE);
+    for node in 0..3 {
+        cluster.put(node, "later", "1", &NONE);
     }
-    for (at, other) in [(0, 1), (1, 2), (2, 0)] {
-        let told = cluster.peer(other).introduction();
-        assert!(!is_fenced(cluster.peer(at), told.member, told.start));
-        assert_eq!(cluster.peer(at).check_introduction(&told), Ok(()));
+    for (node, other) in [(0, 1), (1, 2), (2, 0)] {
+        let reported = cluster.peer(other).identity();
+        assert!(!is_fenced(cluster.peer(node), reported.member, reported.start));
+        assert_eq!(cluster.peer(node).check_identity(&reported), Ok(()));
         // A message from a generation without a link could come from the orphan.
-        assert!(is_fenced(cluster.peer(at), told.member, Start(told.start.0 - 1)));
+        assert!(is_fenced(cluster.peer(node), reported.member, Start(reported.start.0 - 1)));
     }
 }
 
 #[test]
 fn orphaned_actor_is_not_fenced_until_every_member_denies_it() {
     for silent in [1, 2] {
-        let mut cluster = with_a_stranger();
+        let mut cluster = with_orphan();
         // Simulates a member that restarted as this actor while its old link still appears to be up. Such a member neither denies
         // the actor nor queries others about it.
         cluster.filter =
             Box::new(move |to, message| to != silent || !matches!(message, Message::ActorAsk(_) | Message::ActorDenial(_)));
         cluster.wait(90_000);
         assert!(
-            (0..3).all(|at| cluster.peer(at).store().clock(PartitionId(0)).intervals(STRANGER).len() == 1),
+            (0..3).all(|node| cluster.peer(node).store().clock(PartitionId(0)).intervals(ORPHAN).len() == 1),
             "all have heard of it"
         );
-        assert!((0..3).all(|at| cluster.peer(at).store().fence(STRANGER).is_none()));
-        assert!(matches!(cluster.ask(0, Request::Status), Reply::Status(status) if status.member.open_gaps == 0));
+        assert!((0..3).all(|node| cluster.peer(node).store().fence(ORPHAN).is_none()));
+        assert!(matches!(cluster.request(0, Request::Status), Reply::Status(status) if status.member.open_gaps == 0));
         // The gap is sealed once that member denies the actor too.
         cluster.filter = Box::new(|_, _| true);
         cluster.wait(60_000);
-        assert!((0..3).all(|at| is_closed(&cluster, at)));
+        assert!((0..3).all(|node| is_closed(&cluster, node)));
     }
 }
 
@@ -130,17 +130,17 @@ fn raising_a_fence_for_an_orphaned_actor_keeps_its_known_member() {
     let mut cluster = TestCluster::new(3);
     let member = cluster.id(2);
     let store = cluster.machines[0].peer.as_mut().expect("it is up").replica.store_mut();
-    store.raise_fence(STRANGER, member, Start(5));
-    store.raise_fence(STRANGER, MemberId(0), Start(u32::MAX));
+    store.raise_fence(ORPHAN, member, Start(5));
+    store.raise_fence(ORPHAN, MemberId(0), Start(u32::MAX));
     let named = |cluster: &TestCluster| {
         let fences = cluster.peer(0).store().fences().map(|(actor, fence)| (actor, fence.member, fence.below));
         fences.collect::<Vec<_>>()
     };
-    assert_eq!(named(&cluster), [(STRANGER, member, Start(u32::MAX))]);
+    assert_eq!(named(&cluster), [(ORPHAN, member, Start(u32::MAX))]);
     cluster.wait(300);
     cluster.kill(0);
     cluster.start(0);
-    assert_eq!(named(&cluster), [(STRANGER, member, Start(u32::MAX))]);
+    assert_eq!(named(&cluster), [(ORPHAN, member, Start(u32::MAX))]);
 }
 
 #[test]
@@ -148,19 +148,19 @@ fn actor_known_to_be_in_use_is_never_denied() {
     let mut cluster = TestCluster::new(3);
     assert!(answer(&mut cluster, 0).is_some(), "nobody has heard of it");
     // Peer 2 restarts as this actor and links to peer 0.
-    let (third, start) = (cluster.id(2), cluster.peer(2).introduction().start);
+    let (third, start) = (cluster.id(2), cluster.peer(2).identity().start);
     let back = Start(start.0 + 5);
     cluster.step(0, Input::LinkDown { member: third });
-    cluster.step(0, Input::LinkUp { member: third, actor: STRANGER, start: back });
+    cluster.step(0, Input::LinkUp { member: third, actor: ORPHAN, start: back });
     assert_eq!(answer(&mut cluster, 0), None);
     // The link closes, and then the actor's gossip record arrives.
     cluster.step(0, Input::LinkDown { member: third });
     assert!(answer(&mut cluster, 0).is_some());
     let mut record = cluster.peer(2).env.cluster.gossip().own_record().clone();
-    (record.actor, record.start) = (STRANGER, back);
-    let news = crate::message::Gossip::Tell { news: vec![crate::message::News::Record(Box::new(record))] };
-    let (from, start) = (cluster.id(1), cluster.peer(1).introduction().start);
-    cluster.step(0, Input::Message { from, start, message: Message::Gossip(Box::new(news)) });
+    (record.actor, record.start) = (ORPHAN, back);
+    let broadcasts = crate::message::Gossip::Tell { news: vec![crate::message::News::Record(Box::new(record))] };
+    let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
+    cluster.step(0, Input::Message { from, start, message: Message::Gossip(Box::new(broadcasts)) });
     assert_eq!(answer(&mut cluster, 0), None);
     // A peer never denies its own actor.
     let own = cluster.peer(0).store().actor();
@@ -174,11 +174,11 @@ fn actor_known_to_be_in_use_is_never_denied() {
 #[test]
 fn replaced_member_recovers_its_data_and_its_old_gaps_are_sealed() {
     let mut cluster = TestCluster::new(3);
-    kills(&mut cluster, 3);
+    rolling_restart(&mut cluster, 3);
     for number in 0..40 {
         cluster.put(0, &format!("more-{number}"), "1", &NONE);
     }
-    cluster.ask(1, remove("more-7", "", &NONE));
+    cluster.request(1, remove("more-7", "", &NONE));
     cluster.wait(300);
     cluster.kill(0);
     let changes = cluster.peer(1).store().membership().to_vec();
@@ -190,13 +190,13 @@ fn replaced_member_recovers_its_data_and_its_old_gaps_are_sealed() {
     cluster.start(0);
     cluster.connect(0);
     cluster.wait(90_000);
-    let Reply::Status(status) = cluster.ask(0, Request::Status) else { panic!("a status") };
+    let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("a status") };
     assert_eq!((status.member.incomplete_partitions, status.member.alarms.clone()), (0, Vec::<String>::new()));
     assert_eq!(status.member.keys, cluster.peer(1).store().keys());
     for partition in (0..8).map(PartitionId) {
         assert_eq!(cluster.peer(0).store().summary(partition), cluster.peer(2).store().summary(partition));
         assert_eq!(cluster.peer(0).store().clock(partition), cluster.peer(2).store().clock(partition));
     }
-    assert!((0..3).all(|at| intervals(&cluster, at).iter().all(|count| *count == 1)), "{:?}", intervals(&cluster, 0));
+    assert!((0..3).all(|node| intervals(&cluster, node).iter().all(|count| *count == 1)), "{:?}", intervals(&cluster, 0));
     assert!(matches!(cluster.get(0, "more-7"), Reply::Missing(_)));
 }

@@ -10,7 +10,7 @@ fn with_one_down() -> (TestCluster, Vec<String>) {
     let keys: Vec<String> = (0..40).map(|number| format!("key-{number}")).collect();
     keys.iter().for_each(|key| drop(cluster.put(0, key, "1", &NONE)));
     cluster.put(0, "gone", "1", &NONE);
-    cluster.ask(0, remove("gone", "", &NONE));
+    cluster.request(0, remove("gone", "", &NONE));
     // Wait for the idle marker, which records that all of these writes are durable.
     cluster.wait(300);
     cluster.kill(0);
@@ -23,31 +23,31 @@ pub(super) fn options(cluster: &TestCluster, quarantine: bool) -> StoreOptions {
 }
 
 /// The path of a peer's first WAL segment, and an offset inside a key's record about halfway through.
-fn middle(cluster: &TestCluster, at: usize) -> (String, usize) {
-    let (path, bytes) = cluster.machines[at].disk.files("log/").swap_remove(0);
+fn middle(cluster: &TestCluster, node: usize) -> (String, usize) {
+    let (path, bytes) = cluster.machines[node].disk.files("log/").swap_remove(0);
     let place = bytes.windows(6).position(|some| some == b"key-20").expect("it has been written to");
     (path, place)
 }
 
 /// Starts a peer as `serve --quarantine` does.
-fn start_with_quarantine(cluster: &mut TestCluster, at: usize) {
+fn start_with_quarantine(cluster: &mut TestCluster, node: usize) {
     cluster.options.log.quarantine = true;
-    cluster.start(at);
+    cluster.start(node);
     cluster.options.log.quarantine = false;
 }
 
-pub(super) fn held(cluster: &mut TestCluster, at: usize, key: &str) -> usize {
-    let partition = cluster.peer(at).env.cluster.partition_of(key.as_bytes());
-    let store = cluster.machines[at].peer.as_mut().expect("the peer is up").replica.store_mut();
+pub(super) fn held(cluster: &mut TestCluster, node: usize, key: &str) -> usize {
+    let partition = cluster.peer(node).env.cluster.partition_of(key.as_bytes());
+    let store = cluster.machines[node].peer.as_mut().expect("the peer is up").replica.store_mut();
     store.read(partition, key.as_bytes()).map_or(0, |(entry, _)| entry.versions().len())
 }
 
 #[test]
 fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     let (mut cluster, keys) = with_one_down();
-    let (path, at) = middle(&cluster, 0);
-    let sound = cluster.machines[0].disk.files("log/");
-    cluster.machines[0].disk.flip(&path, at);
+    let (path, node) = middle(&cluster, 0);
+    let intact = cluster.machines[0].disk.files("log/");
+    cluster.machines[0].disk.flip(&path, node);
     let refused =
         Store::open(&cluster.machines[0].disk, &options(&cluster, false)).map(drop).expect_err("it is damaged").to_string();
     assert!(refused.contains("henge serve --quarantine") && refused.contains("is damaged at byte"), "{refused}");
@@ -64,19 +64,19 @@ fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     let seen: u64 = partitions.map(|of| store.clock(of).dots().count() as u64).sum();
     assert_eq!(seen, survivors);
     let moved = cluster.machines[0].disk.files("quarantine/");
-    assert_eq!(moved.len(), sound.len(), "nothing is deleted");
+    assert_eq!(moved.len(), intact.len(), "nothing is deleted");
 
     // The peer reports its partitions as incomplete, and reads stay correct. Block anti-entropy so that it does not recover.
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     cluster.connect(0);
-    let Reply::Status(status) = cluster.ask(0, Request::Status) else { panic!("a status") };
+    let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("a status") };
     assert_eq!((status.member.incomplete_partitions, status.member.comparisons_needed), (8, 16));
     for key in &keys {
         assert_eq!(cluster.found(0, key).value, json("1"), "{key}");
     }
     assert!(matches!(cluster.get(0, "gone"), Reply::Missing(missing) if missing.answered == 2));
     let list = List { prefix: bytes("key-"), after: NONE, limit: 100, r: Quorum::Default, deadline_ms: 0 };
-    assert!(matches!(cluster.ask(0, Request::List(list)), Reply::Listed(listed) if listed.keys.len() == keys.len()));
+    assert!(matches!(cluster.request(0, Request::List(list)), Reply::Listed(listed) if listed.keys.len() == keys.len()));
     cluster.kill(1);
     assert!(matches!(cluster.get(0, "gone"), Reply::Failed(_)), "one complete owner is not enough");
 
@@ -101,44 +101,46 @@ fn quarantine_of_an_intact_store_changes_nothing() {
 fn quarantine_salvages_corruption_at_any_offset() {
     let (cluster, keys) = with_one_down();
     let (path, _) = middle(&cluster, 0);
-    let sound = cluster.machines[0].disk.clone_files();
-    let end = sound[&path].iter().rposition(|byte| *byte != 0).expect("it has been written to");
-    for at in (4_096..end).step_by(331) {
-        cluster.machines[0].disk.restore(&sound);
-        cluster.machines[0].disk.flip(&path, at);
+    let intact = cluster.machines[0].disk.clone_files();
+    let end = intact[&path].iter().rposition(|byte| *byte != 0).expect("it has been written to");
+    for node in (4_096..end).step_by(331) {
+        cluster.machines[0].disk.restore(&intact);
+        cluster.machines[0].disk.flip(&path, node);
         match Store::open(&cluster.machines[0].disk, &options(&cluster, true)) {
-            Ok((store, _)) => assert!(store.keys() <= keys.len() as u64 + 1 && store.keys() + 3 >= keys.len() as u64, "byte {at}"),
+            Ok((store, _)) => {
+                assert!(store.keys() <= keys.len() as u64 + 1 && store.keys() + 3 >= keys.len() as u64, "byte {node}")
+            }
             // The corruption hit the membership record.
-            Err(error) => assert!(error.to_string().contains("--replace"), "byte {at}: {error}"),
+            Err(error) => assert!(error.to_string().contains("--replace"), "byte {node}: {error}"),
         }
     }
-    cluster.machines[0].disk.restore(&sound);
+    cluster.machines[0].disk.restore(&intact);
 }
 
 #[test]
 fn interrupted_wal_rebuild_is_discarded_and_redone() {
     let (mut cluster, keys) = with_one_down();
-    let (path, at) = middle(&cluster, 0);
+    let (path, node) = middle(&cluster, 0);
     let first_mark = 4_096;
-    for at in [at, first_mark] {
+    for node in [node, first_mark] {
         let disk = cluster.machines[0].disk.clone();
-        let sound = disk.clone_files();
-        disk.flip(&path, at);
-        let damaged = disk.clone_files();
+        let intact = disk.clone_files();
+        disk.flip(&path, node);
+        let corrupt = disk.clone_files();
         let (renewed, _) = Store::open(&disk, &options(&cluster, true)).expect("it is salvaged");
         let (survivors, actor) = (renewed.keys(), renewed.actor());
         // The rebuilt WAL is on disk, but the `NODE` file does not refer to it yet.
         let begun = disk.files("log/");
-        disk.restore(&damaged);
+        disk.restore(&corrupt);
         begun.into_iter().for_each(|(name, bytes)| disk.put(&name, bytes));
         let refused = Store::open(&disk, &options(&cluster, false)).map(drop).expect_err("neither log counts");
-        assert!(refused.to_string().contains("henge serve --quarantine"), "byte {at}: {refused}");
+        assert!(refused.to_string().contains("henge serve --quarantine"), "byte {node}: {refused}");
         cluster.now.wall_ms += 5_000;
         let (again, _) = Store::open(&disk, &options(&cluster, true)).expect("it is salvaged once more");
-        assert_eq!(again.keys(), survivors, "byte {at}");
+        assert_eq!(again.keys(), survivors, "byte {node}");
         assert!(survivors + 10 >= keys.len() as u64 && again.actor() == actor, "the seed is the same, so is the actor");
         assert!((0..8).all(|of| !again.is_complete(PartitionId(of))));
-        disk.restore(&sound);
+        disk.restore(&intact);
     }
 }
 
@@ -169,14 +171,14 @@ fn replacing_a_member_is_idempotent_and_starts_incomplete() {
     let changes = cluster.peer(1).store().membership().to_vec();
     let Change::Formed { founders, .. } = &changes[0];
     let member = founders[0].member;
-    let last = cluster.peer(1).newest_start(member).expect("they have met");
+    let last = cluster.peer(1).newest_generation(member).expect("they have met");
     let disk = &cluster.machines[0].disk;
     let old = Store::open(disk, &options(&cluster, false)).expect("it opens").0.actor();
     let occupied = replace(disk, &options(&cluster, false).log, (founders[1].member, Start(0)), &changes);
     assert!(occupied.is_err_and(|error| error.to_string().contains("belongs to member")));
     disk.wipe();
-    let stranger = replace(disk, &options(&cluster, false).log, (MemberId(5), Start(0)), &changes);
-    assert!(stranger.is_err_and(|error| error.to_string().contains("is not in the list of members")));
+    let outsider = replace(disk, &options(&cluster, false).log, (MemberId(5), Start(0)), &changes);
+    assert!(outsider.is_err_and(|error| error.to_string().contains("is not in the list of members")));
     for _ in 0..2 {
         replace(disk, &options(&cluster, false).log, (member, last), &changes).expect("it is fresh, or replaced already");
     }
@@ -188,7 +190,7 @@ fn replacing_a_member_is_idempotent_and_starts_incomplete() {
     assert_eq!((store.member(), store.keys()), (member, 0));
     assert!(store.actor() != old && (0..8).all(|of| !store.is_complete(PartitionId(of))));
     cluster.connect(0);
-    assert_eq!(cluster.peer(1).old_copy(&cluster.peer(0).introduction()), None);
+    assert_eq!(cluster.peer(1).stale_copy_reason(&cluster.peer(0).identity()), None);
     for key in &keys {
         assert_eq!(cluster.found(0, key).value, json("1"), "{key}");
     }
@@ -201,8 +203,8 @@ fn replacing_a_member_is_idempotent_and_starts_incomplete() {
 #[test]
 fn pulls_from_both_other_owners_restore_completeness_durably() {
     let (mut cluster, _) = with_one_down();
-    let (path, at) = middle(&cluster, 0);
-    cluster.machines[0].disk.flip(&path, at);
+    let (path, node) = middle(&cluster, 0);
+    cluster.machines[0].disk.flip(&path, node);
     start_with_quarantine(&mut cluster, 0);
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     cluster.connect(0);
@@ -223,7 +225,7 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
     let complete =
         |cluster: &TestCluster| (0..3).map(|of| cluster.peer(0).store().is_complete(PartitionId(of))).collect::<Vec<_>>();
     assert_eq!(complete(&cluster), [false, true, true]);
-    let Reply::Status(status) = cluster.ask(0, Request::Status) else { panic!("a status") };
+    let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("a status") };
     assert_eq!(status.member.alarms.len(), 1, "one of two partners had lost something itself");
     assert!(status.member.alarms[0].contains("may be missing in 1 of"), "{:?}", status.member.alarms);
     assert_eq!((status.member.incomplete_partitions, status.member.comparisons_done), (6, 1));
@@ -237,16 +239,16 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
 fn fence_survives_a_restart_and_rejects_older_generations() {
     let mut cluster = TestCluster::new(3);
     let (actor, start, member) = {
-        let told = cluster.peer(0).introduction();
-        (told.actor, told.start, told.member)
+        let reported = cluster.peer(0).identity();
+        (reported.actor, reported.start, reported.member)
     };
-    let ask =
+    let request =
         |below| Message::FenceAsk(crate::message::FenceAsk { operation: crate::message::OperationId(1), actor, member, below });
-    let from = (cluster.id(1), cluster.peer(1).introduction().start);
-    cluster.step(0, Input::Message { from: from.0, start: from.1, message: ask(Start(start.0 + 1)) });
+    let from = (cluster.id(1), cluster.peer(1).identity().start);
+    cluster.step(0, Input::Message { from: from.0, start: from.1, message: request(Start(start.0 + 1)) });
     cluster.run();
     assert_eq!(cluster.peer(0).store().fence(actor), None, "nobody promises to refuse what it is saying");
-    cluster.step(2, Input::Message { from: from.0, start: from.1, message: ask(Start(start.0 + 1)) });
+    cluster.step(2, Input::Message { from: from.0, start: from.1, message: request(Start(start.0 + 1)) });
     cluster.run();
     assert_eq!(cluster.peer(2).store().fence(actor), Some(Start(start.0 + 1)));
     cluster.kill(2);
@@ -256,26 +258,26 @@ fn fence_survives_a_restart_and_rejects_older_generations() {
 }
 
 /// Restarts a peer to empty its caches, and flips a bit of a value in its WAL.
-pub(super) fn damage_value(cluster: &mut TestCluster, at: usize, value: &str) {
+pub(super) fn corrupt_value(cluster: &mut TestCluster, node: usize, value: &str) {
     cluster.wait(300);
-    cluster.kill(at);
-    cluster.start(at);
-    cluster.connect(at);
-    let found = cluster.machines[at].disk.files("log/").into_iter().find_map(|(path, bytes)| {
+    cluster.kill(node);
+    cluster.start(node);
+    cluster.connect(node);
+    let found = cluster.machines[node].disk.files("log/").into_iter().find_map(|(path, bytes)| {
         let place = bytes.windows(value.len()).position(|window| window == value.as_bytes())?;
         Some((path, place))
     });
     let (path, place) = found.expect("it is in the log");
-    cluster.machines[at].disk.flip(&path, place + 2);
+    cluster.machines[node].disk.flip(&path, place + 2);
 }
 
-pub(super) fn read_at_one(cluster: &mut TestCluster, at: usize, key: &str) -> Reply {
+pub(super) fn read_at_one(cluster: &mut TestCluster, node: usize, key: &str) -> Reply {
     let Request::Get(one) = get(key, "") else { panic!("a get") };
-    cluster.ask(at, Request::Get(crate::message::Get { r: Quorum::Exactly(1), ..one }))
+    cluster.request(node, Request::Get(crate::message::Get { r: Quorum::Exactly(1), ..one }))
 }
 
-pub(super) fn alarms(cluster: &mut TestCluster, at: usize) -> Vec<String> {
-    let Reply::Status(status) = cluster.ask(at, Request::Status) else { panic!("a status") };
+pub(super) fn alarms(cluster: &mut TestCluster, node: usize) -> Vec<String> {
+    let Reply::Status(status) = cluster.request(node, Request::Status) else { panic!("a status") };
     status.member.alarms.clone()
 }
 
@@ -284,11 +286,11 @@ fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
     for (key, value) in [("plain", "\"needle\""), ("document", "{\"a\":\"needle\",\"b\":1}")] {
         let mut cluster = TestCluster::new(3);
         cluster.put(0, key, value, &NONE);
-        damage_value(&mut cluster, 0, "needle");
+        corrupt_value(&mut cluster, 0, "needle");
         let before = cluster.peer(0).store().summary(cluster.peer(0).env.cluster.partition_of(key.as_bytes()));
         assert_eq!(held(&mut cluster, 0, key), 0, "it is cold");
-        let answer = read_at_one(&mut cluster, 0, key);
-        assert!(matches!(&answer, Reply::Found(found) if found.value.is_some()), "{key}: {answer:?}");
+        let response = read_at_one(&mut cluster, 0, key);
+        assert!(matches!(&response, Reply::Found(found) if found.value.is_some()), "{key}: {response:?}");
         assert_eq!(
             cluster.peer(0).store().summary(cluster.peer(0).env.cluster.partition_of(key.as_bytes())),
             before,
@@ -299,7 +301,7 @@ fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
 
         // Later startups skip the corrupt range, and keep the same actor and all data.
         let digest = cluster.peer(0).store().digest();
-        let actor = cluster.peer(0).introduction().actor;
+        let actor = cluster.peer(0).identity().actor;
         for _ in 0..2 {
             cluster.wait(300);
             cluster.kill(0);
@@ -308,19 +310,19 @@ fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
             let store = cluster.peer(0).store();
             assert_eq!((store.actor(), store.digest()), (actor, digest));
             assert!((0..8).all(|partition| store.is_complete(PartitionId(partition))));
-            let answer = read_at_one(&mut cluster, 0, key);
-            assert!(matches!(&answer, Reply::Found(found) if found.value.is_some()), "{key}: {answer:?}");
+            let response = read_at_one(&mut cluster, 0, key);
+            assert!(matches!(&response, Reply::Found(found) if found.value.is_some()), "{key}: {response:?}");
         }
     }
 }
 
 /// A cluster whose first peer has repaired the record of "key", which lies between those of "before" and "behind".
-fn healed() -> TestCluster {
+fn repaired() -> TestCluster {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "before", "\"needle-before\"", &NONE);
     cluster.put(0, "key", "\"needle-key\"", &NONE);
     cluster.put(0, "behind", "\"needle-behind\"", &NONE);
-    damage_value(&mut cluster, 0, "needle-key");
+    corrupt_value(&mut cluster, 0, "needle-key");
     assert!(matches!(read_at_one(&mut cluster, 0, "key"), Reply::Found(_)));
     cluster.wait(300);
     cluster
@@ -341,7 +343,7 @@ fn refused(cluster: &TestCluster) -> Option<String> {
 }
 
 /// True if startup from checkpoints reproduces the running store, despite corruption in the part of the WAL that it skips.
-fn images_suffice(cluster: &TestCluster) -> bool {
+fn checkpoints_suffice(cluster: &TestCluster) -> bool {
     reopened(cluster).is_ok_and(|store| store.digest() == cluster.peer(0).store().digest())
 }
 
@@ -350,16 +352,16 @@ fn flip_last(cluster: &TestCluster, bytes: &[u8]) {
     let files = cluster.machines[0].disk.files("log/");
     let mut places =
         files.iter().rev().filter_map(|(path, file)| Some((path, file.windows(bytes.len()).rposition(|window| window == bytes)?)));
-    let (path, at) = places.next().expect("it is in the log");
-    cluster.machines[0].disk.flip(path, at);
+    let (path, node) = places.next().expect("it is in the log");
+    cluster.machines[0].disk.flip(path, node);
 }
 
 #[test]
 fn startup_skips_only_repaired_ranges_with_an_intact_marker() {
-    assert_eq!(refused(&healed()), None);
+    assert_eq!(refused(&repaired()), None);
 
     // Both the original record and its replacement are corrupt.
-    let mut cluster = healed();
+    let mut cluster = repaired();
     flip_last(&cluster, b"needle-key");
     assert!(refused(&cluster).is_some_and(|reason| reason.contains("is damaged at byte")));
     cluster.kill(0);
@@ -368,26 +370,26 @@ fn startup_skips_only_repaired_ranges_with_an_intact_marker() {
 
     // A neighbouring record is corrupt and unrepaired, which extends the corrupt range or adds a second one.
     for other in ["needle-before", "needle-behind"] {
-        let cluster = healed();
+        let cluster = repaired();
         flip_last(&cluster, other.as_bytes());
-        assert!(images_suffice(&cluster), "{other}");
+        assert!(checkpoints_suffice(&cluster), "{other}");
         assert!(refused(&cluster).is_some_and(|reason| reason.contains("is damaged at byte")), "{other}");
     }
 
     // The repair marker is corrupt.
-    let cluster = healed();
-    let note = note_of(&cluster);
-    cluster.machines[0].disk.flip(&note.0, note.1 + 20);
+    let cluster = repaired();
+    let marker = repair_marker(&cluster);
+    cluster.machines[0].disk.flip(&marker.0, marker.1 + 20);
     assert!(refused(&cluster).is_some_and(|reason| reason.contains("is damaged at byte")));
 }
 
 /// The file and offset of the repair marker.
-fn note_of(cluster: &TestCluster) -> (String, usize) {
+fn repair_marker(cluster: &TestCluster) -> (String, usize) {
     let files = cluster.machines[0].disk.files("log/");
-    let is_note = |record: &[u8]| record[4..8] == 77u32.to_le_bytes() && record[16] == 14;
+    let is_marker = |record: &[u8]| record[4..8] == 77u32.to_le_bytes() && record[16] == 14;
     let found = files.iter().find_map(|(path, bytes)| {
-        let at = (4_096..bytes.len() - 88).step_by(8).find(|at| is_note(&bytes[*at..]))?;
-        Some((path.clone(), at))
+        let node = (4_096..bytes.len() - 88).step_by(8).find(|node| is_marker(&bytes[*node..]))?;
+        Some((path.clone(), node))
     });
     found.expect("a note")
 }
@@ -403,18 +405,18 @@ fn repair_includes_neighbouring_keys_but_replay_cannot_skip_a_corrupt_delete() {
         }
         cluster.put(0, "two", "\"needle-two\"", &NONE);
         if is_removed {
-            cluster.ask(0, remove("gone", "", &NONE));
+            cluster.request(0, remove("gone", "", &NONE));
         }
         cluster.put(0, "three", "\"needle-three\"", &NONE);
-        damage_value(&mut cluster, 0, "needle-two");
+        corrupt_value(&mut cluster, 0, "needle-two");
         // Corrupt everything from there to the third value.
         let (path, bytes) = cluster.machines[0].disk.files("log/").swap_remove(0);
         let place = |value: &str| bytes.windows(value.len()).position(|window| window == value.as_bytes()).expect("a value");
-        (place("dle-two")..place("needle-three") + 3).for_each(|at| cluster.machines[0].disk.flip(&path, at));
+        (place("dle-two")..place("needle-three") + 3).for_each(|node| cluster.machines[0].disk.flip(&path, node));
         assert!(matches!(read_at_one(&mut cluster, 0, "two"), Reply::Found(_)));
         cluster.wait(2_000);
         assert!(held(&mut cluster, 0, "three") > 0, "it has been written anew though nobody has asked for it");
-        assert!(images_suffice(&cluster));
+        assert!(checkpoints_suffice(&cluster));
         let refused = refused(&cluster);
         assert_eq!(refused.is_some(), is_removed, "{refused:?}");
         if let Some(reason) = refused {
@@ -433,7 +435,7 @@ fn corrupt_record_superseded_elsewhere_raises_no_alarm() {
     cluster.filter = Box::new(|to, _| to != 0);
     cluster.put(1, "key", "\"new\"", &NONE);
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
-    damage_value(&mut cluster, 0, "needle-old");
+    corrupt_value(&mut cluster, 0, "needle-old");
     let Reply::Found(found) = read_at_one(&mut cluster, 0, "key") else { panic!("it is there") };
     assert_eq!((found.value, found.conflicts), (json("\"new\""), vec![]));
     assert_eq!(alarms(&mut cluster, 0), Vec::<String>::new());
@@ -444,9 +446,9 @@ fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
     let mut cluster = TestCluster::new(3);
     cluster.filter = Box::new(|to, _| to == 0);
     let Request::Put(one) = put("key", "\"needle-alone\"", &NONE) else { panic!("a put") };
-    cluster.ask(0, Request::Put(Put { w: Quorum::Exactly(1), ..one }));
+    cluster.request(0, Request::Put(Put { w: Quorum::Exactly(1), ..one }));
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
-    damage_value(&mut cluster, 0, "needle-alone");
+    corrupt_value(&mut cluster, 0, "needle-alone");
     cluster.kill(2);
     read_at_one(&mut cluster, 0, "key");
     cluster.wait(7_000);
@@ -454,8 +456,8 @@ fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
     cluster.start(2);
     cluster.connect(2);
     cluster.wait(2_000);
-    let told = alarms(&mut cluster, 0);
-    assert!(told.len() == 1 && told[0].contains("\"key\""), "{told:?}");
+    let reported = alarms(&mut cluster, 0);
+    assert!(reported.len() == 1 && reported[0].contains("\"key\""), "{reported:?}");
     assert!(matches!(cluster.get(0, "key"), Reply::Missing(_)));
     cluster.wait(2_000);
     let reason = reopened(&cluster).err();
@@ -465,23 +467,23 @@ fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
 /// Sets up three owners of the document "key". While the first is down, the document is deleted, expires or gains a leaf, depending
 /// on `what`. The first then returns with a corrupt record while the third is down. With `alone`, the first also has an
 /// unreplicated leaf.
-fn with_a_damaged_document(what: &str, alone: bool) -> TestCluster {
+fn with_corrupt_document(what: &str, alone: bool) -> TestCluster {
     let mut cluster = TestCluster::new(3);
     let Request::Put(one) = put("key", "{\"a\":\"needle\",\"b\":1}", &NONE) else { panic!("a put") };
     let ttl_ms = if what == "expire" { 2_000 } else { 0 };
-    let receipt = written(cluster.ask(1, Request::Put(Put { ttl_ms, w: Quorum::All, ..one })));
+    let receipt = written(cluster.request(1, Request::Put(Put { ttl_ms, w: Quorum::All, ..one })));
     if alone {
         cluster.filter = Box::new(|to, _| to == 0);
         let Request::Update(one) = set("key", "c", "\"alone\"", &NONE) else { panic!("an update") };
-        written(cluster.ask(0, Request::Update(Update { w: Quorum::Exactly(1), ..one })));
+        written(cluster.request(0, Request::Update(Update { w: Quorum::Exactly(1), ..one })));
         cluster.filter = Box::new(|_, _| true);
     }
     cluster.wait(300);
     cluster.kill(0);
     match what {
         "expire" => cluster.wait(crate::limits::EXPIRED_KEPT_MS + 5_000),
-        "remove" => drop(cluster.ask(1, remove("key", "", &receipt.context))),
-        _ => drop(written(cluster.ask(1, set("key", "d", "2", &receipt.context)))),
+        "remove" => drop(cluster.request(1, remove("key", "", &receipt.context))),
+        _ => drop(written(cluster.request(1, set("key", "d", "2", &receipt.context)))),
     }
     cluster.kill(2);
     cluster.filter =
@@ -496,11 +498,11 @@ fn with_a_damaged_document(what: &str, alone: bool) -> TestCluster {
 #[test]
 fn one_owner_that_saw_every_dot_suffices_to_repair_a_document() {
     for (what, keys) in [("remove", 0), ("expire", 0), ("add", 1)] {
-        let mut cluster = with_a_damaged_document(what, false);
+        let mut cluster = with_corrupt_document(what, false);
         assert_eq!(cluster.peer(0).store().keys(), 1, "{what}");
-        let answer = read_at_one(&mut cluster, 0, "key");
-        assert_eq!(matches!(answer, Reply::Missing(_)), keys == 0, "{what}: {answer:?}");
-        assert!(!matches!(answer, Reply::Failed(_)), "{what}: {answer:?}");
+        let response = read_at_one(&mut cluster, 0, "key");
+        assert_eq!(matches!(response, Reply::Missing(_)), keys == 0, "{what}: {response:?}");
+        assert!(!matches!(response, Reply::Failed(_)), "{what}: {response:?}");
         assert_eq!((cluster.peer(0).store().keys(), alarms(&mut cluster, 0).len()), (keys, 0), "{what}");
         // Startup can now skip the corrupt range.
         cluster.wait(2_000);
@@ -511,14 +513,14 @@ fn one_owner_that_saw_every_dot_suffices_to_repair_a_document() {
 #[test]
 fn unreplicated_corrupt_leaf_raises_an_alarm_only_after_all_owners_respond() {
     for what in ["remove", "expire", "add"] {
-        let mut cluster = with_a_damaged_document(what, true);
+        let mut cluster = with_corrupt_document(what, true);
         read_at_one(&mut cluster, 0, "key");
         cluster.wait(7_000);
         assert_eq!((cluster.peer(0).store().keys(), alarms(&mut cluster, 0).len()), (1, 0), "{what}: one owner has not been heard");
         cluster.start(2);
         cluster.connect(2);
         cluster.wait(2_000);
-        let told = alarms(&mut cluster, 0);
-        assert!(told.len() == 1 && told[0].contains("\"key\""), "{what}: {told:?}");
+        let reported = alarms(&mut cluster, 0);
+        assert!(reported.len() == 1 && reported[0].contains("\"key\""), "{what}: {reported:?}");
     }
 }

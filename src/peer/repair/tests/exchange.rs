@@ -11,7 +11,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 struct Tapped(Arc<RwLock<Vec<(usize, Message)>>>);
 
 impl Tapped {
-    fn note(&self, to: usize, message: &Message) {
+    fn record(&self, to: usize, message: &Message) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).push((to, message.clone()));
     }
 
@@ -27,34 +27,36 @@ fn partitions() -> impl Iterator<Item = PartitionId> {
 impl TestCluster {
     /// Lists the partitions whose owners differ in data or clock, and the peers that still have explicit contexts.
     fn differences(&self) -> Vec<String> {
-        let up: Vec<usize> = (0..self.machines.len()).filter(|at| self.machines[*at].peer.is_some()).collect();
+        let up: Vec<usize> = (0..self.machines.len()).filter(|node| self.machines[*node].peer.is_some()).collect();
         let mut differences = Vec::new();
         for partition in partitions() {
             let owners = self.peer(up[0]).env.cluster.owners_of(partition).to_vec();
-            let owners: Vec<usize> = up.iter().copied().filter(|at| owners.contains(&self.id(*at))).collect();
-            let state = |at: usize| (self.peer(at).store().summary(partition), self.peer(at).store().clock(partition).clone());
-            if owners.iter().any(|at| state(*at) != state(owners[0])) {
-                differences.push(format!("{partition}: {:?}", owners.iter().map(|at| state(*at)).collect::<Vec<_>>()));
+            let owners: Vec<usize> = up.iter().copied().filter(|node| owners.contains(&self.id(*node))).collect();
+            let state =
+                |node: usize| (self.peer(node).store().summary(partition), self.peer(node).store().clock(partition).clone());
+            if owners.iter().any(|node| state(*node) != state(owners[0])) {
+                differences.push(format!("{partition}: {:?}", owners.iter().map(|node| state(*node)).collect::<Vec<_>>()));
             }
         }
-        differences.extend(up.iter().filter(|at| self.peer(**at).store().contexts() > 0).map(|at| format!("contexts at {at}")));
+        differences
+            .extend(up.iter().filter(|node| self.peer(**node).store().contexts() > 0).map(|node| format!("contexts at {node}")));
         differences
     }
 
     /// A peer's entry for a key, without values and with the context filled from the partition clock.
-    fn entry_at(&mut self, at: usize, key: &str) -> Entry {
-        let other = self.id((at + 1) % self.machines.len());
-        let start = self.peer((at + 1) % self.machines.len()).introduction().start;
+    fn entry_at(&mut self, node: usize, key: &str) -> Entry {
+        let other = self.id((node + 1) % self.machines.len());
+        let start = self.peer((node + 1) % self.machines.len()).identity().start;
         let operation = OperationId(u64::MAX);
         let fetch = Fetch { operation, key: bytes(key), mode: FetchMode::Dots, hash: 0 };
-        self.step(at, Input::Message { from: other, start, message: Message::Fetch(fetch) });
-        let of = |mail: &(usize, (MemberId, Start), Message)| match &mail.2 {
+        self.step(node, Input::Message { from: other, start, message: Message::Fetch(fetch) });
+        let of = |network: &(usize, (MemberId, Start), Message)| match &network.2 {
             Message::Fetched(fetched) if fetched.operation == operation => Some(fetched.entry.clone()),
             _ => None,
         };
-        let place = self.mail.iter().position(|mail| of(mail).is_some()).expect("an owner answers");
-        let mail = self.mail.remove(place).expect("it is there");
-        unpack(&of(&mail).expect("an entry")).expect("a packed entry")
+        let place = self.network.iter().position(|network| of(network).is_some()).expect("an owner answers");
+        let network = self.network.remove(place).expect("it is there");
+        unpack(&of(&network).expect("an entry")).expect("a packed entry")
     }
 }
 
@@ -87,7 +89,7 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
     }
     cluster.kill(2);
     for n in 0..20 {
-        written(cluster.ask(n % 2, remove(&format!("user:{n}"), "", &NONE)));
+        written(cluster.request(n % 2, remove(&format!("user:{n}"), "", &NONE)));
     }
     for n in 20..40 {
         cluster.put(n % 2, &format!("user:{n}"), &format!(r#"{{"n":{n}}}"#), &NONE);
@@ -99,11 +101,11 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
     // Stop before gap sealing starts.
     cluster.wait(1_900);
     assert_eq!(cluster.differences(), [""; 0]);
-    for at in 0..3 {
-        assert_eq!(cluster.peer(at).store().keys(), 70, "the deleted ones are gone, and did not come back");
-        assert_eq!(cluster.peer(at).env.stats.read_repairs(), 0, "no read has repaired anything");
-        let (partitions, in_step) = cluster.peer(at).repair.anti_entropy.rounds.in_step();
-        assert_eq!((partitions, in_step), (8, 8), "and all know that they agree");
+    for node in 0..3 {
+        assert_eq!(cluster.peer(node).store().keys(), 70, "the deleted ones are gone, and did not come back");
+        assert_eq!(cluster.peer(node).env.stats.read_repairs(), 0, "no read has repaired anything");
+        let (partitions, in_sync) = cluster.peer(node).repair.anti_entropy.rounds.in_step();
+        assert_eq!((partitions, in_sync), (8, 8), "and all know that they agree");
     }
 }
 
@@ -116,7 +118,7 @@ fn periodic_round_repairs_dropped_writes() {
     cluster.put(owner, "k", "1", &NONE);
     cluster.put(owner, "l", "1", &NONE);
     let context = cluster.found(owner, "l").context;
-    written(cluster.ask(owner, remove("l", "", &context)));
+    written(cluster.request(owner, remove("l", "", &context)));
     cluster.filter = Box::new(|_, _| true);
     assert!(!cluster.differences().is_empty());
     cluster.wait(61_000);
@@ -156,17 +158,17 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
     cluster.filter = Box::new(move |to, message| {
         let is_apply = matches!(message, Message::Apply(_));
         if is_apply {
-            tap.note(to, message);
+            tap.record(to, message);
         }
         !(is_apply && to == a)
     });
     cluster.put(b, "{g}k", "1", &NONE);
     let late = tapped.take().into_iter().find(|(to, _)| *to == a).expect("the write was sent to a").1;
     let context = cluster.found(b, "{g}k").context;
-    written(cluster.ask(b, remove("{g}k", "", &context)));
+    written(cluster.request(b, remove("{g}k", "", &context)));
     cluster.put(b, "{g}different", "1", &NONE);
     let partition = cluster.peer(a).env.cluster.partition_of(b"{g}k");
-    let (from, start) = (cluster.id(b), cluster.peer(b).introduction().start);
+    let (from, start) = (cluster.id(b), cluster.peer(b).identity().start);
     // Drop `b`'s responses to the Merkle tree walk.
     cluster.filter =
         Box::new(move |to, message| !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, Comparing::Walked(_)))));
@@ -207,7 +209,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
         cluster.machines[a].peer.as_mut().expect("it is up").repair.anti_entropy.rounds.want(partition, partner);
     }
     cluster.wait(1_200);
-    cluster.machines[a].peer.as_mut().expect("it is up").begin_anew(partition);
+    cluster.machines[a].peer.as_mut().expect("it is up").drop_partition(partition);
     assert!(cluster.peer(a).store().keys() < all && !cluster.peer(a).store().is_complete(partition));
     cluster.filter = Box::new(|_, _| true);
     while !cluster.peer(a).store().is_complete(partition) {
@@ -223,10 +225,10 @@ fn contexts_that_exceed_one_response_are_paged() {
     let mut cluster = TestCluster::new(3);
     let (a, b) = (0, 1);
     let partition = cluster.peer(b).env.cluster.partition_of(b"{g}");
-    let (from, start) = (cluster.id(2), cluster.peer(2).introduction().start);
-    let stranger = |n: u64| Dot { actor: Actor(77), counter: Start(5).base() + 2 * n + 1 };
+    let (from, start) = (cluster.id(2), cluster.peer(2).identity().start);
+    let outsider = |n: u64| Dot { actor: Actor(77), counter: Start(5).base() + 2 * n + 1 };
     for n in 0..9_000 {
-        let entry = Entry::new(Vec::new(), [stranger(n)].into_iter().collect());
+        let entry = Entry::new(Vec::new(), [outsider(n)].into_iter().collect());
         let key = bytes(&format!("{{g}}{n}"));
         let apply =
             Apply { operation: OperationId(0), key, entry: pack(&entry), naming: Naming::Nothing, owed: Vec::new(), relief: false };
@@ -237,7 +239,7 @@ fn contexts_that_exceed_one_response_are_paged() {
     let tap = tapped.clone();
     cluster.filter = Box::new(move |to, message| {
         if to == a && matches!(message, Message::Comparing(_)) {
-            tap.note(to, message);
+            tap.record(to, message);
         }
         true
     });
@@ -253,7 +255,7 @@ fn contexts_that_exceed_one_response_are_paged() {
     assert!(pages >= 2, "{pages} pages");
     // The pulled context keeps its dots from being resurrected.
     let key = "{g}4711";
-    assert!(cluster.entry_at(a, key).context().contains(stranger(4_711)));
+    assert!(cluster.entry_at(a, key).context().contains(outsider(4_711)));
 }
 
 /// Random writes and deletes under message loss, duplication, reordering and crashes. Anti-entropy alone must then converge all
@@ -261,18 +263,18 @@ fn contexts_that_exceed_one_response_are_paged() {
 #[test]
 fn owners_converge_on_the_merge_of_all_writes_after_random_faults() {
     for seed in 0..12 {
-        storm(seed);
+        nemesis_run(seed);
     }
 }
 
-fn storm(seed: u64) {
+fn nemesis_run(seed: u64) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut cluster = TestCluster::new(3);
     let tapped = Tapped::default();
     let tap = tapped.clone();
     cluster.filter = Box::new(move |to, message| {
         if matches!(message, Message::Apply(_)) {
-            tap.note(to, message);
+            tap.record(to, message);
         }
         true
     });
@@ -290,48 +292,48 @@ fn storm(seed: u64) {
                 let id = cluster.requests;
                 cluster.step(rng.random_range(0..3), Input::Request { from: Origin { client: 1, request: id }, request });
             }
-            30..80 if !cluster.mail.is_empty() => {
-                let at = rng.random_range(0..cluster.mail.len());
+            30..80 if !cluster.network.is_empty() => {
+                let node = rng.random_range(0..cluster.network.len());
                 let (to, (from, start), message) = match rng.random_range(0..10) {
-                    0 => cluster.mail[at].clone(),
-                    _ => cluster.mail.remove(at).expect("it is there"),
+                    0 => cluster.network[node].clone(),
+                    _ => cluster.network.remove(node).expect("it is there"),
                 };
                 if rng.random_range(0..10) > 0 {
                     cluster.step(to, Input::Message { from, start, message });
                 }
             }
             80..82 => {
-                let at = rng.random_range(0..3);
-                let member = cluster.id(at);
-                let other = (at + 1 + rng.random_range(0..2)) % 3;
+                let node = rng.random_range(0..3);
+                let member = cluster.id(node);
+                let other = (node + 1 + rng.random_range(0..2)) % 3;
                 cluster.step(other, Input::LinkDown { member });
                 let (other, there) = (cluster.id(other), other);
-                cluster.step(at, Input::LinkDown { member: other });
-                let (a, b) = (cluster.peer(at).introduction(), cluster.peer(there).introduction());
-                cluster.step(at, Input::LinkUp { member: b.member, actor: b.actor, start: b.start });
+                cluster.step(node, Input::LinkDown { member: other });
+                let (a, b) = (cluster.peer(node).identity(), cluster.peer(there).identity());
+                cluster.step(node, Input::LinkUp { member: b.member, actor: b.actor, start: b.start });
                 cluster.step(there, Input::LinkUp { member: a.member, actor: a.actor, start: a.start });
             }
             82..84 => {
                 // Crash and restart. Messages from the old generation may still be in flight, and may or may not be rejected.
-                let (at, kept) = (rng.random_range(0..3), cluster.mail.clone());
+                let (node, kept) = (rng.random_range(0..3), cluster.network.clone());
                 cluster.now.wall_ms += 1_000;
-                cluster.machines[at].peer = None;
-                cluster.machines[at].held.clear();
-                cluster.start(at);
-                let a = cluster.peer(at).introduction();
-                for other in (0..3).filter(|other| *other != at) {
-                    let b = cluster.peer(other).introduction();
+                cluster.machines[node].peer = None;
+                cluster.machines[node].held.clear();
+                cluster.start(node);
+                let a = cluster.peer(node).identity();
+                for other in (0..3).filter(|other| *other != node) {
+                    let b = cluster.peer(other).identity();
                     cluster.step(other, Input::LinkDown { member: a.member });
-                    cluster.step(at, Input::LinkUp { member: b.member, actor: b.actor, start: b.start });
+                    cluster.step(node, Input::LinkUp { member: b.member, actor: b.actor, start: b.start });
                     cluster.step(other, Input::LinkUp { member: a.member, actor: a.actor, start: a.start });
                 }
-                cluster.mail.extend(kept);
+                cluster.network.extend(kept);
             }
             84..86 => {
-                let (at, partner) = (rng.random_range(0..3), rng.random_range(0..3));
+                let (node, partner) = (rng.random_range(0..3), rng.random_range(0..3));
                 let (key, partner) = (&keys[rng.random_range(0..2)], cluster.id(partner));
-                let partition = cluster.peer(at).env.cluster.partition_of(key.as_bytes());
-                cluster.machines[at].peer.as_mut().expect("it is up").repair.anti_entropy.rounds.want(partition, partner);
+                let partition = cluster.peer(node).env.cluster.partition_of(key.as_bytes());
+                cluster.machines[node].peer.as_mut().expect("it is up").repair.anti_entropy.rounds.want(partition, partner);
             }
             _ => {
                 cluster.now.monotonic_ms += rng.random_range(1..400);
@@ -352,8 +354,8 @@ fn storm(seed: u64) {
     let dots = |entry: &Entry| entry.dots().collect::<Seen>();
     for (key, entry) in &merged {
         let key = std::str::from_utf8(key).expect("a text");
-        for at in 0..3 {
-            assert_eq!(dots(&cluster.entry_at(at, key)), dots(entry), "seed {seed}, {key} at {at}");
+        for node in 0..3 {
+            assert_eq!(dots(&cluster.entry_at(node, key)), dots(entry), "seed {seed}, {key} at {node}");
         }
     }
     assert!(!merged.is_empty());

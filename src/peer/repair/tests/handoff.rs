@@ -5,29 +5,29 @@ use crate::storage::StoreBounds;
 
 impl TestCluster {
     /// A peer's pending hints, as (target, count) pairs.
-    fn owes(&mut self, at: usize) -> Vec<(usize, u64)> {
-        let debts: Vec<DebtStatus> = self.status(at).member.debts;
-        debts.iter().map(|debt| (debt.name[1..].parse().expect("a number"), debt.hints)).collect()
+    fn pending_hints(&mut self, node: usize) -> Vec<(usize, u64)> {
+        let backlogs: Vec<DebtStatus> = self.status(node).member.debts;
+        backlogs.iter().map(|backlog| (backlog.name[1..].parse().expect("a number"), backlog.hints)).collect()
     }
 
-    fn status(&mut self, at: usize) -> crate::message::Status {
-        match self.ask(at, Request::Status) {
+    fn status(&mut self, node: usize) -> crate::message::Status {
+        match self.request(node, Request::Status) {
             Reply::Status(status) => *status,
             other => panic!("{other:?}"),
         }
     }
 
-    fn start_again(&mut self, at: usize) {
+    fn start_again(&mut self, node: usize) {
         self.now.wall_ms += 2_000;
-        self.start(at);
-        self.connect(at);
+        self.start(node);
+        self.connect(node);
     }
 
     /// Waits until all hints are delivered.
     fn drain(&mut self) {
         for _ in 0..200 {
-            let up: Vec<usize> = (0..self.machines.len()).filter(|at| self.machines[*at].peer.is_some()).collect();
-            if up.iter().all(|at| self.peer(*at).store().hints() == 0) {
+            let up: Vec<usize> = (0..self.machines.len()).filter(|node| self.machines[*node].peer.is_some()).collect();
+            if up.iter().all(|node| self.peer(*node).store().hints() == 0) {
                 return;
             }
             self.wait(100);
@@ -36,9 +36,9 @@ impl TestCluster {
     }
 
     /// The number of live versions of a key at an owner.
-    fn live_dots(&mut self, at: usize, key: &str) -> usize {
-        let partition = self.peer(at).env.cluster.partition_of(key.as_bytes());
-        let peer = self.machines[at].peer.as_mut().expect("the peer is up");
+    fn live_dots(&mut self, node: usize, key: &str) -> usize {
+        let partition = self.peer(node).env.cluster.partition_of(key.as_bytes());
+        let peer = self.machines[node].peer.as_mut().expect("the peer is up");
         peer.replica.store_mut().read_dots(partition, key.as_bytes()).map_or(0, |held| held.0.versions().len())
     }
 }
@@ -60,16 +60,16 @@ fn writes_succeed_with_two_owners_down_and_hints_reach_them_later() {
     let receipt = cluster.put(owners[0], "k", "1", &NONE);
     assert_eq!(receipt.acks.len(), 2);
     assert_eq!(receipt.stood_in.len(), 1, "with W=2 one of the two was waited for: {receipt:?}");
-    assert_eq!((cluster.owes(owners[3]), cluster.owes(owners[4])), (vec![(owners[1], 1)], vec![(owners[2], 1)]));
+    assert_eq!((cluster.pending_hints(owners[3]), cluster.pending_hints(owners[4])), (vec![(owners[1], 1)], vec![(owners[2], 1)]));
 
     // The hint survives a restart of the fallback node.
     cluster.kill(owners[3]);
     cluster.start_again(owners[3]);
-    assert_eq!(cluster.owes(owners[3]), [(owners[1], 1)]);
+    assert_eq!(cluster.pending_hints(owners[3]), [(owners[1], 1)]);
 
     cluster.start_again(owners[1]);
-    assert_eq!(cluster.owes(owners[3]), []);
-    assert_eq!(cluster.owes(owners[4]), [(owners[2], 1)], "that one is still away");
+    assert_eq!(cluster.pending_hints(owners[3]), []);
+    assert_eq!(cluster.pending_hints(owners[4]), [(owners[2], 1)], "that one is still away");
     cluster.start_again(owners[2]);
     cluster.drain();
     for owner in &owners[..3] {
@@ -78,7 +78,7 @@ fn writes_succeed_with_two_owners_down_and_hints_reach_them_later() {
     // Delivered hints do not reappear after a restart.
     cluster.kill(owners[4]);
     cluster.start_again(owners[4]);
-    assert_eq!(cluster.owes(owners[4]), []);
+    assert_eq!(cluster.pending_hints(owners[4]), []);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn slow_owner_gets_no_fallback() {
     cluster.filter = Box::new(move |to, message| !(to == slow && matches!(message, Message::Apply(_))));
     assert_eq!(cluster.put(owners[0], "k", "1", &NONE).stood_in, []);
     cluster.wait(1_000);
-    assert_eq!((cluster.owes(owners[3]), cluster.owes(owners[4])), (vec![], vec![]));
+    assert_eq!((cluster.pending_hints(owners[3]), cluster.pending_hints(owners[4])), (vec![], vec![]));
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn fallback_for_two_owners_counts_once() {
     let receipt = cluster.put(owners[0], "k", "1", &NONE);
     assert_eq!((receipt.acks.len(), receipt.stood_in[0].owed.len()), (2, 2));
     let Request::Put(all) = put("k", "2", &NONE) else { unreachable!() };
-    let failure = failed(cluster.ask(owners[0], Request::Put(Put { w: Quorum::All, ..all })));
+    let failure = failed(cluster.request(owners[0], Request::Put(Put { w: Quorum::All, ..all })));
     assert_eq!(failure.kind, FailureKind::Unavailable, "two can take it, and three were asked for");
     cluster.start_again(owners[1]);
     cluster.start_again(owners[2]);
@@ -134,7 +134,7 @@ fn fallback_and_its_hint_target_count_once() {
     // The owner returns mid-write and receives both the write and the hint. That makes three acks, but only two copies.
     cluster.start_again(away);
     cluster.wait(600);
-    assert_eq!((cluster.live_dots(away, "k"), cluster.owes(owners[3])), (1, vec![]));
+    assert_eq!((cluster.live_dots(away, "k"), cluster.pending_hints(owners[3])), (1, vec![]));
     assert!(!cluster.replies.contains_key(&id), "the silent one has not got it");
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(600);
@@ -147,11 +147,11 @@ fn strict_write_uses_no_fallbacks() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
-    let receipt = written(cluster.ask(owners[0], strict(put("k", "1", &NONE))));
+    let receipt = written(cluster.request(owners[0], strict(put("k", "1", &NONE))));
     assert_eq!((receipt.acks.len(), receipt.stood_in.len()), (2, 0));
-    assert_eq!((cluster.owes(owners[3]), cluster.owes(owners[4])), (vec![], vec![]));
+    assert_eq!((cluster.pending_hints(owners[3]), cluster.pending_hints(owners[4])), (vec![], vec![]));
     cluster.kill(owners[2]);
-    let failure = failed(cluster.ask(owners[0], strict(put("k", "2", &NONE))));
+    let failure = failed(cluster.request(owners[0], strict(put("k", "2", &NONE))));
     assert_eq!(failure.kind, FailureKind::Unavailable);
     cluster.put(owners[0], "k", "3", &NONE);
 }
@@ -168,12 +168,12 @@ fn delete_needs_w_owners_unless_it_has_a_context() {
         let Request::Update(update) = set("k", "a", "1", &NONE) else { unreachable!() };
         Request::Update(Update { patch: PatchBody::Merge { json: bytes(r#"{"a":null,"c":3}"#) }, ..update })
     }] {
-        let failure = failed(cluster.ask(owners[0], refused));
+        let failure = failed(cluster.request(owners[0], refused));
         assert_eq!(failure.kind, FailureKind::Unavailable);
         assert!(failure.message.contains("a delete without a context needs 2 owners"), "{}", failure.message);
     }
-    written(cluster.ask(owners[0], set("k", "b", "3", &NONE)));
-    written(cluster.ask(owners[0], remove("k", "a", &context)));
+    written(cluster.request(owners[0], set("k", "b", "3", &NONE)));
+    written(cluster.request(owners[0], remove("k", "a", &context)));
     cluster.start_again(owners[1]);
     cluster.start_again(owners[2]);
     cluster.drain();
@@ -181,7 +181,7 @@ fn delete_needs_w_owners_unless_it_has_a_context() {
         assert_eq!(cluster.live_dots(*owner, "k"), 1, "the removal has come to p{owner} too");
     }
     assert_eq!(cluster.found(owners[1], "k").value, json(r#"{"b":3}"#));
-    written(cluster.ask(owners[2], remove("k", "", &NONE)));
+    written(cluster.request(owners[2], remove("k", "", &NONE)));
     assert!(matches!(cluster.get(owners[0], "k"), Reply::Missing(_)));
 }
 
@@ -192,24 +192,24 @@ fn hint_updated_during_delivery_is_not_lost() {
     let away = owners[1];
     cluster.kill(away);
     cluster.put(owners[0], "k", "1", &NONE);
-    let stand_in = if cluster.owes(owners[3]).is_empty() { owners[4] } else { owners[3] };
+    let fallback = if cluster.pending_hints(owners[3]).is_empty() { owners[4] } else { owners[3] };
     // The hint is delivered but its ack is lost. Meanwhile the fallback node adds a second version to it.
-    cluster.filter = Box::new(move |to, message| !(to == stand_in && matches!(message, Message::Applied(_))));
+    cluster.filter = Box::new(move |to, message| !(to == fallback && matches!(message, Message::Applied(_))));
     cluster.start_again(away);
-    assert_eq!((cluster.live_dots(away, "k"), cluster.owes(stand_in)), (1, vec![(away, 1)]));
-    let owed = vec![cluster.id(away)];
-    let (partition, key) = (cluster.peer(stand_in).env.cluster.partition_of(b"k"), bytes("k"));
+    assert_eq!((cluster.live_dots(away, "k"), cluster.pending_hints(fallback)), (1, vec![(away, 1)]));
+    let hint_targets = vec![cluster.id(away)];
+    let (partition, key) = (cluster.peer(fallback).env.cluster.partition_of(b"k"), bytes("k"));
     let entry = {
-        let peer = cluster.machines[stand_in].peer.as_mut().expect("it is up");
+        let peer = cluster.machines[fallback].peer.as_mut().expect("it is up");
         let dot = peer.replica.store_mut().mint(partition, 1);
         let (path, value) = (crate::vclock::Path::ROOT, bytes("2"));
         let (kind, time) = (crate::vclock::Kind::Scalar, crate::vclock::Timestamp(1));
         let version = crate::vclock::Version { dot, path, kind, value, time, expiry_ms: 0 };
         crate::vclock::pack(&crate::vclock::Entry::new(vec![version], Default::default()))
     };
-    let apply = Apply { operation: OperationId(0), key, entry, naming: Naming::Nothing, owed, relief: false };
-    let (from, start) = (cluster.id(owners[0]), cluster.peer(owners[0]).introduction().start);
-    cluster.step(stand_in, Input::Message { from, start, message: Message::Apply(apply) });
+    let apply = Apply { operation: OperationId(0), key, entry, naming: Naming::Nothing, owed: hint_targets, relief: false };
+    let (from, start) = (cluster.id(owners[0]), cluster.peer(owners[0]).identity().start);
+    cluster.step(fallback, Input::Message { from, start, message: Message::Apply(apply) });
     cluster.filter = Box::new(|_, _| true);
     cluster.drain();
     assert_eq!(cluster.live_dots(away, "k"), 2, "both versions have arrived");
@@ -219,19 +219,19 @@ fn hint_updated_during_delivery_is_not_lost() {
 fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
-    let bound = |cluster: &mut TestCluster, at: usize, count| {
-        let peer = cluster.machines[at].peer.as_mut().expect("it is up");
+    let bound = |cluster: &mut TestCluster, node: usize, count| {
+        let peer = cluster.machines[node].peer.as_mut().expect("it is up");
         let bounds = StoreBounds { hint_bytes_max: 1 << 20, hints_max: count, ..StoreBounds::default() };
         peer.replica.store_mut().set_bounds(bounds);
     };
     cluster.kill(owners[1]);
-    let walk = cluster
+    let preference_list = cluster
         .peer(owners[0])
         .env
         .cluster
         .live_fallbacks(cluster.peer(owners[0]).env.cluster.partition_of(b"k"))
         .collect::<Vec<_>>();
-    let first = if cluster.id(owners[3]) == walk[0] { owners[3] } else { owners[4] };
+    let first = if cluster.id(owners[3]) == preference_list[0] { owners[3] } else { owners[4] };
     let second = owners[3] + owners[4] - first;
     bound(&mut cluster, first, 0);
     assert!(cluster.status(first).member.hints_full);
@@ -239,8 +239,8 @@ fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
         let Request::Put(put) = request else { unreachable!() };
         Request::Put(Put { w: Quorum::All, ..put })
     };
-    written(cluster.ask(owners[0], all(put("k", "1", &NONE))));
-    assert_eq!((cluster.owes(first), cluster.owes(second)), (vec![], vec![(owners[1], 1)]));
+    written(cluster.request(owners[0], all(put("k", "1", &NONE))));
+    assert_eq!((cluster.pending_hints(first), cluster.pending_hints(second)), (vec![], vec![(owners[1], 1)]));
     bound(&mut cluster, second, 1);
     cluster.kill(owners[2]);
     // Existing hints can still be updated.
@@ -248,7 +248,7 @@ fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
     bound(&mut cluster, second, 0);
     let other =
         (0..).map(|n| format!("other{n}")).find(|key| cluster.owners(key)[..3] == owners[..3]).expect("there are many keys");
-    let failure = failed(cluster.ask(owners[0], put(&other, "1", &NONE)));
+    let failure = failed(cluster.request(owners[0], put(&other, "1", &NONE)));
     assert_eq!(failure.kind, FailureKind::Unknown);
     assert!(failure.message.contains("rejecting new hints"), "{}", failure.message);
 }
@@ -258,16 +258,16 @@ fn with_all_owners_down_a_fallback_coordinates_writes_that_need_no_read() {
     let mut cluster = TestCluster::new(6);
     let owners = cluster.owners("k");
     let old = cluster.put(owners[0], "k", r#"{"a":1}"#, &NONE).context;
-    (0..3).for_each(|at| cluster.kill(owners[at]));
+    (0..3).for_each(|node| cluster.kill(owners[node]));
     let receipt = cluster.put(owners[5], "k", "2", &NONE);
     assert_eq!((receipt.acks.len(), receipt.stood_in.len(), receipt.covered.len()), (2, 2, 0));
     let receipt = cluster.put(owners[4], "k", "3", &receipt.context);
     assert_eq!(receipt.covered.len(), 1, "it sees what stand-ins have taken");
     for refused in [set("k", "a", "2", &NONE), set("k", "a", "2", &old), remove("k", "", &NONE), strict(put("k", "4", &NONE))] {
-        assert_eq!(failed(cluster.ask(owners[3], refused)).kind, FailureKind::Unavailable);
+        assert_eq!(failed(cluster.request(owners[3], refused)).kind, FailureKind::Unavailable);
     }
-    written(cluster.ask(owners[3], remove("k", "", &old)));
-    (0..3).for_each(|at| cluster.start_again(owners[at]));
+    written(cluster.request(owners[3], remove("k", "", &old)));
+    (0..3).for_each(|node| cluster.start_again(owners[node]));
     cluster.drain();
     for owner in &owners[..3] {
         assert_eq!(cluster.live_dots(*owner, "k"), 1, "p{owner}");
@@ -279,16 +279,17 @@ fn with_all_owners_down_a_fallback_coordinates_writes_that_need_no_read() {
 fn retry_at_a_fallback_after_hint_delivery_has_an_unknown_outcome() {
     let mut cluster = TestCluster::new(6);
     let owners = cluster.owners("k");
-    (0..3).for_each(|at| cluster.kill(owners[at]));
+    (0..3).for_each(|node| cluster.kill(owners[node]));
     let Request::Put(one) = put("k", "1", &NONE) else { unreachable!() };
     let retry = Retry { session: 5, number: 1, first: None };
-    let receipt = written(cluster.ask(owners[3], Request::Put(Put { retry: Some(retry), ..one.clone() })));
+    let receipt = written(cluster.request(owners[3], Request::Put(Put { retry: Some(retry), ..one.clone() })));
     let again = Request::Put(Put { retry: Some(Retry { first: Some(receipt.coordinator), ..retry }), ..one });
-    let at = (0..6).find(|at| owners[3..].contains(at) && cluster.id(*at) == receipt.coordinator.member).expect("a stand-in");
-    assert_eq!(written(cluster.ask(owners[5], again.clone())).dots, receipt.dots);
-    (0..3).for_each(|at| cluster.start_again(owners[at]));
+    let node =
+        (0..6).find(|node| owners[3..].contains(node) && cluster.id(*node) == receipt.coordinator.member).expect("a stand-in");
+    assert_eq!(written(cluster.request(owners[5], again.clone())).dots, receipt.dots);
+    (0..3).for_each(|node| cluster.start_again(owners[node]));
     cluster.drain();
-    assert_eq!(failed(cluster.ask(at, again)).kind, FailureKind::Unknown);
+    assert_eq!(failed(cluster.request(node, again)).kind, FailureKind::Unknown);
     assert_eq!(cluster.live_dots(owners[0], "k"), 1, "and it is not written twice");
 }
 
@@ -299,12 +300,15 @@ fn hints_are_delivered_despite_message_loss_and_a_target_restart() {
     cluster.kill(away);
     let keys: Vec<String> = (0..300).map(|n| format!("key{n}")).collect();
     for key in &keys {
-        let at = cluster.owners(key).into_iter().find(|owner| *owner != away).expect("three owners");
-        cluster.put(at, key, "1", &NONE);
+        let node = cluster.owners(key).into_iter().find(|owner| *owner != away).expect("three owners");
+        cluster.put(node, key, "1", &NONE);
     }
-    let owed: u64 = (0..5).filter(|at| *at != away).map(|at| cluster.owes(at).iter().map(|debt| debt.1).sum::<u64>()).sum();
+    let hint_targets: u64 = (0..5)
+        .filter(|node| *node != away)
+        .map(|node| cluster.pending_hints(node).iter().map(|backlog| backlog.1).sum::<u64>())
+        .sum();
     let owned: Vec<String> = keys.into_iter().filter(|key| cluster.owners(key)[..3].contains(&away)).collect();
-    assert!(owned.len() > 100 && owed == owned.len() as u64, "{owed} {}", owned.len());
+    assert!(owned.len() > 100 && hint_targets == owned.len() as u64, "{hint_targets} {}", owned.len());
     // Drop about one delivery in three.
     let count = std::cell::Cell::new(0);
     cluster.filter = Box::new(move |_, message| {

@@ -1,18 +1,18 @@
 //! Retries of writes whose first attempt the coordinator has lost or failed to apply.
 
-use super::corruption::{alarms, damage_value, read_at_one};
+use super::corruption::{alarms, corrupt_value, read_at_one};
 use super::*;
 use crate::message::{Attempt, FailureKind};
 
 /// Runs a put that reaches only the first peer and ends with an unknown outcome. Returns its retry.
-fn first_try_alone(cluster: &mut TestCluster, key: &str, json: &str, number: u64) -> Request {
+fn unreplicated_first_attempt(cluster: &mut TestCluster, key: &str, json: &str, number: u64) -> Request {
     let Request::Put(one) = put(key, json, &NONE) else { panic!("a put") };
     let retry = Retry { session: 5, number, first: None };
-    let introduced = cluster.peer(0).introduction();
+    let introduced = cluster.peer(0).identity();
     let first = Attempt { member: introduced.member, start: introduced.start };
     cluster.filter = Box::new(|to, _| to == 0);
     let one = Put { deadline_ms: 500, ..one };
-    let reply = cluster.ask(0, Request::Put(Put { retry: Some(retry), ..one.clone() }));
+    let reply = cluster.request(0, Request::Put(Put { retry: Some(retry), ..one.clone() }));
     assert_eq!(failed(reply).kind, FailureKind::Unknown);
     Request::Put(Put { retry: Some(Retry { first: Some(first), ..retry }), ..one })
 }
@@ -20,18 +20,18 @@ fn first_try_alone(cluster: &mut TestCluster, key: &str, json: &str, number: u64
 #[test]
 fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
     let mut cluster = TestCluster::new(3);
-    let lost = first_try_alone(&mut cluster, "key", "\"needle-alone\"", 1);
-    let kept = first_try_alone(&mut cluster, "other", "\"sound\"", 2);
+    let lost = unreplicated_first_attempt(&mut cluster, "key", "\"needle-alone\"", 1);
+    let kept = unreplicated_first_attempt(&mut cluster, "other", "\"sound\"", 2);
     cluster.filter = Box::new(|to, message| to == 0 && !matches!(message, Message::Comparing(_)));
-    damage_value(&mut cluster, 0, "needle-alone");
+    corrupt_value(&mut cluster, 0, "needle-alone");
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     read_at_one(&mut cluster, 0, "key");
     cluster.wait(7_000);
     assert_eq!(alarms(&mut cluster, 0).len(), 1, "it has been given up");
     // The dot is seen but not stored, which looks the same as superseded.
-    let failure = failed(cluster.ask(0, lost));
+    let failure = failed(cluster.request(0, lost));
     assert!(failure.kind == FailureKind::Unknown && failure.message.contains("has since lost its copy"), "{failure:?}");
-    written(cluster.ask(0, kept));
+    written(cluster.request(0, kept));
     assert_eq!(cluster.found(1, "other").value, json("\"sound\""));
 }
 
@@ -43,28 +43,28 @@ fn retry_applies_a_delete_that_the_local_replica_rejected() {
     let with = |first| Request::Remove(Remove { retry: Some(Retry { session: 5, number: 1, first }), ..removal.clone() });
     // The record to delete is corrupt, and no other replica can be reached to repair it.
     cluster.filter = Box::new(|to, _| to == 0);
-    damage_value(&mut cluster, 0, "needle");
-    assert_eq!(failed(cluster.ask(0, with(None))).kind, FailureKind::Unknown);
+    corrupt_value(&mut cluster, 0, "needle");
+    assert_eq!(failed(cluster.request(0, with(None))).kind, FailureKind::Unknown);
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(2_000);
-    let introduced = cluster.peer(0).introduction();
+    let introduced = cluster.peer(0).identity();
     let first = Attempt { member: introduced.member, start: introduced.start };
-    let receipt = written(cluster.ask(0, with(Some(first))));
+    let receipt = written(cluster.request(0, with(Some(first))));
     assert_eq!(receipt.covered.len(), 1);
-    (0..3).for_each(|at| assert!(matches!(cluster.get(at, "key"), Reply::Missing(_)), "at {at}"));
+    (0..3).for_each(|node| assert!(matches!(cluster.get(node, "key"), Reply::Missing(_)), "at {node}"));
 }
 
 #[test]
 fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
     for (is_restarted, is_alone) in [(false, true), (true, true), (false, false)] {
         let mut cluster = TestCluster::new(3);
-        let again = first_try_alone(&mut cluster, "key", "1", 1);
+        let again = unreplicated_first_attempt(&mut cluster, "key", "1", 1);
         // End the generation so that its gaps can be sealed.
         cluster.kill(0);
         cluster.start(0);
         if is_alone {
             let partition = cluster.peer(0).env.cluster.partition_of(b"key");
-            cluster.machines[0].peer.as_mut().expect("it is up").begin_anew(partition);
+            cluster.machines[0].peer.as_mut().expect("it is up").drop_partition(partition);
             cluster.step(0, Input::Wake);
         }
         cluster.filter = Box::new(|_, _| true);
@@ -77,7 +77,7 @@ fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
             cluster.start(0);
             cluster.connect(0);
         }
-        let reply = cluster.ask(0, again);
+        let reply = cluster.request(0, again);
         assert_eq!(matches!(cluster.get(1, "key"), Reply::Found(_)), !is_alone, "{is_restarted}");
         match is_alone {
             true => {

@@ -15,14 +15,14 @@ fn set_for(key: &str, path: &str, json: &str, ttl_ms: u64) -> Request {
 
 fn listed(cluster: &mut TestCluster) -> Vec<Bytes> {
     let list = List { prefix: NONE, after: NONE, limit: 100, r: Quorum::Default, deadline_ms: 0 };
-    match cluster.ask(0, Request::List(list)) {
+    match cluster.request(0, Request::List(list)) {
         Reply::Listed(listed) => listed.keys,
         other => panic!("{other:?}"),
     }
 }
 
 fn keys(cluster: &TestCluster) -> Vec<u64> {
-    (0..cluster.machines.len()).map(|at| cluster.peer(at).store().keys()).collect()
+    (0..cluster.machines.len()).map(|node| cluster.peer(node).store().keys()).collect()
 }
 
 #[test]
@@ -30,32 +30,32 @@ fn an_absolute_expiry_is_exact_and_bounded() {
     use crate::message::TTL_ABSOLUTE;
     let mut cluster = TestCluster::new(5);
     let time = cluster.now.wall_ms + 5_000;
-    for at in 0..5 {
-        written(cluster.ask(at, put_for("k", "1", TTL_ABSOLUTE | time)));
+    for node in 0..5 {
+        written(cluster.request(node, put_for("k", "1", TTL_ABSOLUTE | time)));
         assert!(matches!(cluster.get(0, "k"), Reply::Found(found) if found.expiry_ms == time));
         cluster.wait(10);
     }
     let increment = Request::Update(Update { ttl_ms: TTL_ABSOLUTE | time, ..Update::increment(bytes("n"), "", 1) });
     for request in [put_for("k", "1", TTL_ABSOLUTE), put_for("k", "1", u64::MAX), increment] {
-        assert!(matches!(cluster.ask(0, request), Reply::Failed(failure) if failure.kind == FailureKind::BadRequest));
+        assert!(matches!(cluster.request(0, request), Reply::Failed(failure) if failure.kind == FailureKind::BadRequest));
     }
 }
 
 #[test]
 fn an_expiry_in_the_past_ends_a_counter() {
     let mut cluster = TestCluster::new(3);
-    for at in 0..3 {
-        written(cluster.ask(at, Request::Update(Update::increment(bytes("n"), "", 1))));
+    for node in 0..3 {
+        written(cluster.request(node, Request::Update(Update::increment(bytes("n"), "", 1))));
     }
-    written(cluster.ask(0, Request::Expire(crate::message::Expire::of(bytes("n"), 1))));
-    assert!((0..3).all(|at| matches!(cluster.get(at, "n"), Reply::Missing(_))));
+    written(cluster.request(0, Request::Expire(crate::message::Expire::of(bytes("n"), 1))));
+    assert!((0..3).all(|node| matches!(cluster.get(node, "n"), Reply::Missing(_))));
 }
 
 #[test]
 fn expired_value_is_hidden_immediately_and_dropped_a_minute_later() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.ask(0, put_for("short", "1", 5_000)));
-    written(cluster.ask(0, put("long", "2", &NONE)));
+    written(cluster.request(0, put_for("short", "1", 5_000)));
+    written(cluster.request(0, put("long", "2", &NONE)));
     assert_eq!(listed(&mut cluster), [bytes("long"), bytes("short")]);
     assert!(matches!(cluster.get(1, "short"), Reply::Found(_)));
     cluster.wait(5_000);
@@ -64,10 +64,10 @@ fn expired_value_is_hidden_immediately_and_dropped_a_minute_later() {
     assert_eq!(keys(&cluster), [2, 2, 2], "hidden, and kept a while for replicas whose clocks are behind");
     cluster.wait(EXPIRED_KEPT_MS + 2_000);
     assert_eq!(keys(&cluster), [1, 1, 1]);
-    assert!((0..3).all(|at| cluster.peer(at).store().contexts() == 0), "a dropped value costs nothing");
+    assert!((0..3).all(|node| cluster.peer(node).store().contexts() == 0), "a dropped value costs nothing");
     cluster.machines.iter_mut().for_each(|machine| machine.peer = None);
-    (0..3).for_each(|at| cluster.start(at));
-    (0..3).for_each(|at| cluster.connect(at));
+    (0..3).for_each(|node| cluster.start(node));
+    (0..3).for_each(|node| cluster.connect(node));
     assert_eq!(keys(&cluster), [1, 1, 1], "it does not come back with a restart");
     assert!(matches!(cluster.get(1, "short"), Reply::Missing(_)));
 }
@@ -75,24 +75,24 @@ fn expired_value_is_hidden_immediately_and_dropped_a_minute_later() {
 #[test]
 fn expiry_survives_a_restart() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.ask(0, put_for("plain", "1", 5_000)));
-    written(cluster.ask(0, put("doc", r#"{"a":1}"#, &NONE)));
-    written(cluster.ask(0, set_for("doc", "b", "2", 5_000)));
+    written(cluster.request(0, put_for("plain", "1", 5_000)));
+    written(cluster.request(0, put("doc", r#"{"a":1}"#, &NONE)));
+    written(cluster.request(0, set_for("doc", "b", "2", 5_000)));
     cluster.machines.iter_mut().for_each(|machine| machine.peer = None);
-    (0..3).for_each(|at| cluster.start(at));
-    (0..3).for_each(|at| cluster.connect(at));
+    (0..3).for_each(|node| cluster.start(node));
+    (0..3).for_each(|node| cluster.connect(node));
     assert_eq!(cluster.found(0, "doc").dots.len(), 2);
     cluster.wait(EXPIRED_KEPT_MS + 7_000);
     assert_eq!(keys(&cluster), [1, 1, 1]);
     assert_eq!(cluster.found(0, "doc").dots.len(), 1, "the leaf has gone, the rest of the document stays");
-    assert!((0..3).all(|at| cluster.peer(at).store().next_expiry().is_none()));
+    assert!((0..3).all(|node| cluster.peer(node).store().next_expiry().is_none()));
 }
 
 #[test]
 fn write_without_a_ttl_clears_the_old_ttl() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.ask(0, put_for("key", "1", 5_000)));
-    written(cluster.ask(0, put("key", "2", &NONE)));
+    written(cluster.request(0, put_for("key", "1", 5_000)));
+    written(cluster.request(0, put("key", "2", &NONE)));
     cluster.wait(EXPIRED_KEPT_MS + 7_000);
     assert!(matches!(cluster.get(0, "key"), Reply::Found(_)));
 }
@@ -100,14 +100,14 @@ fn write_without_a_ttl_clears_the_old_ttl() {
 #[test]
 fn returning_replica_does_not_resurrect_an_expired_value() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.ask(0, put_for("key", "1", 5_000)));
+    written(cluster.request(0, put_for("key", "1", 5_000)));
     let owner = cluster.owners("key")[0];
     cluster.machines[owner].peer = None;
     cluster.wait(EXPIRED_KEPT_MS + 7_000);
     cluster.start(owner);
     cluster.connect(owner);
-    for at in 0..3 {
-        assert!(matches!(cluster.get(at, "key"), Reply::Missing(_)));
+    for node in 0..3 {
+        assert!(matches!(cluster.get(node, "key"), Reply::Missing(_)));
     }
     cluster.wait(3_000);
     assert_eq!(keys(&cluster), [0, 0, 0]);
@@ -118,7 +118,7 @@ fn peer_with_a_jumped_or_unverified_clock_reclaims_nothing_early() {
     const YEARS_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
     let mut cluster = TestCluster::new(3);
     cluster.wait(5_000);
-    written(cluster.ask(0, put_for("key", "1", 600_000)));
+    written(cluster.request(0, put_for("key", "1", 600_000)));
     let owner = cluster.owners("key")[0];
     let right = cluster.now;
     let later = |by_ms, wall_ms| Now { monotonic_ms: right.monotonic_ms + by_ms, wall_ms };
@@ -144,8 +144,8 @@ fn reclaiming_resumes_within_a_minute_of_a_clock_correction() {
     cluster.now.wall_ms -= 1_000_000_000;
     cluster.wait(2_000);
     cluster.now.wall_ms += 1_000_000_000;
-    written(cluster.ask(0, put_for("key", "1", 5_000)));
-    assert!(cluster.peer(0).next_wake().is_some_and(|at| at <= cluster.now.monotonic_ms + 60_000));
+    written(cluster.request(0, put_for("key", "1", 5_000)));
+    assert!(cluster.peer(0).next_wake().is_some_and(|node| node <= cluster.now.monotonic_ms + 60_000));
     cluster.wait(2 * EXPIRED_KEPT_MS + 5_000);
     assert_eq!(keys(&cluster), [0]);
 }
@@ -153,18 +153,19 @@ fn reclaiming_resumes_within_a_minute_of_a_clock_correction() {
 #[test]
 fn excessive_ttl_is_rejected() {
     let mut cluster = TestCluster::new(3);
-    assert_eq!(failed(cluster.ask(0, put_for("key", "1", u64::MAX))).kind, FailureKind::BadRequest);
+    assert_eq!(failed(cluster.request(0, put_for("key", "1", u64::MAX))).kind, FailureKind::BadRequest);
 }
 
 /// Wakes each peer exactly when it asks, as the server does.
 fn run_timers(cluster: &mut TestCluster, ms: u64) {
     let end_ms = cluster.now.monotonic_ms + ms;
-    while let Some((due_ms, at)) = (0..cluster.machines.len()).filter_map(|at| Some((cluster.peer(at).next_wake()?, at))).min()
+    while let Some((due_ms, node)) =
+        (0..cluster.machines.len()).filter_map(|node| Some((cluster.peer(node).next_wake()?, node))).min()
         && due_ms <= end_ms
     {
         let elapsed = due_ms.saturating_sub(cluster.now.monotonic_ms);
         cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + elapsed, wall_ms: cluster.now.wall_ms + elapsed };
-        cluster.step(at, Input::Wake);
+        cluster.step(node, Input::Wake);
         cluster.run();
     }
 }
@@ -174,7 +175,7 @@ fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
     for (sync, value) in [(SyncMode::Never, "1"), (SyncMode::Always, r#"{"a":1,"b":2}"#)] {
         let mut cluster = TestCluster::with_sync(1, sync);
         for n in 0..10_000 {
-            written(cluster.ask(0, put_for(&format!("k{n}"), value, 1_000)));
+            written(cluster.request(0, put_for(&format!("k{n}"), value, 1_000)));
         }
         run_timers(&mut cluster, EXPIRED_KEPT_MS);
         assert_eq!((keys(&cluster), cluster.peer(0).store().expiring_keys()), (vec![10_000], 10_000));
@@ -189,7 +190,7 @@ fn a_backlog_of_expired_keys_is_reclaimed_right_after_the_grace_period() {
 fn reclaiming_advances_with_requests_when_no_timer_fires() {
     let mut cluster = TestCluster::with_sync(1, SyncMode::Never);
     for n in 0..5_000 {
-        written(cluster.ask(0, put_for(&format!("k{n}"), "1", 1_000)));
+        written(cluster.request(0, put_for(&format!("k{n}"), "1", 1_000)));
     }
     cluster.wait(EXPIRED_KEPT_MS);
     while keys(&cluster) == [5_000] {

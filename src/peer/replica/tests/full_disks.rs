@@ -4,26 +4,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Writes other keys at a peer until its disk is full.
-fn fill(cluster: &mut TestCluster, at: usize) {
-    cluster.machines[at].disk.set_full(true);
+fn fill(cluster: &mut TestCluster, node: usize) {
+    cluster.machines[node].disk.set_full(true);
     let large = format!("\"{}\"", "x".repeat(20_000));
     for n in 0..100 {
-        if cluster.peer(at).store().is_full() {
+        if cluster.peer(node).store().is_full() {
             return;
         }
-        cluster.put(at, &format!("other{n}"), &large, &NONE);
+        cluster.put(node, &format!("other{n}"), &large, &NONE);
     }
     panic!("the disk does not get full");
 }
 
-fn has_room_again(cluster: &mut TestCluster, at: usize) {
-    cluster.machines[at].disk.set_full(false);
+fn has_space_again(cluster: &mut TestCluster, node: usize) {
+    cluster.machines[node].disk.set_full(false);
     cluster.wait(2_000);
-    assert!(!cluster.peer(at).store().is_full());
+    assert!(!cluster.peer(node).store().is_full());
 }
 
-fn attempt(cluster: &TestCluster, at: usize) -> Attempt {
-    Attempt { member: cluster.id(at), start: cluster.peer(at).introduction().start }
+fn attempt(cluster: &TestCluster, node: usize) -> Attempt {
+    Attempt { member: cluster.id(node), start: cluster.peer(node).identity().start }
 }
 
 /// Write 1 of session 1. For a retry, `first` is the peer that received the first attempt.
@@ -38,16 +38,16 @@ fn write_forwarded_by_a_full_owner_is_deduplicated_through_any_peer() {
     let owners = cluster.owners("k");
     let (full, other) = (owners[0], owners[1]);
     fill(&mut cluster, full);
-    let actor = cluster.peer(full).introduction().actor;
-    let dots = written(cluster.ask(full, write_one(None))).dots;
+    let actor = cluster.peer(full).identity().actor;
+    let dots = written(cluster.request(full, write_one(None))).dots;
     assert!(dots.iter().all(|dot| dot.actor != actor), "it was handed on");
     let first = Some(attempt(&cluster, full));
     for is_full in [true, false] {
         if !is_full {
-            has_room_again(&mut cluster, full);
+            has_space_again(&mut cluster, full);
         }
-        for at in [full, other, owners[2]] {
-            assert_eq!(written(cluster.ask(at, write_one(first))).dots, dots, "at {at}, full: {is_full}");
+        for node in [full, other, owners[2]] {
+            assert_eq!(written(cluster.request(node, write_one(first))).dots, dots, "at {node}, full: {is_full}");
         }
     }
 }
@@ -56,26 +56,26 @@ fn write_forwarded_by_a_full_owner_is_deduplicated_through_any_peer() {
 fn retry_stays_with_its_coordinator_after_the_disk_fills() {
     let mut cluster = TestCluster::new(3);
     let full = cluster.owners("k")[0];
-    let dots = written(cluster.ask(full, write_one(None))).dots;
+    let dots = written(cluster.request(full, write_one(None))).dots;
     fill(&mut cluster, full);
     // `None` is the first attempt arriving again, after its retry.
     for first in [Some(attempt(&cluster, full)), None] {
-        assert_eq!(written(cluster.ask(full, write_one(first))).dots, dots);
+        assert_eq!(written(cluster.request(full, write_one(first))).dots, dots);
     }
-    has_room_again(&mut cluster, full);
-    assert_eq!(written(cluster.ask(full, write_one(None))).dots, dots);
+    has_space_again(&mut cluster, full);
+    assert_eq!(written(cluster.request(full, write_one(None))).dots, dots);
 }
 
 /// Each owner forwards to the other, which rejects the write. The forwarding record is then dropped, so retries cannot loop.
 #[test]
 fn two_full_owners_reject_a_write_without_looping_and_later_apply_it_once() {
     let mut cluster = TestCluster::new(3);
-    for at in [0, 1] {
-        fill(&mut cluster, at);
+    for node in [0, 1] {
+        fill(&mut cluster, node);
     }
     cluster.kill(2);
-    for at in [0, 1, 0] {
-        assert!(failed(cluster.ask(at, write_one(None))).message.contains("is full"));
+    for node in [0, 1, 0] {
+        assert!(failed(cluster.request(node, write_one(None))).message.contains("is full"));
     }
     let forwards = Arc::new(AtomicUsize::new(0));
     let count = forwards.clone();
@@ -83,46 +83,46 @@ fn two_full_owners_reject_a_write_without_looping_and_later_apply_it_once() {
         count.fetch_add(usize::from(matches!(message, Message::Forward(_))), Ordering::Relaxed);
         true
     });
-    for (at, first) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+    for (node, first) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
         let first = Some(attempt(&cluster, first));
-        assert!(failed(cluster.ask(at, write_one(first))).message.contains("is full"), "{at}");
+        assert!(failed(cluster.request(node, write_one(first))).message.contains("is full"), "{node}");
     }
     assert_eq!(forwards.load(Ordering::Relaxed), 2, "each went to the one that was named, if it was another one");
-    has_room_again(&mut cluster, 0);
-    has_room_again(&mut cluster, 1);
+    has_space_again(&mut cluster, 0);
+    has_space_again(&mut cluster, 1);
     let (first, again) = (write_one(None), write_one(Some(attempt(&cluster, 0))));
-    let dots = written(cluster.ask(0, first)).dots;
-    assert_eq!(written(cluster.ask(1, again)).dots, dots);
+    let dots = written(cluster.request(0, first)).dots;
+    assert_eq!(written(cluster.request(1, again)).dots, dots);
 }
 
 #[test]
 fn full_disks_accept_only_deletes() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.ask(0, put("k", "1", &NONE)));
+    written(cluster.request(0, put("k", "1", &NONE)));
     cluster.machines.iter().for_each(|machine| machine.disk.set_full(true));
     fill(&mut cluster, 0);
-    assert!((0..3).all(|at| cluster.peer(at).store().is_full()), "all of them have written the same");
-    assert!(failed(cluster.ask(0, put("k", "2", &NONE))).message.contains("is full"));
+    assert!((0..3).all(|node| cluster.peer(node).store().is_full()), "all of them have written the same");
+    assert!(failed(cluster.request(0, put("k", "2", &NONE))).message.contains("is full"));
     assert!(cluster.peer(0).status(cluster.now).member.alarms[0].contains("is full"));
-    written(cluster.ask(0, remove("k", "", &NONE)));
-    assert!((0..3).all(|at| !holds(&mut cluster, at, "k")));
+    written(cluster.request(0, remove("k", "", &NONE)));
+    assert!((0..3).all(|node| !holds(&mut cluster, node, "k")));
 }
 
 #[test]
 fn write_fails_fast_when_most_owners_are_full() {
     let mut cluster = TestCluster::new(3);
-    [0, 1].iter().for_each(|at| fill(&mut cluster, *at));
+    [0, 1].iter().for_each(|node| fill(&mut cluster, *node));
     let begun = cluster.now.monotonic_ms;
-    let failure = failed(cluster.ask(2, put("k", "1", &NONE)));
+    let failure = failed(cluster.request(2, put("k", "1", &NONE)));
     assert!(failure.kind == FailureKind::Unknown && failure.message.contains("is full"), "{failure:?}");
     assert!(cluster.now.monotonic_ms - begun < 1_000);
-    has_room_again(&mut cluster, 0);
-    written(cluster.ask(2, put("k", "1", &NONE)));
+    has_space_again(&mut cluster, 0);
+    written(cluster.request(2, put("k", "1", &NONE)));
 }
 
-fn holds(cluster: &mut TestCluster, at: usize, key: &str) -> bool {
-    let partition = cluster.peer(at).env.cluster.partition_of(key.as_bytes());
-    let peer = cluster.machines[at].peer.as_mut().expect("the peer is up");
+fn holds(cluster: &mut TestCluster, node: usize, key: &str) -> bool {
+    let partition = cluster.peer(node).env.cluster.partition_of(key.as_bytes());
+    let peer = cluster.machines[node].peer.as_mut().expect("the peer is up");
     peer.replica.store_mut().read_dots(partition, key.as_bytes()).is_ok_and(|held| !held.0.versions().is_empty())
 }
 
@@ -139,7 +139,7 @@ fn retry_fails_while_the_forwarding_target_is_unreachable() {
     let holder = (1..3).find(|n| holds(&mut cluster, owners[*n], "k")).expect("one of them coordinates it");
     let first = Some(attempt(&cluster, full));
     cluster.kill(owners[holder]);
-    let failure = failed(cluster.ask(full, write_one(first)));
+    let failure = failed(cluster.request(full, write_one(first)));
     assert!(failure.message.contains("is unreachable"), "{}", failure.message);
 }
 
@@ -155,7 +155,7 @@ fn wal_waiting_for_disk_space_does_not_busy_loop() {
     cluster.wait(5_000);
     let next = cluster.peer(full).next_wake().expect("the disk is tried again");
     assert!(next > cluster.now.monotonic_ms, "it wakes at once, again and again");
-    has_room_again(&mut cluster, full);
+    has_space_again(&mut cluster, full);
     assert_eq!(cluster.peer(full).store().pending_bytes(), 0);
 }
 
@@ -163,16 +163,16 @@ fn wal_waiting_for_disk_space_does_not_busy_loop() {
 fn fallback_node_with_a_full_disk_still_delivers_hints() {
     let mut cluster = TestCluster::new(4);
     let owners = cluster.owners("k");
-    let (away, stand_in) = (owners[2], owners[3]);
+    let (away, fallback) = (owners[2], owners[3]);
     cluster.kill(away);
     let Request::Put(write) = put("k", "1", &NONE) else { unreachable!() };
-    written(cluster.ask(owners[0], Request::Put(Put { w: Quorum::All, ..write })));
-    fill(&mut cluster, stand_in);
-    assert!(cluster.peer(stand_in).store().hints() > 0);
+    written(cluster.request(owners[0], Request::Put(Put { w: Quorum::All, ..write })));
+    fill(&mut cluster, fallback);
+    assert!(cluster.peer(fallback).store().hints() > 0);
     cluster.start(away);
     cluster.connect(away);
     cluster.wait(20_000);
-    let store = cluster.peer(stand_in).store();
+    let store = cluster.peer(fallback).store();
     assert!(store.is_full() && store.hints() == 0, "what it owed takes room, too");
 }
 

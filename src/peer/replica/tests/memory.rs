@@ -9,12 +9,12 @@ const SHORT: usize = MEMORY_BYTES / 32 * 27;
 const USED_UP: usize = MEMORY_BYTES / 32 * 30;
 
 impl TestCluster {
-    /// Sets a peer's memory limit and reports `beside` bytes of driver overhead.
-    fn take_memory(&mut self, at: usize, beside: usize) {
-        let peer = self.machines[at].peer.as_mut().expect("the peer is up");
+    /// Sets a peer's memory limit and reports `overhead` bytes of driver overhead.
+    fn limit_memory(&mut self, node: usize, overhead: usize) {
+        let peer = self.machines[node].peer.as_mut().expect("the peer is up");
         peer.replica.store_mut().set_bounds(StoreBounds { memory_bytes: MEMORY_BYTES, ..StoreBounds::default() });
-        peer.takes_beside(beside);
-        self.step(at, Input::Wake);
+        peer.set_memory_overhead(overhead);
+        self.step(node, Input::Wake);
     }
 }
 
@@ -28,18 +28,18 @@ fn low_memory_rejects_only_new_keys_and_expiries() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "old", "1", &NONE);
     cluster.put(0, "gone", "1", &NONE);
-    (0..3).for_each(|at| cluster.take_memory(at, SHORT));
+    (0..3).for_each(|node| cluster.limit_memory(node, SHORT));
     for refused in [put("new", "1", &NONE), set("new", "a.b", "1", &NONE), put_with_ttl("new"), put_with_ttl("old")] {
-        let failure = failed(cluster.ask(0, refused));
+        let failure = failed(cluster.request(0, refused));
         assert_eq!(failure.kind, FailureKind::OutOfMemory);
         assert!(failure.message.contains("--memory"), "{}", failure.message);
     }
     cluster.put(0, "old", "2", &NONE);
     assert_eq!(cluster.found(1, "old").value, json("2"));
-    written(cluster.ask(0, remove("gone", "", &NONE)));
-    written(cluster.ask(0, remove("never", "", &NONE)));
+    written(cluster.request(0, remove("gone", "", &NONE)));
+    written(cluster.request(0, remove("never", "", &NONE)));
     assert!(matches!(cluster.get(2, "gone"), Reply::Missing(_)));
-    (0..3).for_each(|at| cluster.take_memory(at, 0));
+    (0..3).for_each(|node| cluster.limit_memory(node, 0));
     cluster.put(0, "new", "1", &NONE);
 }
 
@@ -47,12 +47,12 @@ fn low_memory_rejects_only_new_keys_and_expiries() {
 fn replica_out_of_memory_rejects_new_keys_until_memory_is_freed() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "old", "1", &NONE);
-    cluster.take_memory(2, USED_UP);
+    cluster.limit_memory(2, USED_UP);
     cluster.put(0, "old", "2", &NONE);
     cluster.put(0, "new", "1", &NONE);
     cluster.wait(70_000);
-    assert_eq!([0, 1, 2].map(|at| cluster.peer(at).store().keys()), [2, 2, 1], "not even a comparison brings it");
-    cluster.take_memory(2, SHORT);
+    assert_eq!([0, 1, 2].map(|node| cluster.peer(node).store().keys()), [2, 2, 1], "not even a comparison brings it");
+    cluster.limit_memory(2, SHORT);
     cluster.wait(70_000);
     assert_eq!(cluster.peer(2).store().keys(), 2, "repair has some room yet");
 }
@@ -61,14 +61,14 @@ fn replica_out_of_memory_rejects_new_keys_until_memory_is_freed() {
 fn cache_shrinks_under_memory_pressure() {
     let mut cluster = TestCluster::new(3);
     (0..50).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));
-    cluster.take_memory(0, 0);
+    cluster.limit_memory(0, 0);
     assert!(cluster.peer(0).store().memory().cached > 50_000);
-    cluster.take_memory(0, USED_UP);
+    cluster.limit_memory(0, USED_UP);
     assert!(cluster.peer(0).store().memory().cached < 3_000, "the newest alone stays");
-    cluster.take_memory(0, 0);
+    cluster.limit_memory(0, 0);
     (0..50).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
-    peer.takes_in_all(MEMORY_BYTES);
+    peer.set_resident_memory(MEMORY_BYTES);
     assert!(peer.store().memory().cached < 3_000, "the system counts more than the peer does");
     assert_eq!(cluster.found(0, "k3").value, json(&format!("\"{}\"", "x".repeat(1_000))), "read from the disk");
 }

@@ -16,7 +16,7 @@ fn with_tags() -> TestCluster {
 }
 
 fn read(cluster: &mut TestCluster, path: &str) -> Option<Found> {
-    match cluster.ask(0, get("k", path)) {
+    match cluster.request(0, get("k", path)) {
         Reply::Found(found) => Some(found),
         Reply::Missing(_) => None,
         other => panic!("{other:?}"),
@@ -34,26 +34,26 @@ fn assert_siblings(cluster: &mut TestCluster, path: &str, expected: [&str; 2]) {
 }
 
 /// Runs a request whose write does not reach one replica.
-fn ask_without(cluster: &mut TestCluster, stale: usize, at: usize, request: Request) -> Reply {
+fn request_without(cluster: &mut TestCluster, stale: usize, node: usize, request: Request) -> Reply {
     cluster.filter = Box::new(move |to, message| to != stale || message.applies().is_empty());
-    let reply = cluster.ask(at, request);
+    let reply = cluster.request(node, request);
     cluster.filter = Box::new(|_, _| true);
     reply
 }
 
 /// Starts all requests before any message is delivered, and delivers each round of messages as one batch.
 fn write_concurrently<const N: usize>(cluster: &mut TestCluster, requests: [(usize, Request); N]) {
-    let ids = requests.map(|(at, request)| {
+    let ids = requests.map(|(node, request)| {
         cluster.requests += 1;
-        cluster.step(at, Input::Request { from: Origin { client: 1, request: cluster.requests }, request });
+        cluster.step(node, Input::Request { from: Origin { client: 1, request: cluster.requests }, request });
         cluster.requests
     });
-    while !cluster.mail.is_empty() {
-        for (to, (from, start), message) in std::mem::take(&mut cluster.mail) {
+    while !cluster.network.is_empty() {
+        for (to, (from, start), message) in std::mem::take(&mut cluster.network) {
             let Machine { peer, held, .. } = &mut cluster.machines[to];
             peer.as_mut().unwrap().take(cluster.now, &mut Input::Message { from, start, message }, &[], held);
         }
-        (0..3).for_each(|at| cluster.step(at, Input::Wake));
+        (0..3).for_each(|node| cluster.step(node, Input::Wake));
     }
     for id in ids {
         written(cluster.replies.remove(&id).expect("a reply"));
@@ -81,7 +81,7 @@ fn a_refused_write_leaves_the_array_unchanged() {
         requests.extend([set("k", &path, "1", &NONE), remove("k", &path, &NONE)]);
     }
     for request in requests {
-        assert_eq!(failed(cluster.ask(1, request)).kind, FailureKind::BadRequest);
+        assert_eq!(failed(cluster.request(1, request)).kind, FailureKind::BadRequest);
         assert_eq!(value(&mut cluster, ""), json(TAGS));
     }
 }
@@ -89,26 +89,26 @@ fn a_refused_write_leaves_the_array_unchanged() {
 #[test]
 fn a_set_has_no_positions() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.ask(0, Request::Update(Update::elements(bytes("k"), "s", vec![bytes("x")], Vec::new()))));
-    assert_eq!(failed(cluster.ask(0, set("k", "s.0", "1", &NONE))).kind, FailureKind::BadRequest);
+    written(cluster.request(0, Request::Update(Update::elements(bytes("k"), "s", vec![bytes("x")], Vec::new()))));
+    assert_eq!(failed(cluster.request(0, set("k", "s.0", "1", &NONE))).kind, FailureKind::BadRequest);
     assert_eq!(value(&mut cluster, ""), json(r#"{"s":["x"]}"#));
 }
 
 #[test]
 fn a_coordinator_that_lacks_the_array_or_is_stale_edits_the_current_one() {
     let mut cluster = TestCluster::new(3);
-    written(ask_without(&mut cluster, 2, 0, put("k", TAGS, &NONE)));
-    written(ask_without(&mut cluster, 1, 2, set("k", "tags.2", "1", &NONE)));
-    written(cluster.ask(1, remove("k", "tags.0", &NONE)));
+    written(request_without(&mut cluster, 2, 0, put("k", TAGS, &NONE)));
+    written(request_without(&mut cluster, 1, 2, set("k", "tags.2", "1", &NONE)));
+    written(cluster.request(1, remove("k", "tags.0", &NONE)));
     assert_eq!(value(&mut cluster, "tags"), json(r#"["b",1]"#));
 }
 
 #[test]
 fn a_member_written_by_a_coordinator_that_lacks_the_array_does_not_destroy_it() {
     let mut cluster = TestCluster::new(3);
-    written(ask_without(&mut cluster, 2, 0, put("k", TAGS, &NONE)));
+    written(request_without(&mut cluster, 2, 0, put("k", TAGS, &NONE)));
     cluster.now.wall_ms += 10;
-    written(cluster.ask(2, set("k", "tags.x", "1", &NONE)));
+    written(cluster.request(2, set("k", "tags.x", "1", &NONE)));
     assert_siblings(&mut cluster, "tags", [r#"["a","b","c"]"#, r#"{"x":1}"#]);
 }
 
@@ -134,32 +134,32 @@ fn concurrent_edits_at_two_coordinators_are_siblings_until_the_array_is_written_
     assert_eq!(value(&mut cluster, "tags.2"), json(r#""c""#));
     let context = read(&mut cluster, "tags").unwrap().context;
     for request in [set("k", "tags.2", "1", &NONE), remove("k", "tags.2", &context)] {
-        assert_eq!(failed(cluster.ask(2, request)).kind, FailureKind::TooManySiblings);
+        assert_eq!(failed(cluster.request(2, request)).kind, FailureKind::TooManySiblings);
     }
-    written(cluster.ask(2, set("k", "tags", "[1,1]", &context)));
-    write_concurrently(&mut cluster, [0, 1].map(|at| (at, set("k", "tags.0", "2", &NONE))));
-    written(cluster.ask(2, remove("k", "tags.1", &NONE)));
+    written(cluster.request(2, set("k", "tags", "[1,1]", &context)));
+    write_concurrently(&mut cluster, [0, 1].map(|node| (node, set("k", "tags.0", "2", &NONE))));
+    written(cluster.request(2, remove("k", "tags.1", &NONE)));
     assert_eq!(value(&mut cluster, "tags"), json("[2]"), "equal siblings are one array");
 }
 
 #[test]
 fn a_context_selects_the_version_that_is_edited() {
     let mut cluster = TestCluster::new(3);
-    let unrelated = written(cluster.ask(0, set("k", "n", "0", &NONE))).context;
-    written(cluster.ask(0, set("k", "tags", "[1,2,3]", &NONE)));
+    let unrelated = written(cluster.request(0, set("k", "n", "0", &NONE))).context;
+    written(cluster.request(0, set("k", "tags", "[1,2,3]", &NONE)));
     let context = read(&mut cluster, "").unwrap().context;
-    let next = written(cluster.ask(1, remove("k", "tags.0", &context))).context;
-    assert_eq!(failed(cluster.ask(2, remove("k", "tags.0", &context))).kind, FailureKind::TooManySiblings);
-    written(cluster.ask(2, set("k", "n", "1", &next)));
+    let next = written(cluster.request(1, remove("k", "tags.0", &context))).context;
+    assert_eq!(failed(cluster.request(2, remove("k", "tags.0", &context))).kind, FailureKind::TooManySiblings);
+    written(cluster.request(2, set("k", "n", "1", &next)));
     assert_eq!(value(&mut cluster, ""), json(r#"{"n":1,"tags":[2,3]}"#));
 
     let element = read(&mut cluster, "tags.0").unwrap().context;
-    written(cluster.ask(0, set("k", "tags", "[8,9]", &unrelated)));
-    written(cluster.ask(0, remove("k", "tags.0", &element)));
+    written(cluster.request(0, set("k", "tags", "[8,9]", &unrelated)));
+    written(cluster.request(0, remove("k", "tags.0", &element)));
     assert_siblings(&mut cluster, "tags", ["[3]", "[8,9]"]);
     for (path, expected) in [("tags.0", json("3")), ("tags.1", None)] {
         let Request::Get(get) = get("k", path) else { unreachable!() };
-        let reply = cluster.ask(0, Request::Get(Get { last_writer_wins: true, ..get }));
+        let reply = cluster.request(0, Request::Get(Get { last_writer_wins: true, ..get }));
         assert_eq!(if let Reply::Found(found) = reply { found.value } else { None }, expected);
     }
 }
@@ -177,12 +177,12 @@ fn a_retried_delete_removes_one_element() {
         }
         cluster.run();
         let first = Some(written(cluster.replies.remove(&100).unwrap()).coordinator);
-        written(cluster.ask(0, attempt(first)));
+        written(cluster.request(0, attempt(first)));
         cluster.kill(0);
         cluster.now.wall_ms += 2_000;
         cluster.start(0);
         cluster.connect(0);
-        written(cluster.ask(1, attempt(first)));
+        written(cluster.request(1, attempt(first)));
         assert_eq!(value(&mut cluster, "tags"), json(r#"["b","c"]"#));
     }
 }
@@ -191,15 +191,15 @@ fn a_retried_delete_removes_one_element() {
 fn edits_and_removals_keep_the_expiry() {
     let mut cluster = TestCluster::new(3);
     let document = r#"{"early":{"x":1},"late":{"x":1},"tags":[1,2]}"#;
-    written(cluster.ask(0, changed(set("k", "", document, &NONE), |update| update.ttl_ms = 500)));
+    written(cluster.request(0, changed(set("k", "", document, &NONE), |update| update.ttl_ms = 500)));
     for request in [set("k", "tags.1", "3", &NONE), remove("k", "tags.0", &NONE), remove("k", "early.x", &NONE)] {
-        written(cluster.ask(1, request));
+        written(cluster.request(1, request));
     }
     assert_eq!(read(&mut cluster, "tags.0").unwrap().expiry_ms, cluster.now.wall_ms + 500);
     cluster.wait(500);
     for path in ["late.x", "tags.0"] {
         assert_eq!(value(&mut cluster, path), None);
-        written(cluster.ask(1, remove("k", path, &NONE)));
+        written(cluster.request(1, remove("k", path, &NONE)));
     }
     assert_eq!(value(&mut cluster, ""), None);
 }
@@ -209,9 +209,9 @@ fn elements_are_read_and_written_with_one_owner_and_fallbacks() {
     let mut cluster = TestCluster::new(5);
     let order = cluster.owners("k");
     cluster.put(order[0], "k", TAGS, &NONE);
-    order[1..3].iter().for_each(|at| cluster.kill(*at));
-    written(cluster.ask(order[3], set("k", "tags.1", "1", &NONE)));
-    let Reply::Found(found) = cluster.ask(order[0], get("k", "tags.1")) else { panic!("the element exists") };
+    order[1..3].iter().for_each(|node| cluster.kill(*node));
+    written(cluster.request(order[3], set("k", "tags.1", "1", &NONE)));
+    let Reply::Found(found) = cluster.request(order[0], get("k", "tags.1")) else { panic!("the element exists") };
     assert_eq!(found.value, json("1"));
 }
 
@@ -221,8 +221,8 @@ fn edit_model(model: &mut Json, path: &[&str], new: Option<&Json>) -> Option<()>
     let removes = rest.is_empty() && new.is_none();
     match model {
         Json::Array(items) => {
-            let at = (0..items.len()).find(|at| at.to_string() == *name)?;
-            if removes { drop(items.remove(at)) } else { edit_model(&mut items[at], rest, new)? }
+            let node = (0..items.len()).find(|node| node.to_string() == *name)?;
+            if removes { drop(items.remove(node)) } else { edit_model(&mut items[node], rest, new)? }
         }
         Json::Object(members) if removes => drop(members.remove(*name)),
         _ if new.is_none() && model.get(name).is_none() => {}
@@ -251,12 +251,12 @@ fn paths_behave_as_in_a_plain_json_tree() {
     let result = runner.run(&(tree(), prop::collection::vec(step, 25)), |(mut model, steps)| {
         let mut cluster = TestCluster::new(3);
         cluster.put(0, "k", &model.to_string(), &NONE);
-        for (at, names, new) in steps {
+        for (node, names, new) in steps {
             let path = names.join(".");
             let expected = model.pointer(&format!("/{}", names.join("/"))).and_then(|part| json(&part.to_string()));
             prop_assert_eq!(value(&mut cluster, &path), expected);
             let request = new.as_ref().map_or_else(|| remove("k", &path, &NONE), |new| set("k", &path, &new.to_string(), &NONE));
-            let is_written = matches!(cluster.ask(at, request), Reply::Written(_));
+            let is_written = matches!(cluster.request(node, request), Reply::Written(_));
             prop_assert_eq!(is_written, edit_model(&mut model, &names, new.as_ref()).is_some());
             prop_assert_eq!(value(&mut cluster, ""), json(&model.to_string()));
         }

@@ -8,7 +8,7 @@ fn increment(key: &str, path: &str, amount: i64) -> Request {
     Request::Update(Update::increment(bytes(key), path, amount))
 }
 
-fn tried(request: Request, number: u64, first: Option<Attempt>) -> Request {
+fn with_retry(request: Request, number: u64, first: Option<Attempt>) -> Request {
     match request {
         Request::Update(update) => {
             Request::Update(Update { retry: Some(Retry { session: 9, number, first }), deadline_ms: 600, ..update })
@@ -29,37 +29,37 @@ fn counter(text: &str) -> Option<Value> {
 }
 
 /// The counter's value at each owner, read with R = 1.
-fn shown_by_each(cluster: &mut TestCluster, key: &str) -> Vec<Option<Value>> {
+fn value_at_each_owner(cluster: &mut TestCluster, key: &str) -> Vec<Option<Value>> {
     let owners = cluster.owners(key);
-    let get = |at: usize, cluster: &mut TestCluster| {
+    let get = |node: usize, cluster: &mut TestCluster| {
         let Request::Get(mut get) = get(key, "") else { unreachable!() };
         get.r = Quorum::Exactly(1);
-        match cluster.ask(at, Request::Get(get)) {
+        match cluster.request(node, Request::Get(get)) {
             Reply::Found(found) => found.value,
             _ => None,
         }
     };
-    owners.into_iter().take(3).map(|at| get(at, cluster)).collect()
+    owners.into_iter().take(3).map(|node| get(node, cluster)).collect()
 }
 
-fn restart(cluster: &mut TestCluster, at: usize) {
-    cluster.kill(at);
+fn restart(cluster: &mut TestCluster, node: usize) {
+    cluster.kill(node);
     cluster.now.wall_ms += 2_000;
-    cluster.start(at);
-    cluster.connect(at);
+    cluster.start(node);
+    cluster.connect(node);
 }
 
 #[test]
 fn counter_sums_increments_and_keeps_one_version_per_coordinator() {
     let mut cluster = TestCluster::new(3);
     for n in 1..=100 {
-        let receipt = written(cluster.ask(0, increment("k", "", n)));
+        let receipt = written(cluster.request(0, increment("k", "", n)));
         assert_eq!((receipt.dots.len(), receipt.covered.len()), (1, usize::from(n > 1)));
     }
     let found = cluster.found(1, "k");
     assert_eq!((found.value, found.dots.len(), found.conflicts.len()), (counter("5050"), 1, 0));
-    written(cluster.ask(1, increment("k", "", -50)));
-    written(cluster.ask(2, increment("k", "", 0)));
+    written(cluster.request(1, increment("k", "", -50)));
+    written(cluster.request(2, increment("k", "", 0)));
     let found = cluster.found(0, "k");
     assert_eq!((found.value, found.dots.len()), (counter("5000"), 3), "the amounts of others are left alone");
 }
@@ -68,12 +68,12 @@ fn counter_sums_increments_and_keeps_one_version_per_coordinator() {
 fn nested_counter_reads_as_a_number_and_survives_other_patches() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"name":"x"}"#, &NONE);
-    for at in 0..3 {
-        written(cluster.ask(at, increment("k", "views.today", 2)));
+    for node in 0..3 {
+        written(cluster.request(node, increment("k", "views.today", 2)));
     }
-    written(cluster.ask(1, set("k", "name", "\"y\"", &NONE)));
+    written(cluster.request(1, set("k", "name", "\"y\"", &NONE)));
     assert_eq!(cluster.found(0, "k").value, json(r#"{"name":"y","views":{"today":6}}"#));
-    let Reply::Found(found) = cluster.ask(0, get("k", "views.today")) else { panic!("it has to be there") };
+    let Reply::Found(found) = cluster.request(0, get("k", "views.today")) else { panic!("it has to be there") };
     assert_eq!(found.value, counter("6"));
 }
 
@@ -81,7 +81,7 @@ fn nested_counter_reads_as_a_number_and_survives_other_patches() {
 fn incrementing_a_non_counter_creates_a_sibling() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "\"text\"", &NONE);
-    written(cluster.ask(1, increment("k", "", 1)));
+    written(cluster.request(1, increment("k", "", 1)));
     let found = cluster.found(2, "k");
     assert_eq!((found.value, found.conflicts.len()), (None, 1));
     let values = &found.conflicts[0].values;
@@ -95,22 +95,22 @@ fn retried_increment_counts_once() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     let first = Some({
-        let introduction = cluster.peer(owners[0]).introduction();
-        Attempt { member: introduction.member, start: introduction.start }
+        let identity = cluster.peer(owners[0]).identity();
+        Attempt { member: identity.member, start: identity.start }
     });
-    written(cluster.ask(owners[0], increment("k", "", 100)));
+    written(cluster.request(owners[0], increment("k", "", 100)));
     // The increment reaches no other replica.
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
-    let failure = failed(cluster.ask(owners[0], tried(increment("k", "", 7), 1, None)));
+    let failure = failed(cluster.request(owners[0], with_retry(increment("k", "", 7), 1, None)));
     assert_eq!(failure.kind, FailureKind::Unknown);
     cluster.filter = Box::new(|_, _| true);
     // A later increment compacts it before the retry.
-    written(cluster.ask(owners[0], increment("k", "", 1_000)));
+    written(cluster.request(owners[0], increment("k", "", 1_000)));
     for _ in 0..2 {
-        written(cluster.ask(owners[0], tried(increment("k", "", 7), 1, first)));
+        written(cluster.request(owners[0], with_retry(increment("k", "", 7), 1, first)));
         assert_eq!(cluster.found(owners[2], "k").value, counter("1107"));
     }
-    assert_eq!(failed(cluster.ask(owners[0], tried(increment("k", "", 8), 1, first))).kind, FailureKind::BadRequest);
+    assert_eq!(failed(cluster.request(owners[0], with_retry(increment("k", "", 8), 1, first))).kind, FailureKind::BadRequest);
 }
 
 #[test]
@@ -119,12 +119,12 @@ fn session_reads_its_increments_after_compaction() {
     let owners = cluster.owners("k");
     let lagging = owners[2];
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
-    let receipts: Vec<Receipt> = (1..=3).map(|n| written(cluster.ask(owners[0], increment("k", "", n)))).collect();
+    let receipts: Vec<Receipt> = (1..=3).map(|n| written(cluster.request(owners[0], increment("k", "", n)))).collect();
     cluster.filter = Box::new(|_, _| true);
     for (receipt, r) in receipts.iter().zip([1, 1, 2]) {
         let Request::Get(mut get) = get("k", "") else { unreachable!() };
         (get.r, get.session) = (Quorum::Exactly(r), receipt.context.clone());
-        let Reply::Found(found) = cluster.ask(lagging, Request::Get(get)) else { panic!("it has to be there") };
+        let Reply::Found(found) = cluster.request(lagging, Request::Get(get)) else { panic!("it has to be there") };
         assert_eq!(found.value, counter("6"));
     }
 }
@@ -135,14 +135,14 @@ fn retry_at_a_stale_owner_preserves_the_session_guarantee() {
     let owners = cluster.owners("k");
     let lagging = owners[2];
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
-    let context = written(cluster.ask(owners[0], increment("k", "", 1))).context;
+    let context = written(cluster.request(owners[0], increment("k", "", 1))).context;
     let Request::Update(update) = increment("k", "", 10) else { unreachable!() };
-    let asked = |first| tried(Request::Update(Update { context: context.clone(), ..update.clone() }), 1, first);
-    let first = written(cluster.ask(lagging, asked(None)));
-    let again = written(cluster.ask(lagging, asked(Some(first.coordinator))));
+    let asked = |first| with_retry(Request::Update(Update { context: context.clone(), ..update.clone() }), 1, first);
+    let first = written(cluster.request(lagging, asked(None)));
+    let again = written(cluster.request(lagging, asked(Some(first.coordinator))));
     assert_eq!((&again.dots, &again.context), (&first.dots, &first.context));
     let Request::Get(get) = get("k", "") else { unreachable!() };
-    let Reply::Found(found) = cluster.ask(lagging, Request::Get(Get { r: Quorum::Exactly(1), session: again.context, ..get }))
+    let Reply::Found(found) = cluster.request(lagging, Request::Get(Get { r: Quorum::Exactly(1), session: again.context, ..get }))
     else {
         panic!("it has to be there")
     };
@@ -153,38 +153,38 @@ fn retry_at_a_stale_owner_preserves_the_session_guarantee() {
 fn increments_of_an_earlier_generation_are_neither_compacted_nor_lost() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    let at = owners[0];
-    written(cluster.ask(at, increment("k", "", 1)));
+    let node = owners[0];
+    written(cluster.request(node, increment("k", "", 1)));
     // A compacting increment reaches one other owner, and its coordinator loses it in a power failure.
     let other = owners[1];
-    let before = cluster.machines[at].disk.clone_files();
+    let before = cluster.machines[node].disk.clone_files();
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to == other);
-    written(cluster.ask(at, increment("k", "", 10)));
+    written(cluster.request(node, increment("k", "", 10)));
     cluster.filter = Box::new(|_, _| true);
-    cluster.kill(at);
-    cluster.machines[at].disk.restore(&before);
+    cluster.kill(node);
+    cluster.machines[node].disk.restore(&before);
     cluster.now.wall_ms += 2_000;
-    cluster.start(at);
-    cluster.connect(at);
-    written(cluster.ask(at, increment("k", "", 100)));
+    cluster.start(node);
+    cluster.connect(node);
+    written(cluster.request(node, increment("k", "", 100)));
     assert_eq!(cluster.found(owners[2], "k").value, counter("111"));
     cluster.wait(1_000);
-    assert_eq!(shown_by_each(&mut cluster, "k"), vec![counter("111"); 3]);
+    assert_eq!(value_at_each_owner(&mut cluster, "k"), vec![counter("111"); 3]);
 }
 
 #[test]
 fn counter_accepts_increments_after_more_restarts_than_the_sibling_limit() {
     let mut cluster = TestCluster::new(3);
-    let at = cluster.owners("k")[0];
+    let node = cluster.owners("k")[0];
     for n in 0..SIBLINGS_MAX + 6 {
-        written(cluster.ask(at, increment("k", "", 1)));
-        written(cluster.ask(at, increment("k", "", 1)));
+        written(cluster.request(node, increment("k", "", 1)));
+        written(cluster.request(node, increment("k", "", 1)));
         if n % 10 == 0 {
-            assert_eq!(cluster.found(at, "k").value, counter(&(2 * n + 2).to_string()));
+            assert_eq!(cluster.found(node, "k").value, counter(&(2 * n + 2).to_string()));
         }
-        restart(&mut cluster, at);
+        restart(&mut cluster, node);
     }
-    let found = cluster.found(at, "k");
+    let found = cluster.found(node, "k");
     assert_eq!((found.value, found.dots.len()), (counter("140"), SIBLINGS_MAX + 6));
 }
 
@@ -193,27 +193,27 @@ fn compacting_an_unreplicated_compaction_does_not_double_count() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     for n in 0..2 {
-        written(cluster.ask(owners[0], with_w(increment("k", "", 1), Quorum::All)));
+        written(cluster.request(owners[0], with_w(increment("k", "", 1), Quorum::All)));
         // The first compaction reaches no other replica.
         cluster.filter = Box::new(|_, message| !matches!(message, Message::Apply(_)));
-        let lost = failed(cluster.ask(owners[0], tried(increment("k", "", 10), n, None)));
+        let lost = failed(cluster.request(owners[0], with_retry(increment("k", "", 10), n, None)));
         assert_eq!(lost.kind, FailureKind::Unknown);
         // The second compaction includes the first, and reaches one other replica.
         let other = owners[1];
         cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to == other);
-        written(cluster.ask(owners[0], increment("k", "", 100)));
+        written(cluster.request(owners[0], increment("k", "", 100)));
         cluster.filter = Box::new(|_, _| true);
         // The amount on the replica that missed both must not be added to the compacted total.
         let author = cluster.id(owners[0]);
         let away = owners[0];
         cluster.filter = Box::new(move |to, _| to != away);
         let Request::Get(get) = get("k", "") else { unreachable!() };
-        let sums = [owners[1], owners[2]].map(|at| match cluster.ask(at, Request::Get(get.clone())) {
+        let hashes = [owners[1], owners[2]].map(|node| match cluster.request(node, Request::Get(get.clone())) {
             Reply::Found(found) => found.value,
             other => panic!("{author:?}: {other:?}"),
         });
         cluster.filter = Box::new(|_, _| true);
-        assert_eq!(sums, [counter(&(111 * (n + 1)).to_string()), counter(&(111 * (n + 1)).to_string())]);
+        assert_eq!(hashes, [counter(&(111 * (n + 1)).to_string()), counter(&(111 * (n + 1)).to_string())]);
     }
 }
 
@@ -221,12 +221,12 @@ fn compacting_an_unreplicated_compaction_does_not_double_count() {
 fn an_increment_past_the_i64_range_is_refused() {
     let mut cluster = TestCluster::new(3);
     for (key, limit, step) in [("high", i64::MAX, 1), ("low", i64::MIN, -1)] {
-        let first = written(cluster.ask(0, tried(increment(key, "", limit), limit as u64, None))).coordinator;
-        for at in 0..3 {
-            let failure = failed(cluster.ask(at, increment(key, "", step)));
+        let first = written(cluster.request(0, with_retry(increment(key, "", limit), limit as u64, None))).coordinator;
+        for node in 0..3 {
+            let failure = failed(cluster.request(node, increment(key, "", step)));
             assert!(failure.kind == FailureKind::BadRequest && failure.message.contains("would overflow"), "{failure:?}");
         }
-        written(cluster.ask(0, tried(increment(key, "", limit), limit as u64, Some(first))));
+        written(cluster.request(0, with_retry(increment(key, "", limit), limit as u64, Some(first))));
         assert_eq!(cluster.found(1, key).value, counter(&limit.to_string()));
     }
 }
@@ -235,14 +235,14 @@ fn an_increment_past_the_i64_range_is_refused() {
 fn a_counter_out_of_range_stays_readable_and_can_be_brought_back() {
     let mut cluster = TestCluster::new(3);
     cluster.filter = Box::new(|to, message| to == 2 || !matches!(message, Message::Apply(_)));
-    for at in 0..2 {
-        written(cluster.ask(at, increment("k", "", i64::MAX)));
+    for node in 0..2 {
+        written(cluster.request(node, increment("k", "", i64::MAX)));
     }
     cluster.filter = Box::new(|_, _| true);
     assert_eq!(cluster.found(2, "k").value, counter("18446744073709551614"));
-    assert_eq!(failed(cluster.ask(2, increment("k", "", 1))).kind, FailureKind::BadRequest);
+    assert_eq!(failed(cluster.request(2, increment("k", "", 1))).kind, FailureKind::BadRequest);
     for amount in [0, -1, i64::MIN, 2] {
-        written(cluster.ask(2, increment("k", "", amount)));
+        written(cluster.request(2, increment("k", "", amount)));
     }
     assert_eq!(cluster.found(2, "k").value, counter(&i64::MAX.to_string()));
 }
@@ -250,13 +250,13 @@ fn a_counter_out_of_range_stays_readable_and_can_be_brought_back() {
 #[test]
 fn stale_or_expired_amounts_cause_no_overflow_error() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.ask(0, increment("k", "", i64::MAX)));
+    written(cluster.request(0, increment("k", "", i64::MAX)));
     cluster.filter = Box::new(|to, message| to != 2 || !matches!(message, Message::Apply(_)));
-    written(cluster.ask(0, increment("k", "", -5)));
+    written(cluster.request(0, increment("k", "", -5)));
     cluster.filter = Box::new(|_, _| true);
-    written(cluster.ask(2, Request::Update(Update { ttl_ms: 100, ..Update::increment(bytes("k"), "", 5) })));
+    written(cluster.request(2, Request::Update(Update { ttl_ms: 100, ..Update::increment(bytes("k"), "", 5) })));
     cluster.wait(200);
-    written(cluster.ask(2, increment("k", "", 7)));
+    written(cluster.request(2, increment("k", "", 7)));
     assert_eq!(cluster.found(0, "k").value, counter("7"));
 }
 
@@ -264,7 +264,7 @@ fn stale_or_expired_amounts_cause_no_overflow_error() {
 fn idle_counters_are_not_tracked_forever() {
     let mut cluster = TestCluster::new(3);
     for n in 0..1_000 {
-        written(cluster.ask(0, increment(&format!("k{}", n / 2), "", 1)));
+        written(cluster.request(0, increment(&format!("k{}", n / 2), "", 1)));
     }
     assert!(cluster.peer(0).requests.counter_compaction.tracked_keys() < 200);
 }
@@ -273,16 +273,16 @@ fn idle_counters_are_not_tracked_forever() {
 fn delete_resets_a_counter_but_a_concurrent_compaction_survives() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    written(cluster.ask(owners[0], increment("k", "", 5)));
+    written(cluster.request(owners[0], increment("k", "", 5)));
     let seen = cluster.found(owners[0], "k").context;
-    written(cluster.ask(owners[1], remove("k", "", &NONE)));
+    written(cluster.request(owners[1], remove("k", "", &NONE)));
     assert!(matches!(cluster.get(owners[0], "k"), Reply::Missing(_)));
-    written(cluster.ask(owners[0], increment("k", "", 1)));
+    written(cluster.request(owners[0], increment("k", "", 1)));
     assert_eq!(cluster.found(owners[2], "k").value, counter("1"));
     let seen_now = cluster.found(owners[0], "k").context;
-    written(cluster.ask(owners[0], increment("k", "", 1)));
-    written(cluster.ask(owners[1], remove("k", "", &seen)));
-    written(cluster.ask(owners[1], remove("k", "", &seen_now)));
+    written(cluster.request(owners[0], increment("k", "", 1)));
+    written(cluster.request(owners[1], remove("k", "", &seen)));
+    written(cluster.request(owners[1], remove("k", "", &seen_now)));
     assert_eq!(cluster.found(owners[2], "k").value, counter("2"), "the removal had not seen the fold");
 }
 
@@ -290,44 +290,44 @@ fn delete_resets_a_counter_but_a_concurrent_compaction_survives() {
 fn fallback_nodes_accept_increments_without_compacting() {
     let mut cluster = TestCluster::new(6);
     let order = cluster.owners("k");
-    written(cluster.ask(order[0], increment("k", "", 1)));
-    order[..3].iter().for_each(|at| cluster.kill(*at));
+    written(cluster.request(order[0], increment("k", "", 1)));
+    order[..3].iter().for_each(|node| cluster.kill(*node));
     cluster.wait(10_000);
     for _ in 0..3 {
-        let receipt = written(cluster.ask(order[3], increment("k", "", 10)));
+        let receipt = written(cluster.request(order[3], increment("k", "", 10)));
         assert!(receipt.covered.is_empty() && !receipt.stood_in.is_empty());
     }
     cluster.now.wall_ms += 2_000;
-    for at in &order[..3] {
-        cluster.start(*at);
-        cluster.connect(*at);
+    for node in &order[..3] {
+        cluster.start(*node);
+        cluster.connect(*node);
     }
     cluster.wait(20_000);
     assert_eq!(cluster.found(order[0], "k").value, counter("31"));
-    assert_eq!(shown_by_each(&mut cluster, "k"), vec![counter("31"); 3]);
+    assert_eq!(value_at_each_owner(&mut cluster, "k"), vec![counter("31"); 3]);
 }
 
 #[test]
 fn counter_expires_as_a_whole_and_restarts_from_zero() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    for at in owners.iter().take(3) {
-        written(cluster.ask(*at, increment("k", "", 1)));
+    for node in owners.iter().take(3) {
+        written(cluster.request(*node, increment("k", "", 1)));
     }
-    let at = cluster.now.wall_ms + 5_000;
-    written(cluster.ask(owners[1], Request::Expire(Expire::of(bytes("k"), at))));
-    written(cluster.ask(owners[0], increment("k", "", 1)));
+    let node = cluster.now.wall_ms + 5_000;
+    written(cluster.request(owners[1], Request::Expire(Expire::of(bytes("k"), node))));
+    written(cluster.request(owners[0], increment("k", "", 1)));
     let found = cluster.found(owners[2], "k");
-    assert_eq!((found.value, found.expiry_ms), (counter("4"), at), "an increment keeps the term");
+    assert_eq!((found.value, found.expiry_ms), (counter("4"), node), "an increment keeps the term");
     cluster.wait(5_000);
     assert!(matches!(cluster.get(owners[2], "k"), Reply::Missing(_)));
-    written(cluster.ask(owners[0], increment("k", "", 7)));
+    written(cluster.request(owners[0], increment("k", "", 7)));
     let found = cluster.found(owners[1], "k");
     assert_eq!((found.value, found.expiry_ms), (counter("7"), 0));
     let later = cluster.now.wall_ms + 900_000;
-    written(cluster.ask(owners[1], Request::Expire(Expire::of(bytes("k"), later))));
+    written(cluster.request(owners[1], Request::Expire(Expire::of(bytes("k"), later))));
     assert_eq!(cluster.found(owners[0], "k").value, counter("7"), "what had ended does not come back with another term");
-    written(cluster.ask(owners[2], Request::Expire(Expire::of(bytes("k"), 0))));
+    written(cluster.request(owners[2], Request::Expire(Expire::of(bytes("k"), 0))));
     assert_eq!(cluster.found(owners[0], "k").expiry_ms, 0);
     cluster.wait(crate::limits::EXPIRED_KEPT_MS + 3_000);
     assert_eq!(cluster.found(owners[0], "k").value, counter("7"));
@@ -337,17 +337,17 @@ fn counter_expires_as_a_whole_and_restarts_from_zero() {
 #[test]
 fn increment_with_a_ttl_sets_the_counter_ttl() {
     let mut cluster = TestCluster::new(3);
-    let at = cluster.owners("k")[0];
-    written(cluster.ask(at, increment("k", "n", 1)));
+    let node = cluster.owners("k")[0];
+    written(cluster.request(node, increment("k", "n", 1)));
     for _ in 0..3 {
         let Request::Update(update) = increment("k", "n", 1) else { unreachable!() };
-        written(cluster.ask(at, Request::Update(Update { ttl_ms: 5_000, ..update })));
+        written(cluster.request(node, Request::Update(Update { ttl_ms: 5_000, ..update })));
         cluster.wait(1_000);
     }
-    let found = cluster.found(at, "k");
+    let found = cluster.found(node, "k");
     assert_eq!((found.value, found.expiry_ms), (json(r#"{"n":4}"#), cluster.now.wall_ms + 4_000));
     cluster.wait(4_000);
-    assert!(matches!(cluster.get(at, "k"), Reply::Missing(_)));
+    assert!(matches!(cluster.get(node, "k"), Reply::Missing(_)));
     cluster.wait(crate::limits::EXPIRED_KEPT_MS + 3_000);
-    assert!((0..3).all(|at| cluster.peer(at).store().keys() == 0));
+    assert!((0..3).all(|node| cluster.peer(node).store().keys() == 0));
 }

@@ -5,19 +5,19 @@ use crate::limits::REST_MS;
 use crate::message::{Confirm, Confirmed, OperationId};
 
 /// Makes the key's partition eligible for batched digest reads at a peer.
-fn come_to_rest(cluster: &mut TestCluster, at: usize, key: &str) {
-    cluster.found(at, key);
+fn make_quiescent(cluster: &mut TestCluster, node: usize, key: &str) {
+    cluster.found(node, key);
     cluster.now.monotonic_ms += REST_MS;
 }
 
 fn confirms(cluster: &mut TestCluster) -> Vec<(usize, usize)> {
-    let offered = cluster.take_offered();
-    assert!(!offered.iter().any(|(_, message)| matches!(message, Message::Fetch(_))), "no key is asked for");
-    let sums = |(to, message): &(usize, Message)| match message {
+    let sent_log = cluster.take_sent();
+    assert!(!sent_log.iter().any(|(_, message)| matches!(message, Message::Fetch(_))), "no key is asked for");
+    let hashes = |(to, message): &(usize, Message)| match message {
         Message::Confirm(confirm) => Some((*to, confirm.sums.len())),
         _ => None,
     };
-    offered.iter().filter_map(sums).collect()
+    sent_log.iter().filter_map(hashes).collect()
 }
 
 #[test]
@@ -25,8 +25,8 @@ fn reads_of_a_batch_share_one_digest_request() {
     let mut cluster = TestCluster::new(3);
     let keys = ["a", "b", "c", "d"];
     keys.iter().for_each(|key| drop(cluster.put(0, key, &format!("\"{key}\""), &NONE)));
-    keys.iter().for_each(|key| come_to_rest(&mut cluster, 0, key));
-    cluster.offered = Some(Vec::new());
+    keys.iter().for_each(|key| make_quiescent(&mut cluster, 0, key));
+    cluster.sent_log = Some(Vec::new());
     let ids = submit_batch(&mut cluster, 0, ["a", "b", "c", "d", "a"].map(|key| get(key, "")));
     for (id, key) in ids.iter().zip(["a", "b", "c", "d", "a"]) {
         let Some(Reply::Found(found)) = cluster.replies.remove(id) else { panic!("{key} is there") };
@@ -37,7 +37,7 @@ fn reads_of_a_batch_share_one_digest_request() {
     assert!(matches!(asked[..], [(1 | 2, 5)]), "{asked:?}");
     let Request::Get(one) = get("a", "") else { unreachable!() };
     let all = Request::Get(Get { r: Quorum::All, ..one });
-    assert!(matches!(cluster.ask(0, all), Reply::Found(Found { answered: 3, agreed: 3, .. })));
+    assert!(matches!(cluster.request(0, all), Reply::Found(Found { answered: 3, agreed: 3, .. })));
     let mut asked = confirms(&mut cluster);
     asked.sort_unstable();
     assert_eq!(asked, [(1, 1), (2, 1)]);
@@ -48,25 +48,25 @@ fn reads_of_a_batch_share_one_digest_request() {
 fn digest_mismatch_reveals_a_missed_write() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
-    come_to_rest(&mut cluster, 0, "k");
+    make_quiescent(&mut cluster, 0, "k");
     cluster.filter = Box::new(|to, message| !(to == 0 && matches!(message, Message::Apply(_))));
     cluster.put(1, "k", "2", &NONE);
     cluster.filter = Box::new(|_, _| true);
-    cluster.offered = Some(Vec::new());
+    cluster.sent_log = Some(Vec::new());
     let found = cluster.found(0, "k");
     assert_eq!(found.value, json("2"));
     let is_confirm = |(_, message): &(usize, Message)| matches!(message, Message::Confirm(_));
-    assert!(cluster.take_offered().iter().any(is_confirm), "it had asked for the partition first");
+    assert!(cluster.take_sent().iter().any(is_confirm), "it had asked for the partition first");
     // Read repair has changed the partition, so the next read skips the fast path.
     assert_eq!(cluster.found(0, "k").agreed, 2);
-    assert!(!cluster.take_offered().iter().any(is_confirm));
+    assert!(!cluster.take_sent().iter().any(is_confirm));
 }
 
 #[test]
 fn timeout_or_lost_link_falls_back_to_a_quorum_read() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
-    come_to_rest(&mut cluster, 0, "k");
+    make_quiescent(&mut cluster, 0, "k");
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Confirm(_)));
     let silent = cluster.begin(0, get("k", ""));
     assert_eq!((cluster.replies.contains_key(&silent), cluster.peer(0).load().operations), (false, 1));
@@ -91,7 +91,7 @@ fn timeout_or_lost_link_falls_back_to_a_quorum_read() {
 fn hedging_absorbs_a_steady_loss_of_one_digest_request_in_25() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
-    come_to_rest(&mut cluster, 0, "k");
+    make_quiescent(&mut cluster, 0, "k");
     for lost in 0..150 {
         (0..24).for_each(|_| assert_eq!(cluster.found(0, "k").agreed, 2));
         cluster.filter = Box::new(|_, message| !matches!(message, Message::Confirm(_)));
@@ -107,17 +107,17 @@ fn hedging_absorbs_a_steady_loss_of_one_digest_request_in_25() {
 fn wrong_hashes_and_unknown_partitions_are_not_confirmed() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
-    let (from, start) = (cluster.id(0), cluster.peer(0).introduction().start);
+    let (from, start) = (cluster.id(0), cluster.peer(0).identity().start);
     let partition = cluster.peer(1).env.cluster.partition_of(b"k");
     let sum = cluster.peer(1).store().summary(partition).1;
-    let sums = vec![(partition, sum), (partition, sum ^ 1), (PartitionId(8), 0), (PartitionId(u16::MAX), 0)];
-    cluster.offered = Some(Vec::new());
-    let message = Message::Confirm(Confirm { operation: OperationId(7), sums });
+    let hashes = vec![(partition, sum), (partition, sum ^ 1), (PartitionId(8), 0), (PartitionId(u16::MAX), 0)];
+    cluster.sent_log = Some(Vec::new());
+    let message = Message::Confirm(Confirm { operation: OperationId(7), sums: hashes });
     cluster.step(1, Input::Message { from, start, message });
-    let answer = Message::Confirmed(Confirmed { operation: OperationId(7), others: vec![1, 2, 3] });
-    assert_eq!(cluster.take_offered(), [(0, answer)]);
+    let response = Message::Confirmed(Confirmed { operation: OperationId(7), others: vec![1, 2, 3] });
+    assert_eq!(cluster.take_sent(), [(0, response)]);
     // Responses with an unknown id and an out-of-range index are ignored.
-    let (from, start) = (cluster.id(1), cluster.peer(1).introduction().start);
+    let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
     for operation in [OperationId(0), OperationId(u64::MAX)] {
         let message = Message::Confirmed(Confirmed { operation, others: vec![u32::MAX] });
         cluster.step(0, Input::Message { from, start, message });

@@ -3,7 +3,7 @@ use crate::message::{FailureKind, Fetched};
 use crate::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Timestamp, Version, pack};
 
 /// A five-peer cluster, and its peers in order: the three owners of "k", then the two fallback nodes.
-fn five() -> (TestCluster, Vec<usize>) {
+fn five_peers() -> (TestCluster, Vec<usize>) {
     let cluster = TestCluster::new(5);
     let order = cluster.owners("k");
     (cluster, order)
@@ -17,25 +17,25 @@ fn hint() -> Entry {
 }
 
 /// Runs a request, faking a response with `hint` from each remote fallback node that is queried.
-fn ask_with_hints(cluster: &mut TestCluster, at: usize, request: Request, hint: &Entry) -> Reply {
+fn request_with_hints(cluster: &mut TestCluster, node: usize, request: Request, hint: &Entry) -> Reply {
     let owners: Vec<usize> = cluster.owners("k")[..3].to_vec();
     cluster.filter = Box::new({
         let owners = owners.clone();
         move |to, message| owners.contains(&to) || !matches!(message, Message::Fetch(_))
     });
-    cluster.take_offered();
-    let id = cluster.begin(at, request);
+    cluster.take_sent();
+    let id = cluster.begin(node, request);
     for _ in 0..10 {
-        for (stand_in, message) in cluster.take_offered() {
+        for (fallback, message) in cluster.take_sent() {
             let Message::Fetch(fetch) = message else { continue };
-            if owners.contains(&stand_in) {
+            if owners.contains(&fallback) {
                 continue;
             }
-            let introduction = cluster.peer(stand_in).introduction();
+            let identity = cluster.peer(fallback).identity();
             let fetched =
                 Fetched { operation: fetch.operation, entry: pack(hint), mode: fetch.mode, complete: false, holding: None };
-            let (from, start) = (introduction.member, introduction.start);
-            cluster.step(at, Input::Message { from, start, message: Message::Fetched(fetched) });
+            let (from, start) = (identity.member, identity.start);
+            cluster.step(node, Input::Message { from, start, message: Message::Fetched(fetched) });
         }
         cluster.run();
     }
@@ -45,14 +45,14 @@ fn ask_with_hints(cluster: &mut TestCluster, at: usize, request: Request, hint: 
 
 #[test]
 fn with_two_owners_down_a_hit_succeeds_and_a_miss_is_unavailable() {
-    let (mut cluster, order) = five();
+    let (mut cluster, order) = five_peers();
     cluster.put(order[0], "k", r#"{"a":1}"#, &NONE);
     cluster.kill(order[1]);
     cluster.kill(order[2]);
-    for at in [order[0], order[3], order[4]] {
-        let found = cluster.found(at, "k");
+    for node in [order[0], order[3], order[4]] {
+        let found = cluster.found(node, "k");
         assert_eq!((found.value, found.answered, found.agreed, found.stood_in), (json(r#"{"a":1}"#), 2, 1, 1));
-        let absent = failed(cluster.ask(at, get("k", "b")));
+        let absent = failed(cluster.request(node, get("k", "b")));
         assert_eq!(absent.kind, FailureKind::Unavailable, "a leaf that one owner lacks may be on another");
     }
     let lacking = (0..).map(|n| format!("other{n}")).find(|key| cluster.owners(key)[..3] == order[..3]).expect("some key");
@@ -64,24 +64,24 @@ fn with_two_owners_down_a_hit_succeeds_and_a_miss_is_unavailable() {
 
 #[test]
 fn plain_value_held_only_by_fallbacks_is_found_through_any_peer() {
-    let (mut cluster, order) = five();
+    let (mut cluster, order) = five_peers();
     (0..3).for_each(|nth| cluster.kill(order[nth]));
-    for at in [order[3], order[4]] {
-        let failure = failed(cluster.get(at, "k"));
+    for node in [order[3], order[4]] {
+        let failure = failed(cluster.get(node, "k"));
         assert_eq!(failure.kind, FailureKind::Unavailable, "nobody holds it, and nobody may say so");
-        let Reply::Found(found) = ask_with_hints(&mut cluster, at, get("k", ""), &hint()) else { panic!("it is found") };
+        let Reply::Found(found) = request_with_hints(&mut cluster, node, get("k", ""), &hint()) else { panic!("it is found") };
         assert_eq!((found.value, found.answered, found.agreed, found.stood_in), (json("7"), 2, 1, 2));
-        let path = failed(ask_with_hints(&mut cluster, at, get("k", "a"), &hint()));
+        let path = failed(request_with_hints(&mut cluster, node, get("k", "a"), &hint()));
         assert_eq!(path.kind, FailureKind::Unavailable);
     }
 }
 
 #[test]
 fn hint_is_read_repaired_to_the_coordinating_owner() {
-    let (mut cluster, order) = five();
+    let (mut cluster, order) = five_peers();
     cluster.kill(order[1]);
     cluster.kill(order[2]);
-    let Reply::Found(found) = ask_with_hints(&mut cluster, order[0], get("k", ""), &hint()) else { panic!("it is found") };
+    let Reply::Found(found) = request_with_hints(&mut cluster, order[0], get("k", ""), &hint()) else { panic!("it is found") };
     assert_eq!((found.value, found.stood_in), (json("7"), 1));
     let partition = cluster.peer(order[0]).env.cluster.partition_of(b"k");
     assert_eq!(cluster.peer(order[0]).store().summary(partition).0, 1, "it was behind, and is repaired");
@@ -90,19 +90,19 @@ fn hint_is_read_repaired_to_the_coordinating_owner() {
 
 #[test]
 fn fallbacks_are_not_queried_while_r_owners_are_live() {
-    let (mut cluster, order) = five();
-    cluster.take_offered();
+    let (mut cluster, order) = five_peers();
+    cluster.take_sent();
     assert!(matches!(cluster.get(order[0], "k"), Reply::Missing(_)));
     cluster.kill(order[2]);
     assert!(matches!(cluster.get(order[0], "k"), Reply::Missing(_)), "two complete owners say so");
-    let asked = cluster.take_offered().into_iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
+    let asked = cluster.take_sent().into_iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
     let asked: Vec<usize> = asked.map(|(to, _)| to).collect();
     assert!(!asked.is_empty() && asked.iter().all(|to| order[..3].contains(to)), "{asked:?}");
 }
 
 #[test]
 fn session_reads_an_undelivered_hint_after_all_owners_return() {
-    let (mut cluster, order) = five();
+    let (mut cluster, order) = five_peers();
     let owners = order[..3].to_vec();
     owners.iter().for_each(|owner| cluster.kill(*owner));
     let receipt = cluster.put(order[3], "k", "1", &NONE);
@@ -117,11 +117,11 @@ fn session_reads_an_undelivered_hint_after_all_owners_return() {
         let Request::Get(one) = get("k", "") else { panic!("a get") };
         Request::Get(crate::message::Get { session: session.clone(), ..one })
     };
-    assert!(matches!(cluster.ask(order[0], read(&NONE)), Reply::Missing(_)), "no owner has it yet");
-    let Reply::Found(found) = cluster.ask(order[0], read(&receipt.context)) else { panic!("it is found") };
+    assert!(matches!(cluster.request(order[0], read(&NONE)), Reply::Missing(_)), "no owner has it yet");
+    let Reply::Found(found) = cluster.request(order[0], read(&receipt.context)) else { panic!("it is found") };
     assert_eq!((found.value, found.dots, found.stood_in), (json("1"), receipt.dots, 0));
     // Read repair gave the coordinator a copy, so kill it too.
-    [order[0], order[3], order[4]].iter().for_each(|at| cluster.kill(*at));
-    let failure = failed(cluster.ask(order[1], read(&receipt.context)));
+    [order[0], order[3], order[4]].iter().for_each(|node| cluster.kill(*node));
+    let failure = failed(cluster.request(order[1], read(&receipt.context)));
     assert!(failure.kind == FailureKind::Unavailable && failure.message.contains("session"), "{failure:?}");
 }

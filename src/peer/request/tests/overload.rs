@@ -7,21 +7,21 @@ const REQUESTS: usize = 3_000;
 
 /// The number of `Apply` messages sent since the last call.
 fn sent(cluster: &mut TestCluster) -> usize {
-    cluster.take_offered().iter().filter(|(_, message)| matches!(message, Message::Apply(_))).count()
+    cluster.take_sent().iter().filter(|(_, message)| matches!(message, Message::Apply(_))).count()
 }
 
 #[test]
 fn retransmissions_stay_within_budget_until_a_link_reconnects() {
     let mut cluster = TestCluster::new(3);
-    cluster.offered = Some(Vec::new());
+    cluster.sent_log = Some(Vec::new());
     // Simulates messages stuck in long queues.
     cluster.filter = Box::new(|to, message| to == 0 || !matches!(message, Message::Apply(_)));
     let ids: Vec<u64> = (0..REQUESTS).map(|n| cluster.begin(0, put(&format!("k{n}"), "1", &NONE))).collect();
     assert_eq!(sent(&mut cluster), 2 * REQUESTS);
     cluster.wait(1_000);
     let again = sent(&mut cluster);
-    let most = ASKED_AGAIN_BURST as usize + REQUESTS * ASKED_AGAIN_PERCENT as usize / 100;
-    assert!((1..=2 * most).contains(&again), "{again} were sent again, of {REQUESTS} to two others that waited for four checks");
+    let max = ASKED_AGAIN_BURST as usize + REQUESTS * ASKED_AGAIN_PERCENT as usize / 100;
+    assert!((1..=2 * max).contains(&again), "{again} were sent again, of {REQUESTS} to two others that waited for four checks");
     assert!(cluster.replies.is_empty(), "two of three have to have it");
     // Reconnecting resends everything, because the old link may have lost messages.
     cluster.filter = Box::new(|_, _| true);

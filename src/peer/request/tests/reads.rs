@@ -10,11 +10,13 @@ fn read_repairs_stale_replicas() {
     cluster.put(owners[0], "k", r#"{"a":1}"#, &NONE);
     cluster.filter = Box::new(|_, _| true);
     let Request::Get(all) = get("k", "") else { unreachable!() };
-    let Reply::Found(found) = cluster.ask(owners[0], Request::Get(Get { r: Quorum::All, ..all })) else { panic!("it is there") };
+    let Reply::Found(found) = cluster.request(owners[0], Request::Get(Get { r: Quorum::All, ..all })) else {
+        panic!("it is there")
+    };
     assert_eq!((found.answered, found.agreed), (3, 2));
     let partition = cluster.peer(behind).env.cluster.partition_of(b"k");
-    let sums: Vec<_> = (0..3).map(|at| cluster.peer(at).store().summary(partition)).collect();
-    assert!(sums[0].0 == 1 && sums.iter().all(|sum| *sum == sums[0]), "{sums:?}");
+    let hashes: Vec<_> = (0..3).map(|node| cluster.peer(node).store().summary(partition)).collect();
+    assert!(hashes[0].0 == 1 && hashes.iter().all(|sum| *sum == hashes[0]), "{hashes:?}");
 }
 
 #[test]
@@ -33,17 +35,19 @@ fn omitting_the_context_leaves_the_rest_of_the_response_unchanged() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     // Through an owner, and through a peer that forwards.
-    for at in [owners[0], owners[4]] {
+    for node in [owners[0], owners[4]] {
         let (Request::Put(one), Request::Get(all)) = (put("k", "1", &NONE), get("k", "")) else { unreachable!() };
         let Reply::Missing(missing) =
-            cluster.ask(at, Request::Get(Get { key: bytes("other"), wants_context: false, ..all.clone() }))
+            cluster.request(node, Request::Get(Get { key: bytes("other"), wants_context: false, ..all.clone() }))
         else {
             panic!("nothing is there")
         };
-        let receipt = written(cluster.ask(at, Request::Put(Put { wants_context: false, ..one })));
-        let Reply::Found(found) = cluster.ask(at, Request::Get(Get { wants_context: false, ..all })) else { panic!("it is there") };
+        let receipt = written(cluster.request(node, Request::Put(Put { wants_context: false, ..one })));
+        let Reply::Found(found) = cluster.request(node, Request::Get(Get { wants_context: false, ..all })) else {
+            panic!("it is there")
+        };
         assert_eq!((&missing.context, &receipt.context, &found.context), (&NONE, &NONE, &NONE));
-        let wanted = cluster.found(at, "k");
+        let wanted = cluster.found(node, "k");
         assert!(!wanted.context.is_empty() && wanted.dots == receipt.dots);
         assert_eq!(Found { context: NONE, ..wanted }, found);
     }
@@ -60,14 +64,14 @@ fn session_reads_its_own_writes() {
         let Request::Get(one) = get("k", "") else { unreachable!() };
         Request::Get(Get { r: Quorum::Exactly(1), session: context.clone(), ..one })
     };
-    assert!(matches!(cluster.ask(behind, session(&NONE)), Reply::Missing(_)), "R=1 alone is allowed to be behind");
-    let Reply::Found(found) = cluster.ask(behind, session(&receipt.context)) else { panic!("it is there") };
+    assert!(matches!(cluster.request(behind, session(&NONE)), Reply::Missing(_)), "R=1 alone is allowed to be behind");
+    let Reply::Found(found) = cluster.request(behind, session(&receipt.context)) else { panic!("it is there") };
     assert_eq!(found.value, json("1"));
     cluster.kill(owners[1]);
     cluster.kill(owners[2]);
     let partition = cluster.peer(behind).env.cluster.partition_of(b"k");
     if cluster.peer(behind).store().summary(partition).0 == 0 {
-        assert_eq!(failed(cluster.ask(behind, session(&receipt.context))).kind, FailureKind::Unavailable);
+        assert_eq!(failed(cluster.request(behind, session(&receipt.context))).kind, FailureKind::Unavailable);
     }
 }
 
@@ -75,7 +79,7 @@ fn session_reads_its_own_writes() {
 fn context_of_a_path_read_supersedes_only_that_path() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"a":{"x":1,"y":2},"b":3}"#, &NONE);
-    let Reply::Found(found) = cluster.ask(1, get("k", "a")) else { panic!("it is there") };
+    let Reply::Found(found) = cluster.request(1, get("k", "a")) else { panic!("it is there") };
     assert_eq!(found.value, json(r#"{"x":1,"y":2}"#));
     cluster.put(2, "k", "5", &found.context);
     let whole = cluster.found(0, "k");
@@ -89,13 +93,13 @@ fn a_scan_lists_live_keys_in_order_and_resumes() {
         cluster.put(n % 5, &format!("user:{n:03}"), "1", &NONE);
     }
     cluster.put(0, "other", "1", &NONE);
-    written(cluster.ask(3, remove("user:005", "", &NONE)));
+    written(cluster.request(3, remove("user:005", "", &NONE)));
     let expected: Vec<Bytes> = (0..40).filter(|n| *n != 5).map(|n| bytes(&format!("user:{n:03}"))).collect();
     let mut after = NONE;
     let mut seen = Vec::new();
     loop {
         let list = List { prefix: bytes("user:"), after, limit: 7, r: Quorum::Default, deadline_ms: 0 };
-        let Reply::Listed(page) = cluster.ask(2, Request::List(list)) else { panic!("a page") };
+        let Reply::Listed(page) = cluster.request(2, Request::List(list)) else { panic!("a page") };
         assert!(page.keys.len() <= 7);
         seen.extend(page.keys);
         after = page.resume_after;
@@ -115,7 +119,7 @@ fn scan_finds_keys_missing_from_one_replica() {
     cluster.put(owners[1], "k", "1", &NONE);
     cluster.filter = Box::new(|_, _| true);
     let list = List { prefix: NONE, after: NONE, limit: 10, r: Quorum::Default, deadline_ms: 0 };
-    let Reply::Listed(page) = cluster.ask(behind, Request::List(list)) else { panic!("a page") };
+    let Reply::Listed(page) = cluster.request(behind, Request::List(list)) else { panic!("a page") };
     assert_eq!(page.keys, [bytes("k")]);
 }
 
@@ -128,7 +132,9 @@ fn last_writer_wins_affects_only_the_response() {
     cluster.now.wall_ms += 10;
     cluster.put(1, "k", "3", &context);
     let Request::Get(lww) = get("k", "") else { unreachable!() };
-    let Reply::Found(found) = cluster.ask(2, Request::Get(Get { last_writer_wins: true, ..lww })) else { panic!("it is there") };
+    let Reply::Found(found) = cluster.request(2, Request::Get(Get { last_writer_wins: true, ..lww })) else {
+        panic!("it is there")
+    };
     assert_eq!((found.value, found.hidden, found.conflicts.len()), (json("3"), 1, 0));
     assert_eq!(cluster.found(2, "k").conflicts.len(), 1, "nothing was dropped");
 }

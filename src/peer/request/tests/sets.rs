@@ -23,16 +23,16 @@ fn members(found: &Found) -> Vec<Bytes> {
     }
 }
 
-fn expire(cluster: &mut TestCluster, at: usize, key: &str, expiry_ms: u64) -> Reply {
-    cluster.ask(at, Request::Expire(Expire::of(bytes(key), expiry_ms)))
+fn expire(cluster: &mut TestCluster, node: usize, key: &str, expiry_ms: u64) -> Reply {
+    cluster.request(node, Request::Expire(Expire::of(bytes(key), expiry_ms)))
 }
 
 #[test]
 fn members_are_arbitrary_bytes_added_and_removed_independently() {
     let mut cluster = TestCluster::new(3);
     let odd = [&b"a"[..], b"a.b", b"", b"\xff\x00", "\u{10FFFF}".as_bytes(), "größe".as_bytes()];
-    written(cluster.ask(0, elements("k", "", &odd, &[])));
-    written(cluster.ask(1, elements("k", "", &[b"a", b"new"], &[b"\xff\x00", b"not there"])));
+    written(cluster.request(0, elements("k", "", &odd, &[])));
+    written(cluster.request(1, elements("k", "", &[b"a", b"new"], &[b"\xff\x00", b"not there"])));
     let found = cluster.found(2, "k");
     let mut expected: Vec<&[u8]> = odd.iter().copied().filter(|member| *member != b"\xff\x00").collect();
     expected.push(b"new");
@@ -40,42 +40,42 @@ fn members_are_arbitrary_bytes_added_and_removed_independently() {
     assert_eq!(members(&found), expected);
     assert_eq!((found.dots.len(), found.conflicts.len()), (6, 0));
     let path = Path::ROOT.push(&element_name(b"a.b")).expect("a path");
-    assert!(matches!(cluster.ask(0, get("k", &path.to_text())), Reply::Found(_)), "a member is asked for by its path");
+    assert!(matches!(cluster.request(0, get("k", &path.to_text())), Reply::Found(_)), "a member is asked for by its path");
     let path = Path::ROOT.push(&element_name(b"\xff\x00")).expect("a path");
-    assert!(matches!(cluster.ask(0, get("k", &path.to_text())), Reply::Missing(_)));
+    assert!(matches!(cluster.request(0, get("k", &path.to_text())), Reply::Missing(_)));
 }
 
 #[test]
 fn empty_set_is_missing() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.ask(0, elements("k", "", &[b"a", b"b"], &[])));
-    written(cluster.ask(1, elements("k", "", &[], &[b"a"])));
-    written(cluster.ask(2, elements("k", "", &[], &[b"b"])));
+    written(cluster.request(0, elements("k", "", &[b"a", b"b"], &[])));
+    written(cluster.request(1, elements("k", "", &[], &[b"a"])));
+    written(cluster.request(2, elements("k", "", &[], &[b"b"])));
     assert!(matches!(cluster.get(0, "k"), Reply::Missing(_)));
     assert_eq!(cluster.peer(0).store().keys(), 0);
-    assert_eq!(failed(cluster.ask(0, elements("k", "", &[], &[]))).kind, FailureKind::BadRequest);
-    assert_eq!(failed(cluster.ask(0, elements("k", "", &[&[b'x'; 5_000]], &[]))).kind, FailureKind::BadRequest);
+    assert_eq!(failed(cluster.request(0, elements("k", "", &[], &[]))).kind, FailureKind::BadRequest);
+    assert_eq!(failed(cluster.request(0, elements("k", "", &[&[b'x'; 5_000]], &[]))).kind, FailureKind::BadRequest);
 }
 
 #[test]
 fn member_added_and_removed_in_one_request_is_added() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.ask(0, elements("k", "tags", &[b"a"], &[])));
-    written(cluster.ask(1, elements("k", "tags", &[b"a"], &[b"a"])));
+    written(cluster.request(0, elements("k", "tags", &[b"a"], &[])));
+    written(cluster.request(1, elements("k", "tags", &[b"a"], &[b"a"])));
     assert_eq!(cluster.found(0, "k").value, json(r#"{"tags":["a"]}"#));
-    let Reply::Found(found) = cluster.ask(2, get("k", "tags")) else { panic!("it has to be there") };
+    let Reply::Found(found) = cluster.request(2, get("k", "tags")) else { panic!("it has to be there") };
     assert_eq!(found.value, Some(Value::Set(Members::of([b"a"]))));
 }
 
 #[test]
 fn add_wins_over_a_concurrent_remove() {
     let mut cluster = TestCluster::new(3);
-    written(cluster.ask(0, elements("k", "", &[b"a", b"b"], &[])));
+    written(cluster.request(0, elements("k", "", &[b"a", b"b"], &[])));
     let seen = cluster.found(0, "k").context;
-    written(cluster.ask(1, elements("k", "", &[b"a"], &[])));
-    written(cluster.ask(2, with_context(elements("k", "", &[], &[b"a", b"b"]), &seen)));
+    written(cluster.request(1, elements("k", "", &[b"a"], &[])));
+    written(cluster.request(2, with_context(elements("k", "", &[], &[b"a", b"b"]), &seen)));
     assert_eq!(members(&cluster.found(0, "k")), [bytes("a")]);
-    written(cluster.ask(2, elements("k", "", &[], &[b"a"])));
+    written(cluster.request(2, elements("k", "", &[], &[b"a"])));
     assert!(matches!(cluster.get(1, "k"), Reply::Missing(_)), "without a context whatever the owners hold is taken out");
 }
 
@@ -83,7 +83,7 @@ fn add_wins_over_a_concurrent_remove() {
 fn set_and_plain_value_become_siblings() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "\"text\"", &NONE);
-    written(cluster.ask(0, elements("k", "", &[b"a"], &[])));
+    written(cluster.request(0, elements("k", "", &[b"a"], &[])));
     let found = cluster.found(1, "k");
     assert_eq!((found.value, found.conflicts.len(), found.conflicts[0].values.len()), (None, 1, 2));
 }
@@ -93,19 +93,19 @@ fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"a":1,"b":{"c":[1]}}"#, &NONE);
     cluster.wait(1_000);
-    let at = cluster.now.wall_ms + 10_000;
-    let receipt = written(expire(&mut cluster, 1, "k", at));
+    let node = cluster.now.wall_ms + 10_000;
+    let receipt = written(expire(&mut cluster, 1, "k", node));
     assert_eq!((receipt.dots.len(), receipt.covered.len()), (2, 2));
     let found = cluster.found(2, "k");
-    assert_eq!((found.value, found.expiry_ms, found.dots), (json(r#"{"a":1,"b":{"c":[1]}}"#), at, receipt.dots));
+    assert_eq!((found.value, found.expiry_ms, found.dots), (json(r#"{"a":1,"b":{"c":[1]}}"#), node, receipt.dots));
     // Setting an expiry keeps the versions' timestamps, so values written after the original still sort later.
     let mine = cluster.owners("k")[0];
     let partition = cluster.peer(mine).env.cluster.partition_of(b"k");
     let entry = cluster.machines[mine].peer.as_mut().expect("up").replica.store_mut().read(partition, b"k").expect("it is read").0;
     assert!(entry.versions().iter().all(|version| version.time.wall_ms() + 1_000 <= cluster.now.wall_ms));
-    written(cluster.ask(0, set("k", "a", "2", &NONE)));
+    written(cluster.request(0, set("k", "a", "2", &NONE)));
     let found = cluster.found(2, "k");
-    assert_eq!(found.expiry_ms, at, "the first part that expires");
+    assert_eq!(found.expiry_ms, node, "the first part that expires");
     cluster.wait(10_000);
     assert_eq!(cluster.found(2, "k").value, json(r#"{"a":2}"#));
     let again = cluster.now.wall_ms + 10_000;
@@ -119,12 +119,12 @@ fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
 #[test]
 fn expire_reports_a_missing_key_and_a_past_time_hides_the_key() {
     let mut cluster = TestCluster::new(3);
-    let at = cluster.now.wall_ms + 10_000;
-    assert!(matches!(expire(&mut cluster, 0, "k", at), Reply::Missing(_)));
+    let node = cluster.now.wall_ms + 10_000;
+    assert!(matches!(expire(&mut cluster, 0, "k", node), Reply::Missing(_)));
     assert!(matches!(expire(&mut cluster, 0, "k", 0), Reply::Missing(_)));
-    written(cluster.ask(0, elements("k", "", &[b"a", b"b"], &[])));
-    written(expire(&mut cluster, 1, "k", at));
-    assert_eq!(cluster.found(2, "k").expiry_ms, at);
+    written(cluster.request(0, elements("k", "", &[b"a", b"b"], &[])));
+    written(expire(&mut cluster, 1, "k", node));
+    assert_eq!(cluster.found(2, "k").expiry_ms, node);
     written(expire(&mut cluster, 1, "k", 1));
     assert!(matches!(cluster.get(2, "k"), Reply::Missing(_)));
     assert!(matches!(expire(&mut cluster, 0, "k", 0), Reply::Missing(_)), "it does not come back");
@@ -141,21 +141,21 @@ fn expire_at_a_stale_owner_sees_acknowledged_writes() {
     cluster.filter = Box::new(move |to, message| !matches!(message, Message::Apply(_)) || to != lagging);
     cluster.put(owners[0], "k", "2", &NONE);
     cluster.filter = Box::new(|_, _| true);
-    let at = cluster.now.wall_ms + 10_000;
-    written(expire(&mut cluster, lagging, "k", at));
+    let node = cluster.now.wall_ms + 10_000;
+    written(expire(&mut cluster, lagging, "k", node));
     let found = cluster.found(owners[1], "k");
-    assert_eq!((found.value, found.expiry_ms, found.conflicts.len()), (json("2"), at, 0));
+    assert_eq!((found.value, found.expiry_ms, found.conflicts.len()), (json("2"), node, 0));
 }
 
 #[test]
 fn retried_expire_is_applied_once() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
-    let at = cluster.now.wall_ms + 10_000;
+    let node = cluster.now.wall_ms + 10_000;
     let with =
-        |first| Request::Expire(Expire { retry: Some(Retry { session: 3, number: 1, first }), ..Expire::of(bytes("k"), at) });
-    let first = written(cluster.ask(0, with(None)));
-    let again = written(cluster.ask(0, with(Some(first.coordinator))));
+        |first| Request::Expire(Expire { retry: Some(Retry { session: 3, number: 1, first }), ..Expire::of(bytes("k"), node) });
+    let first = written(cluster.request(0, with(None)));
+    let again = written(cluster.request(0, with(Some(first.coordinator))));
     assert_eq!(first.dots, again.dots);
-    assert_eq!(cluster.found(1, "k").expiry_ms, at);
+    assert_eq!(cluster.found(1, "k").expiry_ms, node);
 }

@@ -17,16 +17,17 @@ fn any_peer_explains_a_key_with_its_owners_and_their_versions() {
     let mut cluster = TestCluster::new(5);
     let order = cluster.owners("k");
     cluster.put(order[0], "k", "1", &NONE);
-    for at in 0..5 {
-        let told = explained(cluster.ask(at, why("k", "")));
-        assert_eq!((told.partition, told.partitions), (cluster.peer(0).env.cluster.partition_of(b"k").0, 8));
-        let owners: Vec<MemberId> = told.replicas.iter().filter(|replica| replica.is_owner).map(|replica| replica.member).collect();
-        assert_eq!(owners, order[..3].iter().map(|at| cluster.id(*at)).collect::<Vec<_>>());
-        assert_eq!((told.replicas.len(), told.versions.len()), (5, 1));
-        let version = &told.versions[0];
+    for node in 0..5 {
+        let reported = explained(cluster.request(node, why("k", "")));
+        assert_eq!((reported.partition, reported.partitions), (cluster.peer(0).env.cluster.partition_of(b"k").0, 8));
+        let owners: Vec<MemberId> =
+            reported.replicas.iter().filter(|replica| replica.is_owner).map(|replica| replica.member).collect();
+        assert_eq!(owners, order[..3].iter().map(|node| cluster.id(*node)).collect::<Vec<_>>());
+        assert_eq!((reported.replicas.len(), reported.versions.len()), (5, 1));
+        let version = &reported.versions[0];
         assert_eq!((version.fate, version.held_by.len()), (Fate::Shown, 3));
         assert_eq!(version.author, Some(cluster.id(order[0])));
-        assert!(told.quorums.iter().flat_map(|would| &would.choices).all(|choice| choice.same && choice.says == Says::Found));
+        assert!(reported.quorums.iter().flat_map(|would| &would.choices).all(|choice| choice.same && choice.says == Says::Found));
     }
 }
 
@@ -37,11 +38,11 @@ fn down_owner_is_reported_without_waiting() {
     cluster.put(order[0], "k", "1", &NONE);
     cluster.kill(order[1]);
     let id = cluster.begin(order[0], why("k", ""));
-    let told = explained(cluster.replies.remove(&id).expect("all that can be reached have answered at once"));
-    let down = &told.replicas[1];
+    let reported = explained(cluster.replies.remove(&id).expect("all that can be reached have answered at once"));
+    let down = &reported.replicas[1];
     assert!(!down.is_live && down.held.is_none());
-    assert_eq!(told.quorums[2].choices.len(), 1);
-    assert_eq!(told.quorums[2].choices[0].says, Says::Unreachable);
+    assert_eq!(reported.quorums[2].choices.len(), 1);
+    assert_eq!(reported.quorums[2].choices[0].says, Says::Unreachable);
 }
 
 #[test]
@@ -50,14 +51,14 @@ fn unresponsive_owner_is_reported_without_state_at_the_deadline() {
     let order = cluster.owners("k");
     let silent = order[2];
     cluster.filter = Box::new(move |to, message| to != silent || matches!(message, Message::Gossip(_)));
-    let told = explained(cluster.ask(order[0], why("k", "")));
-    assert!(told.replicas[2].is_live && told.replicas[2].held.is_none());
-    assert!(told.versions.is_empty());
+    let reported = explained(cluster.request(order[0], why("k", "")));
+    assert!(reported.replicas[2].is_live && reported.replicas[2].held.is_none());
+    assert!(reported.versions.is_empty());
 }
 
 #[test]
 fn invalid_key_or_path_is_rejected() {
     let mut cluster = TestCluster::new(3);
-    assert_eq!(failed(cluster.ask(0, why("", ""))).kind, FailureKind::BadRequest);
-    assert_eq!(failed(cluster.ask(0, why("k", "a..b"))).kind, FailureKind::BadRequest);
+    assert_eq!(failed(cluster.request(0, why("", ""))).kind, FailureKind::BadRequest);
+    assert_eq!(failed(cluster.request(0, why("k", "a..b"))).kind, FailureKind::BadRequest);
 }

@@ -6,8 +6,8 @@ fn document_is_readable_through_every_peer() {
     let mut cluster = TestCluster::new(5);
     let receipt = cluster.put(0, "k", r#"{"b":1,"a":{"x":"y"}}"#, &NONE);
     assert_eq!((receipt.dots.len(), receipt.covered.len(), receipt.acks.len()), (2, 0, 2));
-    for at in 0..5 {
-        let found = cluster.found(at, "k");
+    for node in 0..5 {
+        let found = cluster.found(node, "k");
         assert_eq!(found.value, json(r#"{"a":{"x":"y"},"b":1}"#));
         assert_eq!((found.answered, found.agreed, found.conflicts.len()), (2, 2, 0));
     }
@@ -43,8 +43,8 @@ fn write_without_context_supersedes_versions_the_coordinator_missed() {
     cluster.now.wall_ms += 1;
     let receipt = cluster.put(owners[0], "k", "2", &NONE);
     assert_eq!(receipt.covered.len(), 1, "the replicas have named what the coordinator did not see");
-    for at in 0..3 {
-        assert_eq!(cluster.found(at, "k").value, json("2"));
+    for node in 0..3 {
+        assert_eq!(cluster.found(node, "k").value, json("2"));
     }
 }
 
@@ -53,15 +53,15 @@ fn concurrent_patches_conflict_only_at_the_same_path() {
     let mut cluster = TestCluster::new(4);
     cluster.put(0, "k", r#"{"a":1,"b":1,"c":{"d":1}}"#, &NONE);
     let context = cluster.found(0, "k").context;
-    written(cluster.ask(1, set("k", "a", "2", &context)));
-    written(cluster.ask(2, set("k", "c.d", "3", &context)));
+    written(cluster.request(1, set("k", "a", "2", &context)));
+    written(cluster.request(2, set("k", "c.d", "3", &context)));
     assert_eq!(cluster.found(3, "k").value, json(r#"{"a":2,"b":1,"c":{"d":3}}"#));
-    written(cluster.ask(0, set("k", "a", "4", &context)));
+    written(cluster.request(0, set("k", "a", "4", &context)));
     let found = cluster.found(2, "k");
     assert_eq!(found.conflicts.len(), 1);
     assert_eq!((found.conflicts[0].path.as_str(), found.conflicts[0].values.len()), ("a", 2));
     assert_eq!(found.value, json(r#"{"b":1,"c":{"d":3}}"#));
-    written(cluster.ask(3, set("k", "a", "5", &found.context)));
+    written(cluster.request(3, set("k", "a", "5", &found.context)));
     assert_eq!(cluster.found(1, "k").value, json(r#"{"a":5,"b":1,"c":{"d":3}}"#));
 }
 
@@ -69,11 +69,11 @@ fn concurrent_patches_conflict_only_at_the_same_path() {
 fn a_removed_key_is_missing_and_leaves_nothing_behind() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", "1", &NONE);
-    let receipt = written(cluster.ask(1, remove("k", "", &NONE)));
+    let receipt = written(cluster.request(1, remove("k", "", &NONE)));
     assert_eq!((receipt.dots.len(), receipt.covered.len()), (0, 1));
     assert!(matches!(cluster.get(2, "k"), Reply::Missing(_)));
-    for at in 0..3 {
-        let store = cluster.peer(at).store();
+    for node in 0..3 {
+        let store = cluster.peer(node).store();
         assert_eq!((store.keys(), store.contexts()), (0, 0), "a deleted key costs zero bytes");
     }
 }
@@ -82,9 +82,9 @@ fn a_removed_key_is_missing_and_leaves_nothing_behind() {
 fn a_removed_path_leaves_the_rest() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"a":{"x":1},"b":2}"#, &NONE);
-    written(cluster.ask(1, remove("k", "a.x", &NONE)));
+    written(cluster.request(1, remove("k", "a.x", &NONE)));
     assert_eq!(cluster.found(2, "k").value, json(r#"{"a":{},"b":2}"#));
-    assert!(matches!(cluster.ask(0, get("k", "a.x")), Reply::Missing(_)));
+    assert!(matches!(cluster.request(0, get("k", "a.x")), Reply::Missing(_)));
 }
 
 #[test]
@@ -93,11 +93,11 @@ fn acknowledged_writes_survive_a_crash_of_all_peers() {
     for n in 0..50 {
         cluster.put(n % 3, &format!("k{n}"), &format!(r#"{{"n":{n},"s":"x"}}"#), &NONE);
     }
-    written(cluster.ask(0, remove("k7", "", &NONE)));
-    (0..3).for_each(|at| cluster.kill(at));
+    written(cluster.request(0, remove("k7", "", &NONE)));
+    (0..3).for_each(|node| cluster.kill(node));
     cluster.now.wall_ms += 5_000;
-    (0..3).for_each(|at| cluster.start(at));
-    (0..3).for_each(|at| cluster.connect(at));
+    (0..3).for_each(|node| cluster.start(node));
+    (0..3).for_each(|node| cluster.connect(node));
     for n in (0..50).filter(|n| *n != 7) {
         assert_eq!(cluster.found((n + 1) % 3, &format!("k{n}")).value, json(&format!(r#"{{"n":{n},"s":"x"}}"#)));
     }
@@ -110,16 +110,16 @@ fn requests_are_unavailable_with_too_few_owners() {
     cluster.put(0, "k", "1", &NONE);
     let owners = cluster.owners("k");
     cluster.kill(owners[1]);
-    written(cluster.ask(owners[0], put("k", "2", &NONE)));
+    written(cluster.request(owners[0], put("k", "2", &NONE)));
     cluster.kill(owners[2]);
-    let failure = failed(cluster.ask(owners[0], put("k", "3", &NONE)));
+    let failure = failed(cluster.request(owners[0], put("k", "3", &NONE)));
     assert_eq!(failure.kind, FailureKind::Unavailable);
     assert!(failure.message.contains("W=2"), "{}", failure.message);
     let failure = failed(cluster.get(owners[0], "k"));
     assert_eq!(failure.kind, FailureKind::Unavailable, "unreachable is not missing");
     let Request::Get(mut alone) = get("k", "") else { unreachable!() };
     alone.r = Quorum::Exactly(1);
-    assert!(matches!(cluster.ask(owners[0], Request::Get(alone)), Reply::Found(_)));
+    assert!(matches!(cluster.request(owners[0], Request::Get(alone)), Reply::Found(_)));
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn a_write_that_gets_too_few_acknowledgements_is_unknown() {
     let mut cluster = TestCluster::new(3);
     let first = cluster.owners("k")[0];
     cluster.filter = Box::new(move |to, message| to == first || !matches!(message, Message::Apply(_)));
-    let failure = failed(cluster.ask(first, put("k", "1", &NONE)));
+    let failure = failed(cluster.request(first, put("k", "1", &NONE)));
     assert_eq!(failure.kind, FailureKind::Unknown);
 }
 
@@ -152,11 +152,11 @@ fn a_retry_is_recognised_and_does_not_write_twice() {
         let Request::Put(put) = put("k", "1", &NONE) else { unreachable!() };
         Request::Put(Put { retry: Some(retry), ..put })
     };
-    let receipt = written(cluster.ask(first, with(retry)));
+    let receipt = written(cluster.request(first, with(retry)));
     cluster.put(first, "k", "2", &receipt.context);
     let again = Retry { first: Some(receipt.coordinator), ..retry };
     // A retry sent to another peer is forwarded to the original coordinator.
-    let second = written(cluster.ask((first + 1) % 3, with(again)));
+    let second = written(cluster.request((first + 1) % 3, with(again)));
     assert_eq!(second.dots, receipt.dots);
     assert_eq!(cluster.found(0, "k").value, json("2"), "the value that came after is still there");
     // The dedup entry is in the WAL, so it survives a restart.
@@ -164,9 +164,9 @@ fn a_retry_is_recognised_and_does_not_write_twice() {
     cluster.now.wall_ms += 2_000;
     cluster.start(first);
     cluster.connect(first);
-    assert_eq!(written(cluster.ask(first, with(again))).dots, receipt.dots);
-    let unheard = Retry { number: 2, ..again };
-    assert_eq!(failed(cluster.ask(first, with(unheard))).kind, FailureKind::Unknown);
+    assert_eq!(written(cluster.request(first, with(again))).dots, receipt.dots);
+    let unreplicated = Retry { number: 2, ..again };
+    assert_eq!(failed(cluster.request(first, with(unreplicated))).kind, FailureKind::Unknown);
     let other = Request::Put(Put {
         key: bytes("k"),
         body: Body::Json(bytes("9")),
@@ -178,7 +178,7 @@ fn a_retry_is_recognised_and_does_not_write_twice() {
         ttl_ms: 0,
         wants_context: true,
     });
-    assert_eq!(failed(cluster.ask(first, other)).kind, FailureKind::BadRequest);
+    assert_eq!(failed(cluster.request(first, other)).kind, FailureKind::BadRequest);
 }
 
 #[test]
@@ -191,10 +191,10 @@ fn receipt_of_a_retry_includes_the_client_context() {
         let Request::Update(update) = set("k", "a", "2", &seen) else { unreachable!() };
         Request::Update(crate::message::Update { retry: Some(retry), ..update })
     };
-    let first = written(cluster.ask(0, with(retry)));
-    let again = written(cluster.ask(0, with(Retry { first: Some(first.coordinator), ..retry })));
+    let first = written(cluster.request(0, with(retry)));
+    let again = written(cluster.request(0, with(Retry { first: Some(first.coordinator), ..retry })));
     assert_eq!(again.dots, first.dots);
-    cluster.ask(0, set("k", "b", "2", &again.context));
+    cluster.request(0, set("k", "b", "2", &again.context));
     assert_eq!(cluster.found(1, "k").value, json(r#"{"a":2,"b":2}"#), "the old `b` was seen before the patch of `a`");
 }
 
@@ -212,12 +212,12 @@ fn retry_without_context_supersedes_the_versions_in_its_receipt() {
     cluster.begin(owners[1], set("k", "b", "1", &NONE));
     cluster.now.wall_ms += 1_000;
     cluster.begin(owners[0], with(retry));
-    let (meets, start) = (owners[0], cluster.peer(owners[0]).introduction());
-    cluster.filter = Box::new(move |to, _| to == meets);
+    let (coordinator, start) = (owners[0], cluster.peer(owners[0]).identity());
+    cluster.filter = Box::new(move |to, _| to == coordinator);
     cluster.wait(1_000);
     cluster.filter = Box::new(|_, _| true);
     let first = Some(Attempt { member: start.member, start: start.start });
-    let receipt = written(cluster.ask(owners[0], with(Retry { first, ..retry })));
+    let receipt = written(cluster.request(owners[0], with(Retry { first, ..retry })));
     assert_eq!(receipt.covered.len(), 1);
     assert_eq!(cluster.found(owners[2], "k").value, json(r#"{"b":2}"#));
 }
@@ -229,9 +229,9 @@ fn removal(number: u64, first: Option<Attempt>) -> Request {
 }
 
 /// The `first` field of a retry whose first attempt went to this peer.
-fn attempt(cluster: &TestCluster, at: usize) -> Option<Attempt> {
-    let introduction = cluster.peer(at).introduction();
-    Some(Attempt { member: introduction.member, start: introduction.start })
+fn attempt(cluster: &TestCluster, node: usize) -> Option<Attempt> {
+    let identity = cluster.peer(node).identity();
+    Some(Attempt { member: identity.member, start: identity.start })
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn retried_delete_without_context_removes_earlier_writes_despite_clock_skew() {
     let receipts = [first, again, by_another].map(|id| written(cluster.replies.remove(&id).expect("all of them are answered")));
     assert_eq!(receipts[0].covered.len(), 1);
     assert!(receipts.iter().all(|receipt| *receipt == receipts[0]), "it was done once");
-    (0..3).for_each(|at| assert!(matches!(cluster.get(at, "k"), Reply::Missing(_))));
+    (0..3).for_each(|node| assert!(matches!(cluster.get(node, "k"), Reply::Missing(_))));
 }
 
 #[test]
@@ -264,27 +264,27 @@ fn retry_of_an_acknowledged_delete_keeps_later_writes_despite_clock_skew() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
     cluster.put(owners[1], "k", "1", &NONE);
-    let receipt = written(cluster.ask(owners[0], removal(1, None)));
+    let receipt = written(cluster.request(owners[0], removal(1, None)));
     // This write's timestamp precedes the delete.
     cluster.now.wall_ms -= 60_000;
     cluster.put(owners[1], "k", "2", &NONE);
     let again = removal(1, Some(receipt.coordinator));
-    assert_eq!(written(cluster.ask(owners[0], again.clone())), receipt);
-    assert_eq!(written(cluster.ask(owners[2], again.clone())), receipt, "also by way of another peer");
+    assert_eq!(written(cluster.request(owners[0], again.clone())), receipt);
+    assert_eq!(written(cluster.request(owners[2], again.clone())), receipt, "also by way of another peer");
     cluster.wait(10_000);
-    assert_eq!(written(cluster.ask(owners[0], again.clone())), receipt, "also much later");
+    assert_eq!(written(cluster.request(owners[0], again.clone())), receipt, "also much later");
     assert_eq!(cluster.found(owners[0], "k").value, json("2"));
     let Request::Remove(more) = again.clone() else { unreachable!() };
     let more = Request::Remove(Remove { w: Quorum::All, ..more });
-    assert_eq!(failed(cluster.ask(owners[0], more)).kind, FailureKind::Unknown, "two have acknowledged it, and not three");
+    assert_eq!(failed(cluster.request(owners[0], more)).kind, FailureKind::Unknown, "two have acknowledged it, and not three");
     // The WAL does not record whether the delete was acknowledged.
     cluster.kill(owners[0]);
     cluster.now.wall_ms += 62_000;
     cluster.start(owners[0]);
     cluster.connect(owners[0]);
-    assert_eq!(failed(cluster.ask(owners[0], again)).kind, FailureKind::Unknown);
+    assert_eq!(failed(cluster.request(owners[0], again)).kind, FailureKind::Unknown);
     assert_eq!(cluster.found(owners[0], "k").value, json("2"));
-    written(cluster.ask(owners[0], removal(2, None)));
+    written(cluster.request(owners[0], removal(2, None)));
     assert!(matches!(cluster.get(owners[1], "k"), Reply::Missing(_)), "a removal of its own does take it away");
 }
 
@@ -294,14 +294,14 @@ fn retry_of_a_delete_with_an_unknown_outcome_deletes_nothing() {
     let owners = cluster.owners("k");
     let coordinator = owners[0];
     cluster.filter = Box::new(move |to, message| to == coordinator || !matches!(message, Message::Apply(_)));
-    assert_eq!(failed(cluster.ask(coordinator, removal(1, None))).kind, FailureKind::Unknown);
+    assert_eq!(failed(cluster.request(coordinator, removal(1, None))).kind, FailureKind::Unknown);
     cluster.filter = Box::new(|_, _| true);
     cluster.now.wall_ms -= 60_000;
     cluster.put(owners[1], "k", "2", &NONE);
     let again = removal(1, attempt(&cluster, coordinator));
-    assert_eq!(failed(cluster.ask(coordinator, again)).kind, FailureKind::Unknown);
+    assert_eq!(failed(cluster.request(coordinator, again)).kind, FailureKind::Unknown);
     assert_eq!(cluster.found(coordinator, "k").value, json("2"));
-    let receipt = written(cluster.ask(coordinator, removal(2, None)));
+    let receipt = written(cluster.request(coordinator, removal(2, None)));
     assert_eq!(receipt.covered.len(), 1, "a removal of its own does take it away");
 }
 
@@ -312,12 +312,12 @@ fn stale_coordinator_catches_up_with_the_context_before_patching() {
     let behind = owners[0];
     cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
     cluster.put(owners[1], "k", r#"{"a":1,"b":1}"#, &NONE);
-    let Reply::Found(found) = cluster.ask(owners[1], get("k", "")) else { panic!("it is there") };
+    let Reply::Found(found) = cluster.request(owners[1], get("k", "")) else { panic!("it is there") };
     cluster.filter = Box::new(|_, _| true);
-    let receipt = written(cluster.ask(behind, set("k", "a", "2", &found.context)));
+    let receipt = written(cluster.request(behind, set("k", "a", "2", &found.context)));
     assert_eq!(receipt.covered.len(), 1);
-    for at in 0..3 {
-        assert_eq!(cluster.found(at, "k").value, json(r#"{"a":2,"b":1}"#));
+    for node in 0..3 {
+        assert_eq!(cluster.found(node, "k").value, json(r#"{"a":2,"b":1}"#));
     }
 }
 
@@ -330,10 +330,10 @@ fn receipt_of_a_patch_keeps_the_client_context_for_other_paths() {
     let seen = cluster.found(owners[1], "k").context;
     // The patch of `b` does not reach this owner, a later one of `a` does.
     cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
-    let first = written(cluster.ask(owners[1], set("k", "b", "2", &seen)));
+    let first = written(cluster.request(owners[1], set("k", "b", "2", &seen)));
     cluster.filter = Box::new(|_, _| true);
-    let second = written(cluster.ask(owners[1], set("k", "a", "2", &first.context)));
-    cluster.ask(behind, set("k", "b", "3", &second.context));
+    let second = written(cluster.request(owners[1], set("k", "a", "2", &first.context)));
+    cluster.request(behind, set("k", "b", "3", &second.context));
     assert_eq!(cluster.found(owners[2], "k").value, json(r#"{"a":2,"b":3}"#), "its client had seen `b` before");
 }
 
@@ -341,7 +341,7 @@ fn receipt_of_a_patch_keeps_the_client_context_for_other_paths() {
 fn invalid_requests_fail_with_the_matching_error_kind() {
     let mut cluster = TestCluster::new(3);
     let receipt = cluster.put(0, "k", "1", &NONE);
-    let kind = |cluster: &mut TestCluster, request| failed(cluster.ask(0, request)).kind;
+    let kind = |cluster: &mut TestCluster, request| failed(cluster.request(0, request)).kind;
     assert_eq!(kind(&mut cluster, put("", "1", &NONE)), FailureKind::BadRequest);
     assert_eq!(kind(&mut cluster, put(&"k".repeat(5_000), "1", &NONE)), FailureKind::TooLarge);
     assert_eq!(kind(&mut cluster, put("k", "{", &NONE)), FailureKind::BadRequest);
@@ -401,7 +401,7 @@ fn siblings_that_would_get_too_large_together_are_refused_and_the_key_still_work
     let context = cluster.found(0, "k").context;
     let large = format!("\"{}\"", "x".repeat(1_000_000));
     let refused =
-        (0..12).map(|_| cluster.ask(0, put("k", &large, &context))).filter(|reply| matches!(reply, Reply::Failed(_))).count();
+        (0..12).map(|_| cluster.request(0, put("k", &large, &context))).filter(|reply| matches!(reply, Reply::Failed(_))).count();
     assert!((3..12).contains(&refused), "{refused} refused");
     let found = cluster.found(1, "k");
     cluster.put(2, "k", "2", &found.context);
@@ -418,17 +418,17 @@ fn fast_and_general_put_paths_give_the_same_result() {
         // Requesting a context forces the general path.
         let [at_once, in_steps] = [false, true].map(|wants_context| {
             let mut cluster = TestCluster::with_sync(3, sync);
-            let receipts = ["1", "2", "3"].map(|value| written(cluster.ask(0, request(value, wants_context))));
-            let told = receipts.map(|receipt| (receipt.dots, receipt.covered, receipt.acks.len(), receipt.context.is_empty()));
-            let held: Vec<_> = (0..3).flat_map(|at| (0..8).map(move |n| (at, PartitionId(n)))).collect();
-            let held: Vec<_> = held.into_iter().map(|(at, partition)| cluster.peer(at).store().summary(partition)).collect();
+            let receipts = ["1", "2", "3"].map(|value| written(cluster.request(0, request(value, wants_context))));
+            let reported = receipts.map(|receipt| (receipt.dots, receipt.covered, receipt.acks.len(), receipt.context.is_empty()));
+            let held: Vec<_> = (0..3).flat_map(|node| (0..8).map(move |n| (node, PartitionId(n)))).collect();
+            let held: Vec<_> = held.into_iter().map(|(node, partition)| cluster.peer(node).store().summary(partition)).collect();
             // Only the fast path appends its record before `settle`.
             let (now, peer) = (cluster.now, cluster.machines[0].peer.as_mut().expect("it is up"));
             let mut input = Input::Request { from: Origin { client: 1, request: 99 }, request: request("4", wants_context) };
             let before = peer.store().appended();
-            peer.take(now, &mut input, &[], &mut Vec::new());
+            peer.handle(now, &mut input, &[], &mut Vec::new());
             assert_eq!(peer.store().appended() == before, wants_context);
-            (told, held)
+            (reported, held)
         });
         assert_eq!(at_once.1, in_steps.1);
         for (at_once, in_steps) in at_once.0.iter().zip(&in_steps.0) {
