@@ -73,7 +73,7 @@ pub struct DedupTable {
     order: VecDeque<(u64, u64, u64)>,
     /// Forwarded writes by session and request number. A retry must reach the same coordinator as the first attempt.
     forwarded: BTreeMap<(u64, u64), Attempt>,
-    /// Eviction queue for `forwarded_to`, laid out like `order`.
+    /// Eviction queue for `forwarded`, laid out like `order`.
     forward_order: VecDeque<(u64, u64, u64)>,
     /// When the most recently evicted write began (monotonic milliseconds).
     evicted_ms: Option<u64>,
@@ -233,8 +233,8 @@ mod tests {
             (9_000, write_concern(2, true), false),
         ] {
             let first_attempt = first_attempt(&table, index, asked);
-            assert_eq!(matches!(first_try, Some(FirstAttempt::Acknowledged(_))), is_answered, "{asked:?} at {index}");
-            assert!(is_answered || first_try == Some(FirstAttempt::Unknown));
+            assert_eq!(matches!(first_attempt, Some(FirstAttempt::Acknowledged(_))), is_answered, "{asked:?} at {index}");
+            assert!(is_answered || first_attempt == Some(FirstAttempt::Unknown));
         }
     }
 
@@ -278,7 +278,7 @@ mod tests {
         (6..=last).chain([4]).for_each(|n| table.insert(0, 7, n, write(n)));
         assert!(
             (7..=last).chain([4]).all(|n| table.get(7, n) == Some(&write(n))),
-            "what begins now is remembered, however old its number"
+            "a new write is recorded regardless of its number"
         );
         assert!([1, 3, 5].into_iter().all(|n| table.get(7, n).is_none()));
     }

@@ -388,8 +388,8 @@ impl Draft {
         self.covered.extend(more);
     }
 
-    /// Lets the new leaves live as long as the last of the versions they supersede. An edited array thus keeps its TTL, and the empty
-    /// object left by a removal does not outlive the document.
+    /// Lets the new leaves live as long as the last of the versions they supersede. An edited array thus keeps its TTL, and the
+    /// empty object left by a removal does not outlive the document.
     pub(super) fn inheriting_expiry(mut self, entry: &Entry) -> Draft {
         let superseded = entry.versions().iter().filter(|version| self.context.contains(version.dot));
         self.expiry_ms = superseded.map(|version| entry.expiry_of(version)).max_by_key(|expiry_ms| (*expiry_ms == 0, *expiry_ms));

@@ -166,13 +166,13 @@ mod tests {
         fallbacks.assign(&preference_list(&[1, 2, 3], &[7, 5]), |owner| owner == MemberId(2));
         assert_eq!(is_sent(&mut fallbacks, true), [(7, vec![1]), (5, vec![3])]);
         fallbacks.assign(&preference_list(&[1, 2, 3, 4], &[7, 5]), |owner| owner == MemberId(2));
-        assert_eq!(is_sent(&mut fallbacks, true), [(7, vec![1, 4])], "nobody is left, and a member counts once");
+        assert_eq!(is_sent(&mut fallbacks, true), [(7, vec![1, 4])], "no fallback remains, and a member counts once");
         assert_eq!(is_sent(&mut fallbacks, true), []);
-        assert_eq!(is_sent(&mut fallbacks, false).len(), 2, "asked again until they answer");
+        assert_eq!(is_sent(&mut fallbacks, false).len(), 2, "resent until acknowledged");
         assert!(fallbacks.count(MemberId(7)) && !fallbacks.count(MemberId(7)) && !fallbacks.count(MemberId(9)));
         assert_eq!((fallbacks.additional_acks(|_| false), is_sent(&mut fallbacks, false).len()), (1, 1));
         let fallbacks_used = [StoodIn { member: MemberId(7), owed: members(&[1]) }];
-        assert_eq!(fallbacks.acked_fallbacks(|_| false), fallbacks_used, "it may not have heard of the rest");
+        assert_eq!(fallbacks.acked_fallbacks(|_| false), fallbacks_used, "it may have missed the remaining writes");
     }
 
     #[test]
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(
             (fallbacks.additional_acks(|_| false), is_sent(&mut fallbacks, true).len()),
             (1, 1),
-            "told once more, since it was not told before"
+            "resent with the new hint target"
         );
     }
 
@@ -217,7 +217,7 @@ mod tests {
         assert_eq!(is_sent(&mut fallbacks, true), [(5, vec![1, 2])]);
         fallbacks.count(MemberId(5));
         assert_eq!((additional_acks(&fallbacks, &[]), additional_acks(&fallbacks, &[2])), (1, 1));
-        assert_eq!(additional_acks(&fallbacks, &[1]), 0, "what it acknowledged may be owed to 1 alone");
+        assert_eq!(additional_acks(&fallbacks, &[1]), 0, "the acknowledged hint may target only member 1");
         assert_eq!(hint_targets(&fallbacks), [1]);
         // The fallback node goes down and returns. An ack for the earlier message may still be in flight.
         let mut fallbacks = Fallbacks::default();

@@ -7,7 +7,7 @@ use crate::vclock::{Entry, Kind, Path, Plain, SealKeys, Sealed, Seen, render};
 use bytes::Bytes;
 use smallvec::smallvec;
 
-/// The response to a get: the value at `path`, or "not found". It has a context only if `signing_keys` provides signing keys.
+/// The response to a get: the value at `path`, or "not found". It has a context only if `signing_keys` is given.
 ///
 /// The context of a whole-key read includes every dot seen for the key. That of a path read includes only the returned versions, so
 /// that a whole-key write with it cannot supersede leaves the client did not read. An array is one version, so an element's context
@@ -62,7 +62,7 @@ pub fn plain_found(plain: &Plain, value: Bytes, answered: u8, wall_ms: u64) -> O
     }))
 }
 
-/// The response to a write. It has a context only if `signing_keys` provides signing keys.
+/// The response to a write. It has a context only if `signing_keys` is given.
 pub fn receipt(written: Written, coordinator: Attempt, key: &[u8], signing_keys: Option<SealKeys>) -> Receipt {
     let Written { acks, stood_in: fallbacks_used, dots, covered: superseded, shown } = written;
     let context = signing_keys.map(|signing_keys| {

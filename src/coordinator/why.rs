@@ -43,7 +43,7 @@ pub struct WhyReport {
     pub quorums: Vec<Would>,
 }
 
-/// A version, with bitmasks of the replicas on which it is live and superseded (`superseded`).
+/// A version, with bitmasks of the replicas on which it is live and superseded.
 struct VersionPresence<'a> {
     version: &'a Version,
     live: u64,

@@ -144,8 +144,8 @@ impl Peer {
         }
     }
 
-    /// Sends the batch's queued messages, and handles those addressed to this peer, until none is left. Coordinators only queue their
-    /// messages, so that the writes of a batch are replicated together.
+    /// Sends the batch's queued messages, and handles those addressed to this peer, until none is left. Coordinators only queue
+    /// their messages, so that the writes of a batch are replicated together.
     pub(super) fn flush_messages(&mut self, now: Now, outbox: &mut Vec<Output>) {
         let durable = self.durable_lsn();
         self.env.outgoing.loopback_mut().release(durable);

@@ -112,8 +112,8 @@ impl Peer {
     /// The first half of a step: handles one input, whose contents may be moved out and must not be reused.
     ///
     /// A driver may pass a batch of inputs with the same `now` and then call [`Peer::flush`] once. This amortizes shared work and
-    /// runs the rest stage by stage: the L1 instruction cache fits one stage, but not a whole step. `lookup` holds the input's index
-    /// lookups from [`Peer::prefetch`], and may be empty.
+    /// runs the rest stage by stage: the L1 instruction cache fits one stage, but not a whole step. `lookup` holds the input's
+    /// index lookups from [`Peer::prefetch`], and may be empty.
     pub fn handle(&mut self, now: Now, input: &mut Input, lookup: &[Whereabouts], outbox: &mut Vec<Output>) {
         if self.state == State::Stopping {
             return self.step_stopping(now, std::mem::replace(input, Input::Wake), outbox);
@@ -150,8 +150,8 @@ impl Peer {
         }
     }
 
-    /// The second half of a step: runs the work that the batch deferred. After a batch of [`Peer::handle`] calls, this must be called
-    /// before any other method.
+    /// The second half of a step: runs the work that the batch deferred. After a batch of [`Peer::handle`] calls, this must be
+    /// called before any other method.
     pub fn flush(&mut self, now: Now, outbox: &mut Vec<Output>) {
         if self.state == State::Stopping {
             return;
@@ -293,8 +293,8 @@ impl Peer {
         self.env.sequences.upcoming_operation()
     }
 
-    /// Simulates long uptime: skips ahead until `remaining` dots remain in each partition, and `remaining` operation ids before the next
-    /// multiple of 2^32.
+    /// Simulates long uptime: skips ahead until `remaining` dots remain in each partition, and `remaining` operation ids before the
+    /// next multiple of 2^32.
     #[doc(hidden)]
     pub fn fast_forward(&mut self, remaining: u32) {
         self.env.sequences.skip_operations(remaining);

@@ -345,7 +345,7 @@ pub(super) fn submit_batch<const N: usize>(cluster: &mut TestCluster, node: usiz
 /// Submits inputs to a peer as one batch.
 pub(super) fn submit_inputs(cluster: &mut TestCluster, node: usize, mut inputs: Vec<Input>) {
     let (now, machine) = (cluster.now, &mut cluster.machines[node]);
-    let peer = machine.peer.as_mut().expect("it is up");
+    let peer = machine.peer.as_mut().expect("the peer is up");
     let mut found = peer.prefetch(inputs.iter());
     for input in &mut inputs {
         let found = found.next_for(input);

@@ -56,7 +56,7 @@ impl Scenario {
     fn hashes(&mut self) -> Vec<(u128, u64)> {
         let hash = |(to, message): (Recipients, Message)| match message {
             Message::Fetch(Fetch { hash, mode: FetchMode::Dots, .. }) => (to[0].0, hash),
-            other => panic!("dots are all it asks for: {other:?}"),
+            other => panic!("expected a dots-only fetch: {other:?}"),
         };
         self.effects.sends.drain(..).map(hash).collect()
     }
@@ -70,7 +70,7 @@ impl Scenario {
     fn queried(&mut self) -> Vec<(u128, FetchMode)> {
         let queried = self.effects.sends.drain(..).map(|(to, message)| match message {
             Message::Fetch(fetch) => (to[0].0, fetch.mode),
-            other => panic!("a read only asks: {other:?}"),
+            other => panic!("a read sends only fetches: {other:?}"),
         });
         queried.collect()
     }
@@ -141,7 +141,7 @@ fn one_owner_sends_values_and_the_others_dots() {
 #[test]
 fn digest_match_completes_the_read() {
     let (mut scenario, merged) = scenario_with(1, &holds(&[(1, "")]), Seen::new());
-    assert!(merged.is_some() && scenario.hashes().is_empty(), "nobody else is needed");
+    assert!(merged.is_some() && scenario.hashes().is_empty(), "no other replica is needed");
     let (mut scenario, merged) = scenario_with(2, &holds(&[(1, "")]), Seen::new());
     assert!(merged.is_none());
     assert_eq!(scenario.hashes(), [(2, HASH)]);
@@ -158,7 +158,7 @@ fn digest_mismatch_fetches_contexts_from_matching_replicas() {
     assert!(scenario.agree(2).is_none());
     assert!(scenario.dots(3, &holds(&[(1, ""), (5, "")])).is_none());
     assert_eq!(scenario.hashes(), [(2, 0)]);
-    assert!(scenario.agree(2).is_none(), "it was asked for more since");
+    assert!(scenario.agree(2).is_none(), "its hint targets have grown since");
     let knows = Entry::new(vec![version(1, "")], [dot(5)].into_iter().collect());
     let merged = scenario.dots(2, &knows).expect("all three");
     assert_eq!(merged.entry.versions(), holds(&[(1, "")]).versions());
@@ -184,7 +184,7 @@ fn session_ahead_of_the_coordinator_disables_digest_reads() {
 fn slow_owners_are_queried_last_and_down_owners_skipped() {
     assert_eq!(scenario(2, targets(&[], &[2])).queried_members(), [1, 3]);
     assert_eq!(scenario(3, targets(&[], &[2])).queried_members(), [1, 3, 2]);
-    assert_eq!(scenario(2, targets(&[2], &[])).queried_members(), [1, 3], "two owners are enough, nobody stands in");
+    assert_eq!(scenario(2, targets(&[2], &[])).queried_members(), [1, 3], "two owners suffice without a fallback");
     assert_eq!(scenario(3, targets(&[2], &[])).queried_members(), [1, 3, 4]);
 }
 
@@ -207,7 +207,7 @@ fn fallbacks_alone_can_return_a_plain_value() {
     assert!(scenario.full(4, &holds(&[(1, "")])).is_none());
     let merged = scenario.full(5, &empty_entry()).expect("two of two have answered");
     assert_eq!((merged.answered, merged.agreed, merged.stood_in), (2, 1, 2));
-    assert!(merged.behind.is_empty(), "a stand-in is not repaired");
+    assert!(merged.behind.is_empty(), "a fallback node is not repaired");
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn sloppy_quorum_finds_values_but_never_reports_absence() {
     empty.queried();
     assert!(empty.full(1, &empty_entry()).is_none());
     assert!(empty.full(4, &empty_entry()).is_none());
-    assert_eq!(empty.queried_members(), [5], "the next one on the walk may have it");
+    assert_eq!(empty.queried_members(), [5], "the next fallback node may have it");
     assert!(!empty.read.is_exhausted());
     assert!(empty.full(5, &empty_entry()).is_none());
     assert!(empty.read.is_exhausted() && empty.read.partial_result().is_none());
@@ -256,7 +256,7 @@ fn absent_leaf_needs_r_complete_owners() {
     assert!(scenario.full(5, &empty_entry()).is_none() && scenario.read.is_exhausted());
     let mut enough = scenario_of(2, targets(&[3], &[]), path, Seen::new());
     assert!(enough.full(1, &holds(&[(1, "a")])).is_none());
-    assert!(enough.dots(2, &holds(&[(1, "a")])).is_some(), "two complete owners may say that there is no such leaf");
+    assert!(enough.dots(2, &holds(&[(1, "a")])).is_some(), "two complete owners can confirm that the leaf is absent");
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn incomplete_owner_counts_as_a_last_resort_and_is_repaired() {
     let mut scenario = scenario(2, targets(&[], &[]));
     assert_eq!(scenario.queried_members(), [1, 2]);
     assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
-    assert!(scenario.answer(2, &empty_entry(), FetchMode::Dots, false).is_none(), "the third owner may know better");
+    assert!(scenario.answer(2, &empty_entry(), FetchMode::Dots, false).is_none(), "the third owner may have newer data");
     assert_eq!(scenario.queried_members(), [3]);
     assert!(scenario.update_targets(&targets(&[3], &[])).is_some_and(|merged| {
         (merged.answered, merged.stood_in, merged.agreed) == (2, 1, 1) && merged.behind == [MemberId(2)]
@@ -273,7 +273,7 @@ fn incomplete_owner_counts_as_a_last_resort_and_is_repaired() {
     assert!(absent.full(1, &empty_entry()).is_none() && absent.answer(2, &empty_entry(), FetchMode::Dots, false).is_none());
     assert!(absent.answer(3, &empty_entry(), FetchMode::Dots, false).is_none() && absent.read.is_exhausted());
     let merged = scenario_of(2, targets(&[], &[]), Path::ROOT, Seen::new()).full(3, &empty_entry());
-    assert!(merged.is_none(), "who was not asked does not count");
+    assert!(merged.is_none(), "an unsolicited response does not count");
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn late_owner_gets_no_fallback_until_it_is_down() {
     assert_eq!(scenario.queried_members(), [1, 2]);
     assert!(scenario.full(1, &holds(&[(1, "")])).is_none());
     scenario.read.resend(ID, 260, &mut scenario.effects);
-    assert_eq!(scenario.queried_members(), [2], "asked again; nobody stands in for an owner that is live");
+    assert_eq!(scenario.queried_members(), [2], "resent; a live owner gets no fallback");
     assert!(scenario.update_targets(&targets(&[2, 3], &[])).is_none());
     assert_eq!(scenario.queried_members(), [4]);
     assert!(scenario.full(4, &empty_entry()).is_some_and(|merged| merged.stood_in == 1));
@@ -313,7 +313,7 @@ fn value_expiring_during_a_read_needs_the_quorum_for_absence() {
     let mut scenario = scenario(2, targets(&[], &[]));
     assert!(scenario.full(1, &expiring()).is_none());
     scenario.read.set_wall_time(1_500);
-    assert!(scenario.dots(2, &expiring()).is_some_and(|merged| merged.answered == 2), "two owners may say that nothing is there");
+    assert!(scenario.dots(2, &expiring()).is_some_and(|merged| merged.answered == 2), "two owners can confirm absence");
 }
 
 #[test]
@@ -326,11 +326,7 @@ fn session_read_queries_fallbacks() {
     assert_eq!(scenario.queried_members(), [4]);
     let merged = scenario.full(4, &Entry::new(vec![version(9, "")], [dot(1)].into_iter().collect())).expect("it has seen it");
     assert_eq!(merged.entry.dots().collect::<Vec<_>>(), [dot(9)]);
-    assert_eq!(
-        (merged.answered, merged.stood_in),
-        (2, 0),
-        "two complete owners would have been enough to say that nothing is there"
-    );
+    assert_eq!((merged.answered, merged.stood_in), (2, 0), "two complete owners would have confirmed absence");
 }
 
 #[test]
@@ -351,7 +347,7 @@ fn session_read_with_all_owners_up_queries_fallbacks_only_for_unseen_dots() {
 
     let mut lost = scenario_of(1, all(), Path::ROOT, must_see());
     for member in 1..=5 {
-        assert!(!lost.read.is_exhausted(), "{member} has not been asked");
+        assert!(!lost.read.is_exhausted(), "{member} was not queried");
         assert!(lost.full(member, &empty_entry()).is_none());
     }
     assert!(lost.read.is_exhausted() && lost.read.failure() == ReadFailure::SessionAhead);
@@ -359,7 +355,7 @@ fn session_read_with_all_owners_up_queries_fallbacks_only_for_unseen_dots() {
     let mut seen = scenario_of(2, all(), Path::ROOT, must_see());
     assert!(seen.full(1, &empty_entry()).is_none());
     let gone = Entry::new(Vec::new(), must_see());
-    assert!(seen.dots(2, &gone).is_some(), "seen and gone");
+    assert!(seen.dots(2, &gone).is_some(), "seen and superseded");
     assert_eq!(seen.queried_members(), [1, 2]);
 }
 
@@ -386,7 +382,7 @@ fn not_found_needs_r_complete_owners() {
         let merged = done.or_else(|| scenario.read.partial_result());
         match merged {
             Some(merged) if merged.entry.versions().is_empty() => {
-                assert!(complete.len() >= r, "case {case}: {complete:?} of {r} said that nothing is there");
+                assert!(complete.len() >= r, "case {case}: {complete:?} of {r} reported the key absent");
                 assert_eq!(merged.stood_in, 0);
                 outcomes[0] += 1;
             }
@@ -395,7 +391,7 @@ fn not_found_needs_r_complete_owners() {
                 outcomes[1] += 1;
             }
             None => {
-                assert!(scenario.read.is_exhausted(), "case {case}: nothing is waited for in vain");
+                assert!(scenario.read.is_exhausted(), "case {case}: the read does not wait needlessly");
                 outcomes[2] += 1;
             }
         }

@@ -81,7 +81,7 @@ impl Cluster {
         all.filter(|member| self.is_live(*member))
     }
 
-    /// Succeeds if this peer may store a key, as an owner or as a fallback node for the hint targets `hint_targets`.
+    /// Succeeds if this peer may store a key, as an owner or as a fallback node for `hint_targets`.
     #[inline]
     pub fn check_may_store(&self, partition: PartitionId, key: &[u8], hint_targets: &[MemberId]) -> Result<(), String> {
         // A hint for a non-owner could never be delivered.

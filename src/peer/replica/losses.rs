@@ -55,7 +55,7 @@ mod tests {
         let mut losses = Losses::default();
         losses.add_record(&key_id(0, "a"), &seen, local);
         assert!(losses.may_have_lost(&key_id(0, "a"), dot(local, 4)) && !losses.may_have_lost(&key_id(0, "a"), dot(local, 5)));
-        assert!(!losses.may_have_lost(&key_id(0, "a"), dot(other, 3)), "whoever issued it remembers what became of it");
+        assert!(!losses.may_have_lost(&key_id(0, "a"), dot(other, 3)), "only this actor's dots are tracked");
         assert!(!losses.may_have_lost(&key_id(0, "b"), dot(local, 3)) && !losses.may_have_lost(&key_id(1, "a"), dot(local, 3)));
         losses.add_partition(PartitionId(0), &seen, local);
         assert!(losses.may_have_lost(&key_id(0, "b"), dot(local, 3)) && !losses.may_have_lost(&key_id(1, "b"), dot(local, 3)));

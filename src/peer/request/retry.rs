@@ -56,7 +56,8 @@ impl Requests {
         if first_attempt.is_none() && is_retry_here && self.dedup.may_have_evicted(cx.now.monotonic_ms, retry.session, retry.number)
         {
             let message = format!(
-                "{} has handled too many writes since the first attempt to recognize it: read the key to see whether it took effect",
+                "{} has handled too many writes since the first attempt to recognize it: read the key to see whether it took \
+                 effect",
                 cx.cluster.config().name
             );
             return Err(Rejection(FailureKind::Unknown, message, 0));

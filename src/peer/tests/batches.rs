@@ -12,12 +12,12 @@ fn write_sees_earlier_writes_of_the_same_batch() {
     cluster.sent_log = Some(Vec::new());
     let ids =
         submit_batch(&mut cluster, owner, [put("k", "1", &NONE), put("other", "0", &NONE), put("k", "2", &NONE), get("k", "")]);
-    let [first, _, second, found] = ids.map(|id| cluster.replies.remove(&id).expect("it is answered at once"));
+    let [first, _, second, found] = ids.map(|id| cluster.replies.remove(&id).expect("the response is immediate"));
     assert_eq!(written(second).covered, written(first).dots);
     assert!(matches!(found, Reply::Found(Found { value, conflicts, .. }) if value == json("2") && conflicts.is_empty()));
     let covers_later =
         |(_, message): &(usize, Message)| matches!(message, Message::Apply(apply) if apply.naming == Naming::Nothing);
-    assert!(!cluster.take_sent().iter().any(covers_later), "nothing had to be covered in a second round");
+    assert!(!cluster.take_sent().iter().any(covers_later), "no second round was needed");
 }
 
 #[test]
@@ -77,9 +77,9 @@ fn writes_of_a_batch_share_one_message_and_one_ack() {
     let mut input = Input::Message { from, start, message: sent_log[0].1.clone() };
     assert_eq!(input.parts(), 3);
     let (now, mut outbox) = (cluster.now, Vec::new());
-    let replica = cluster.machines[1].peer.as_mut().expect("it is up");
-    replica.take(now, &mut input, &[], &mut outbox);
-    replica.settle(now, &mut outbox);
+    let replica = cluster.machines[1].peer.as_mut().expect("the peer is up");
+    replica.handle(now, &mut input, &[], &mut outbox);
+    replica.flush(now, &mut outbox);
     let acknowledged = outbox.iter().filter_map(|output| match output {
         Output::Send { to, message: Message::Applied(applied), .. } => Some((to[0], applied.operations.len())),
         _ => None,
@@ -101,7 +101,7 @@ fn batched_writes_give_the_same_result_as_sequential_writes() {
     let writes = [("held", "3"), ("siblings", "4"), ("new", "5"), ("held", "6"), ("other", "7")];
     let ids = submit_batch(&mut cluster, 0, writes.map(|(key, value)| put_bytes(key, value)));
     let sent_log = cluster.take_sent().into_iter().find(|(to, message)| *to == 1 && matches!(message, Message::ApplyAll(_)));
-    let (_, message) = sent_log.expect("they left together");
+    let (_, message) = sent_log.expect("they were sent in one batch");
     let NodeIdentity { member: from, start, .. } = cluster.peer(0).identity();
     let request = |number, key| Input::Request { from: Origin { client: 2, request: number }, request: put_bytes(key, "8") };
     submit_inputs(&mut cluster, 1, vec![request(901, "x"), Input::Message { from, start, message }, request(902, "y")]);

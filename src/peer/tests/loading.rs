@@ -11,7 +11,7 @@ impl TestCluster {
         let mut cluster = TestCluster::new(3);
         let bounds = StoreBounds { unload_after_ms: 1_000, unload_bytes_min: 1, checkpoint_bytes_min: 1, ..StoreBounds::default() };
         for machine in &mut cluster.machines {
-            machine.peer.as_mut().expect("it is up").replica.store_mut().set_bounds(bounds);
+            machine.peer.as_mut().expect("the peer is up").replica.store_mut().set_bounds(bounds);
         }
         for number in 0..KEYS {
             cluster.put(0, &format!("k{number}"), &number.to_string(), &NONE);
@@ -57,7 +57,7 @@ fn digest_reads_and_matching_merkle_hashes_do_not_load_a_partition() {
     let loaded = [0, 1, 2].map(|node| cluster.loaded(node));
     assert_eq!((loaded[owner], loaded.iter().sum::<usize>()), (1, 1));
     cluster.wait(130_000);
-    assert_eq!([0, 1, 2].map(|node| cluster.loaded(node)), [0; 3], "all have been compared with all meanwhile");
+    assert_eq!([0, 1, 2].map(|node| cluster.loaded(node)), [0; 3], "every pair has completed an exchange");
 }
 
 #[test]

@@ -32,12 +32,12 @@ fn read_is_hedged_when_an_owner_is_unresponsive() {
 fn without_hedging_a_read_waits_for_retransmission() {
     let mut cluster = TestCluster::new(3);
     let owners = cluster.owners("k");
-    cluster.machines[owners[0]].peer.as_mut().expect("it is up").env.latency = LatencyTracker::new(false);
+    cluster.machines[owners[0]].peer.as_mut().expect("the peer is up").env.latency = LatencyTracker::new(false);
     drop_messages_to(&mut cluster, owners[1]);
     let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[0], get("k", ""))).collect();
     pass(&mut cluster, 60, &[]);
     let answered = ids.iter().filter(|id| cluster.replies.contains_key(id)).count();
-    assert!((1..20).contains(&answered), "{answered} did not need the silent one");
+    assert!((1..20).contains(&answered), "{answered} did not need the unresponsive owner");
     pass(&mut cluster, 300, &[]);
     assert!(ids.iter().all(|id| cluster.replies.contains_key(id)));
 }
@@ -56,7 +56,7 @@ fn unresponsive_owner_is_avoided_until_it_recovers() {
     (0..10).for_each(|_| assert_eq!(read(&mut cluster), 20));
     pass(&mut cluster, 100, &[]);
     let tried = asked(&mut cluster);
-    assert!(with_retry <= 1, "of 200 reads it was asked by {tried}");
+    assert!(tried <= 1, "{tried} of 200 reads queried it");
     cluster.filter = Box::new(|_, _| true);
     pass(&mut cluster, 1_000, &[]);
     read(&mut cluster);
@@ -64,7 +64,7 @@ fn unresponsive_owner_is_avoided_until_it_recovers() {
     asked(&mut cluster);
     (0..10).for_each(|_| assert_eq!(read(&mut cluster), 20));
     let again = asked(&mut cluster);
-    assert!(again > 50, "of 200 reads it was asked by {again}");
+    assert!(again > 50, "{again} of 200 reads queried it");
 }
 
 fn is_fetch(of: usize, to: usize, message: &Message) -> bool {
@@ -99,7 +99,7 @@ fn hedges_stay_within_budget_when_an_owner_is_always_late() {
         }
     }
     let max = reads + reads / 20 + crate::limits::HEDGE_BURST as usize + 10;
-    assert!(asked <= max, "{asked} questions for {reads} reads");
+    assert!(asked <= max, "{asked} requests for {reads} reads");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn forwarded_read_is_hedged_unless_hedging_is_off() {
         let mut cluster = TestCluster::new(5);
         let owners = cluster.owners("k");
         cluster.put(owners[0], "k", "1", &NONE);
-        cluster.machines[owners[3]].peer.as_mut().expect("it is up").env.latency = LatencyTracker::new(hedges);
+        cluster.machines[owners[3]].peer.as_mut().expect("the peer is up").env.latency = LatencyTracker::new(hedges);
         drop_messages_to(&mut cluster, owners[0]);
         let ids: Vec<u64> = (0..20).map(|_| cluster.begin(owners[3], get("k", ""))).collect();
         pass(&mut cluster, 60, &[]);
@@ -167,8 +167,8 @@ fn forwarded_read_fails_over_but_a_forwarded_write_does_not() {
     cluster.take_sent();
     let written = cluster.begin(owners[3], put("k", "2", &NONE));
     pass(&mut cluster, 1_000, &[]);
-    assert_eq!(forward_targets(&mut cluster), [owners[0]], "a second coordinator would make a second write of it");
-    cluster.machines[owners[3]].peer.as_mut().expect("it is up").env.latency = LatencyTracker::new(false);
+    assert_eq!(forward_targets(&mut cluster), [owners[0]], "a second coordinator would duplicate the write");
+    cluster.machines[owners[3]].peer.as_mut().expect("the peer is up").env.latency = LatencyTracker::new(false);
     let read = cluster.begin(owners[3], get("k", ""));
     cluster.kill(owners[0]);
     assert_eq!(failed(cluster.replies.remove(&written).expect("it ends")).kind, FailureKind::Unknown);
@@ -225,7 +225,7 @@ fn operation_that_expires_during_a_pause_times_out_despite_queued_acks() {
     }
     cluster.run();
     assert_eq!(failed(cluster.replies.remove(&id).expect("it ends at once")).kind, FailureKind::Unknown);
-    assert_eq!(cluster.found(first, "k").value, json("1"), "and the peer goes on");
+    assert_eq!(cluster.found(first, "k").value, json("1"), "the peer keeps running");
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn forward_to_paused_peer(pause_ms: u64) -> (TestCluster, Vec<Output>) {
     let forward = Forward { operation: OperationId(5), request: put("k", "1", &NONE) };
     cluster.now = Now { monotonic_ms: cluster.now.monotonic_ms + pause_ms, wall_ms: cluster.now.wall_ms + pause_ms };
     let (mut outbox, now) = (Vec::new(), cluster.now);
-    let peer = cluster.machines[to].peer.as_mut().expect("it is up");
+    let peer = cluster.machines[to].peer.as_mut().expect("the peer is up");
     let message = Message::Forward(Box::new(forward));
     peer.step(now, Input::Message { from: from.member, start: from.start, message }, &mut outbox);
     (cluster, outbox)
@@ -264,5 +264,5 @@ fn very_long_pause_drops_the_backlog_and_closes_all_connections() {
     assert!(!takes(&outbox) && hangs_up(&outbox), "{outbox:?}");
     let owners = cluster.owners("k");
     cluster.put(owners[0], "k", "2", &NONE);
-    assert_eq!(cluster.found(owners[0], "k").value, json("2"), "and the peer goes on");
+    assert_eq!(cluster.found(owners[0], "k").value, json("2"), "the peer keeps running");
 }

@@ -60,29 +60,33 @@ fn handshake_rejects_stale_and_duplicate_copies_and_accepts_new_generations_and_
     let met = cluster.peer(1).identity();
     let validate_handshake = |other: NodeIdentity| cluster.peer(0).validate_handshake(&other);
     let Start(start) = met.start;
-    assert_eq!(validate_handshake(met.clone()), HandshakeVerdict::Welcome, "the same start dials again");
+    assert_eq!(validate_handshake(met.clone()), HandshakeVerdict::Welcome, "the same generation reconnects");
     let older = validate_handshake(NodeIdentity { start: Start(start - 1), previous: Start(start - 2), ..met.clone() });
     assert!(is_copy(&older, &["p1 at 127.0.0.1:7402", "p0 at 127.0.0.1:7401", "old or second copy"]), "{older:?}");
     assert!(is_copy(&validate_handshake(NodeIdentity { nonce: !met.nonce, ..met.clone() }), &["with a different nonce"]));
     let later = |previous, start| NodeIdentity { previous: Start(previous), start: Start(start), nonce: 7, ..met.clone() };
     assert_eq!(validate_handshake(later(start, start + 1)), HandshakeVerdict::Welcome);
-    assert_eq!(validate_handshake(later(start + 2, start + 4)), HandshakeVerdict::Welcome, "a start that nobody met lies between");
+    assert_eq!(
+        validate_handshake(later(start + 2, start + 4)),
+        HandshakeVerdict::Welcome,
+        "an unobserved generation lies in between"
+    );
     assert!(
         is_copy(&validate_handshake(later(start - 1, start + 4)), &["old copy"]),
-        "its folder knows nothing of the start that was met"
+        "its data directory lacks the observed generation"
     );
     let past = |past: &[u32]| NodeIdentity {
         earlier: past.iter().map(|by| Start(start - 5 + by)).collect(),
         ..later(start + 2, start + 4)
     };
-    assert_eq!(validate_handshake(past(&[6, 5, 2])), HandshakeVerdict::Welcome, "it knows of the start that was met");
+    assert_eq!(validate_handshake(past(&[6, 5, 2])), HandshakeVerdict::Welcome, "its history includes the observed generation");
     assert!(
         is_copy(&validate_handshake(past(&[6, 2])), &["old copy", "has no record of its generation"]),
         "it was started twice since it was copied"
     );
-    assert_eq!(validate_handshake(past(&[7, 6])), HandshakeVerdict::Welcome, "its memory does not reach so far");
+    assert_eq!(validate_handshake(past(&[7, 6])), HandshakeVerdict::Welcome, "its history does not go back that far");
     let fresh = NodeIdentity { actor: Actor(!met.actor.0), ..later(0, 1) };
-    assert_eq!(validate_handshake(fresh.clone()), HandshakeVerdict::Welcome, "another store, whose starts are its own");
+    assert_eq!(validate_handshake(fresh.clone()), HandshakeVerdict::Welcome, "a different store has independent generations");
     assert!(matches!(validate_handshake(NodeIdentity { member: MemberId(1), ..fresh }), HandshakeVerdict::Refused(_)));
 }
 
@@ -100,7 +104,10 @@ fn handshake_uses_generations_and_ended_actors_learned_from_gossip() {
     link(&mut cluster, 0, 2);
     assert_eq!(cluster.peer(0).validate_handshake(&other), HandshakeVerdict::Welcome);
     send_record(&mut cluster, 0, 2, newer);
-    assert!(is_copy(&cluster.peer(0).validate_handshake(&other), &["old or second copy"]), "it was never linked to that start");
+    assert!(
+        is_copy(&cluster.peer(0).validate_handshake(&other), &["old or second copy"]),
+        "it was never linked to that generation"
+    );
 
     let ended = vec![EndedActor { actor: other.actor, last: other.start }];
     let replaced = MemberRecord { actor: Actor(99), ended, ..later_record(&other, 0) };
@@ -140,9 +147,13 @@ fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
     cluster.kill(0);
     cluster.now.wall_ms += 5_000;
     cluster.start(0);
-    assert_eq!(known_addresses(&cluster), "10.0.0.9:1 127.0.0.1:7402", "where it was founded counts too");
-    assert_eq!(cluster.peer(0).known_addresses().join(" "), "10.0.0.9:1 127.0.0.1:7402 127.0.0.1:7403", "nowhere is it itself");
-    let remembered = cluster.peer(0).env.cluster.gossip().record(other.member).expect("it is remembered");
+    assert_eq!(known_addresses(&cluster), "10.0.0.9:1 127.0.0.1:7402", "the bootstrap address is included");
+    assert_eq!(
+        cluster.peer(0).known_addresses().join(" "),
+        "10.0.0.9:1 127.0.0.1:7402 127.0.0.1:7403",
+        "its own address is excluded"
+    );
+    let remembered = cluster.peer(0).env.cluster.gossip().record(other.member).expect("the entry is retained");
     assert_eq!((remembered.start, remembered.nonce, remembered.incarnation), (other.start, other.nonce, 5));
     // An older record does not replace the persisted one.
     link(&mut cluster, 0, 2);
@@ -171,9 +182,8 @@ fn self_connection_is_not_mistaken_for_a_copy() {
     let me = cluster.peer(0).identity();
     assert!(matches!(cluster.peer(0).validate_handshake(&me), HandshakeVerdict::Myself(_)));
     let twin = NodeIdentity { nonce: !me.nonce, ..me };
-    assert!(
-        matches!(cluster.peer(0).validate_handshake(&twin), HandshakeVerdict::Refused(reason) if reason.contains("one process per member"))
-    );
+    let verdict = cluster.peer(0).validate_handshake(&twin);
+    assert!(matches!(verdict, HandshakeVerdict::Refused(reason) if reason.contains("one process per member")));
 }
 
 #[test]

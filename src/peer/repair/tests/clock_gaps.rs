@@ -50,7 +50,7 @@ fn no_gap_is_sealed_while_a_member_is_down() {
     let before = (intervals(&cluster, 0), intervals(&cluster, 1));
     cluster.wait(60_000);
     assert!(before.0.iter().any(|count| *count > 1));
-    assert!((0..2).all(|node| cluster.peer(node).store().fences().next().is_none()), "nobody was asked for a promise");
+    assert!((0..2).all(|node| cluster.peer(node).store().fences().next().is_none()), "no fence was requested");
     assert!(intervals(&cluster, 0).iter().any(|count| *count > 1));
 }
 
@@ -61,7 +61,7 @@ const ORPHAN: Actor = Actor(77);
 fn with_orphan() -> TestCluster {
     let mut cluster = TestCluster::new(3);
     let gap: Seen = [Dot { actor: ORPHAN, counter: Start(9).base() | 3 }].into_iter().collect();
-    cluster.machines[0].peer.as_mut().expect("it is up").replica.store_mut().take_clock(PartitionId(0), &gap);
+    cluster.machines[0].peer.as_mut().expect("the peer is up").replica.store_mut().take_clock(PartitionId(0), &gap);
     cluster
 }
 
@@ -76,7 +76,7 @@ fn answer(cluster: &mut TestCluster, node: usize) -> Option<Message> {
     let (from, start) = (cluster.id(1), cluster.peer(1).identity().start);
     let ask = Message::ActorAsk(crate::message::ActorAsk { actor: ORPHAN });
     let (mut outbox, now) = (Vec::new(), cluster.now);
-    let peer = cluster.machines[node].peer.as_mut().expect("it is up");
+    let peer = cluster.machines[node].peer.as_mut().expect("the peer is up");
     peer.step(now, Input::Message { from, start, message: ask }, &mut outbox);
     outbox.into_iter().find_map(|output| match output {
         Output::Send { message: message @ Message::ActorDenial(_), .. } => Some(message),
@@ -114,7 +114,7 @@ fn orphaned_actor_is_not_fenced_until_every_member_denies_it() {
         cluster.wait(90_000);
         assert!(
             (0..3).all(|node| cluster.peer(node).store().clock(PartitionId(0)).intervals(ORPHAN).len() == 1),
-            "all have heard of it"
+            "gossip has reached every member"
         );
         assert!((0..3).all(|node| cluster.peer(node).store().fence(ORPHAN).is_none()));
         assert!(matches!(cluster.request(0, Request::Status), Reply::Status(status) if status.member.open_gaps == 0));
@@ -129,7 +129,7 @@ fn orphaned_actor_is_not_fenced_until_every_member_denies_it() {
 fn raising_a_fence_for_an_orphaned_actor_keeps_its_known_member() {
     let mut cluster = TestCluster::new(3);
     let member = cluster.id(2);
-    let store = cluster.machines[0].peer.as_mut().expect("it is up").replica.store_mut();
+    let store = cluster.machines[0].peer.as_mut().expect("the peer is up").replica.store_mut();
     store.raise_fence(ORPHAN, member, Start(5));
     store.raise_fence(ORPHAN, MemberId(0), Start(u32::MAX));
     let named = |cluster: &TestCluster| {
@@ -146,7 +146,7 @@ fn raising_a_fence_for_an_orphaned_actor_keeps_its_known_member() {
 #[test]
 fn actor_known_to_be_in_use_is_never_denied() {
     let mut cluster = TestCluster::new(3);
-    assert!(answer(&mut cluster, 0).is_some(), "nobody has heard of it");
+    assert!(answer(&mut cluster, 0).is_some(), "no member has seen it");
     // Peer 2 restarts as this actor and links to peer 0.
     let (third, start) = (cluster.id(2), cluster.peer(2).identity().start);
     let back = Start(start.0 + 5);
@@ -166,7 +166,7 @@ fn actor_known_to_be_in_use_is_never_denied() {
     let own = cluster.peer(0).store().actor();
     let ask = Message::ActorAsk(crate::message::ActorAsk { actor: own });
     let (mut outbox, now) = (Vec::new(), cluster.now);
-    let peer = cluster.machines[0].peer.as_mut().expect("it is up");
+    let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
     peer.step(now, Input::Message { from, start, message: ask }, &mut outbox);
     assert!(!outbox.iter().any(|output| matches!(output, Output::Send { message: Message::ActorDenial(_), .. })));
 }

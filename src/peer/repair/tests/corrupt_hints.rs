@@ -11,7 +11,8 @@ fn with_fallback(value: &str) -> (TestCluster, Vec<usize>, usize) {
     let owners = cluster.owners("key");
     cluster.kill(owners[2]);
     cluster.put(owners[0], "key", value, &NONE);
-    let fallback = owners[3..].iter().copied().find(|node| cluster.peer(*node).store().hints() == 1).expect("somebody stands in");
+    let fallback =
+        owners[3..].iter().copied().find(|node| cluster.peer(*node).store().hints() == 1).expect("a fallback node is used");
     (cluster, owners, fallback)
 }
 
@@ -34,7 +35,7 @@ fn corrupt_hint_is_repaired_and_delivered() {
         corrupt_value(&mut cluster, fallback, "needle");
         start_later(&mut cluster, owners[2]);
         cluster.wait(3_000);
-        assert_eq!(cluster.peer(fallback).store().hints(), 0, "{value}: it has been handed over");
+        assert_eq!(cluster.peer(fallback).store().hints(), 0, "{value}: the hint was delivered");
         assert_eq!(held(&mut cluster, owners[2], "key"), held(&mut cluster, owners[0], "key"), "{value}");
         assert_eq!(alarms(&mut cluster, fallback), Vec::<String>::new());
         // The next startup skips the corrupt range.
@@ -81,7 +82,7 @@ fn superseded_corrupt_hint_is_delivered_as_a_context_only() {
     assert_eq!((cluster.peer(fallback).store().hints(), held(&mut cluster, owners[2], "key")), (0, 0));
     let partition = cluster.peer(owners[2]).env.cluster.partition_of(b"key");
     let store = cluster.machines[owners[2]].peer.as_mut().expect("the peer is up").replica.store_mut();
-    let (entry, _) = store.read(partition, b"key").expect("it can be read");
+    let (entry, _) = store.read(partition, b"key").expect("the read succeeds");
     assert!(seen.len() == 2 && entry.has_seen(seen[0]) && !entry.has_seen(seen[1]), "{entry:?}");
     assert_eq!(alarms(&mut cluster, fallback), Vec::<String>::new());
 }
@@ -102,19 +103,19 @@ fn unreplicated_corrupt_hint_raises_an_alarm_only_after_all_owners_respond() {
         peer.store().hint_owed(peer.env.cluster.partition_of(b"key"), b"key").len()
     };
     let hint_targets = keeps(&cluster);
-    assert!(hint_targets >= 2, "the other one would have stood in for the rest");
+    assert!(hint_targets >= 2, "the other fallback node would have held the remaining hints");
     start_later(&mut cluster, owners[0]);
     start_later(&mut cluster, owners[1]);
     cluster.wait(12_000);
-    assert_eq!((alarms(&mut cluster, fallback).len(), keeps(&cluster)), (0, hint_targets), "one owner has not been heard");
+    assert_eq!((alarms(&mut cluster, fallback).len(), keeps(&cluster)), (0, hint_targets), "one owner has not responded");
     start_later(&mut cluster, owners[2]);
     cluster.wait(12_000);
     let reported = alarms(&mut cluster, fallback);
     assert!(reported.len() == 1 && reported[0].contains("\"key\""), "{reported:?}");
-    assert_eq!(keeps(&cluster), 0, "nothing is left that could be handed over");
+    assert_eq!(keeps(&cluster), 0, "no hint remains to deliver");
     cluster.kill(fallback);
     let disk = MemoryDisk::default();
     disk.restore(&cluster.machines[fallback].disk.clone_files());
     let refused = Store::open(&disk, &options(&cluster, false)).err().map(|error| error.to_string());
-    assert!(refused.is_some_and(|reason| reason.contains("is damaged at byte")), "what is lost is not passed over");
+    assert!(refused.is_some_and(|reason| reason.contains("is damaged at byte")), "lost data is not skipped");
 }

@@ -49,7 +49,7 @@ fn corrupt_wal_fails_startup_and_quarantine_salvages_it_under_a_new_actor() {
     let intact = cluster.machines[0].disk.files("log/");
     cluster.machines[0].disk.flip(&path, node);
     let refused =
-        Store::open(&cluster.machines[0].disk, &options(&cluster, false)).map(drop).expect_err("it is damaged").to_string();
+        Store::open(&cluster.machines[0].disk, &options(&cluster, false)).map(drop).expect_err("the data is corrupt").to_string();
     assert!(refused.contains("henge serve --quarantine") && refused.contains("is damaged at byte"), "{refused}");
 
     start_with_quarantine(&mut cluster, 0);
@@ -127,7 +127,7 @@ fn interrupted_wal_rebuild_is_discarded_and_redone() {
         let intact = disk.clone_files();
         disk.flip(&path, node);
         let corrupt = disk.clone_files();
-        let (renewed, _) = Store::open(&disk, &options(&cluster, true)).expect("it is salvaged");
+        let (renewed, _) = Store::open(&disk, &options(&cluster, true)).expect("salvage succeeds");
         let (survivors, actor) = (renewed.keys(), renewed.actor());
         // The rebuilt WAL is on disk, but the `NODE` file does not refer to it yet.
         let begun = disk.files("log/");
@@ -136,7 +136,7 @@ fn interrupted_wal_rebuild_is_discarded_and_redone() {
         let refused = Store::open(&disk, &options(&cluster, false)).map(drop).expect_err("neither log counts");
         assert!(refused.to_string().contains("henge serve --quarantine"), "byte {node}: {refused}");
         cluster.now.wall_ms += 5_000;
-        let (again, _) = Store::open(&disk, &options(&cluster, true)).expect("it is salvaged once more");
+        let (again, _) = Store::open(&disk, &options(&cluster, true)).expect("a second salvage succeeds");
         assert_eq!(again.keys(), survivors, "byte {node}");
         assert!(survivors + 10 >= keys.len() as u64 && again.actor() == actor, "the seed is the same, so is the actor");
         assert!((0..8).all(|of| !again.is_complete(PartitionId(of))));
@@ -148,16 +148,16 @@ fn interrupted_wal_rebuild_is_discarded_and_redone() {
 fn quarantine_empties_a_data_directory_rejected_as_a_stale_copy() {
     let (mut cluster, _) = with_one_down();
     let (member, before) = (cluster.id(1), cluster.machines[0].disk.files("log/").len());
-    store_refusal(&cluster.machines[0].disk, "an old copy").expect("it is noted");
+    store_refusal(&cluster.machines[0].disk, "an old copy").expect("the entry is recorded");
     start_with_quarantine(&mut cluster, 0);
     let store = cluster.peer(0).store();
     assert_eq!((store.keys(), store.is_complete(PartitionId(3))), (0, false));
     assert_ne!(store.member(), member);
     let given_up: Vec<_> = store.fences().filter(|(_, fence)| fence.member == store.member()).map(|(actor, _)| actor).collect();
     let ended: Vec<_> = cluster.peer(0).env.cluster.gossip().own_record().ended.iter().map(|ended| ended.actor).collect();
-    assert_eq!((given_up.len(), &ended), (1, &given_up), "nobody has to tell it which actor it has given up");
+    assert_eq!((given_up.len(), &ended), (1, &given_up), "the retired actor is known without gossip");
     let moved = cluster.machines[0].disk.files("quarantine/");
-    assert_eq!(moved.len(), before + 1, "the log, and the note of the refusal");
+    assert_eq!(moved.len(), before + 1, "the WAL and the rejection marker");
     assert!(cluster.machines[0].disk.files("REFUSED").is_empty());
     // Starting with the flag again quarantines nothing more.
     cluster.kill(0);
@@ -171,7 +171,7 @@ fn replacing_a_member_is_idempotent_and_starts_incomplete() {
     let changes = cluster.peer(1).store().membership().to_vec();
     let Change::Formed { founders, .. } = &changes[0];
     let member = founders[0].member;
-    let last = cluster.peer(1).newest_generation(member).expect("they have met");
+    let last = cluster.peer(1).newest_generation(member).expect("the handshake has completed");
     let disk = &cluster.machines[0].disk;
     let old = Store::open(disk, &options(&cluster, false)).expect("it opens").0.actor();
     let occupied = replace(disk, &options(&cluster, false).log, (founders[1].member, Start(0)), &changes);
@@ -209,7 +209,7 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     cluster.connect(0);
     let (one, two, now) = (cluster.id(1), cluster.id(2), cluster.now);
-    let peer = cluster.machines[0].peer.as_mut().expect("it is up");
+    let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
     for (partition, partners) in [(0, vec![(one, true)]), (1, vec![(one, true), (two, true)]), (2, vec![(one, true), (two, false)])]
     {
         partners.into_iter().for_each(|(partner, complete)| {
@@ -226,7 +226,7 @@ fn pulls_from_both_other_owners_restore_completeness_durably() {
         |cluster: &TestCluster| (0..3).map(|of| cluster.peer(0).store().is_complete(PartitionId(of))).collect::<Vec<_>>();
     assert_eq!(complete(&cluster), [false, true, true]);
     let Reply::Status(status) = cluster.request(0, Request::Status) else { panic!("a status") };
-    assert_eq!(status.member.alarms.len(), 1, "one of two partners had lost something itself");
+    assert_eq!(status.member.alarms.len(), 1, "one of the two partners was incomplete");
     assert!(status.member.alarms[0].contains("may be missing in 1 of"), "{:?}", status.member.alarms);
     assert_eq!((status.member.incomplete_partitions, status.member.comparisons_done), (6, 1));
     cluster.wait(100);
@@ -247,7 +247,7 @@ fn fence_survives_a_restart_and_rejects_older_generations() {
     let from = (cluster.id(1), cluster.peer(1).identity().start);
     cluster.step(0, Input::Message { from: from.0, start: from.1, message: request(Start(start.0 + 1)) });
     cluster.run();
-    assert_eq!(cluster.peer(0).store().fence(actor), None, "nobody promises to refuse what it is saying");
+    assert_eq!(cluster.peer(0).store().fence(actor), None, "a peer never fences its running generation");
     cluster.step(2, Input::Message { from: from.0, start: from.1, message: request(Start(start.0 + 1)) });
     cluster.run();
     assert_eq!(cluster.peer(2).store().fence(actor), Some(Start(start.0 + 1)));
@@ -288,7 +288,7 @@ fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
         cluster.put(0, key, value, &NONE);
         corrupt_value(&mut cluster, 0, "needle");
         let before = cluster.peer(0).store().summary(cluster.peer(0).env.cluster.partition_of(key.as_bytes()));
-        assert_eq!(held(&mut cluster, 0, key), 0, "it is cold");
+        assert_eq!(held(&mut cluster, 0, key), 0, "the record is not cached");
         let response = read_at_one(&mut cluster, 0, key);
         assert!(matches!(&response, Reply::Found(found) if found.value.is_some()), "{key}: {response:?}");
         assert_eq!(
@@ -296,7 +296,7 @@ fn corrupt_record_is_repaired_from_another_owner_while_the_read_waits() {
             before,
             "the same dots and bytes"
         );
-        assert!(held(&mut cluster, 0, key) > 0, "it has been written anew");
+        assert!(held(&mut cluster, 0, key) > 0, "the record was rewritten");
         assert_eq!(alarms(&mut cluster, 0), Vec::<String>::new());
 
         // Later startups skip the corrupt range, and keep the same actor and all data.
@@ -337,7 +337,7 @@ fn reopened(cluster: &TestCluster) -> Result<Store, String> {
 
 /// Deletes the checkpoint files to force a full WAL replay, and returns the startup error, if any.
 fn refused(cluster: &TestCluster) -> Option<String> {
-    assert!(!cluster.machines[0].disk.files("checkpoint/").is_empty(), "images are made as soon as a place has been healed");
+    assert!(!cluster.machines[0].disk.files("checkpoint/").is_empty(), "a checkpoint follows each repair");
     cluster.machines[0].disk.forget("checkpoint/");
     reopened(cluster).err()
 }
@@ -415,7 +415,7 @@ fn repair_includes_neighbouring_keys_but_replay_cannot_skip_a_corrupt_delete() {
         (place("dle-two")..place("needle-three") + 3).for_each(|node| cluster.machines[0].disk.flip(&path, node));
         assert!(matches!(read_at_one(&mut cluster, 0, "two"), Reply::Found(_)));
         cluster.wait(2_000);
-        assert!(held(&mut cluster, 0, "three") > 0, "it has been written anew though nobody has asked for it");
+        assert!(held(&mut cluster, 0, "three") > 0, "the record was rewritten without being read");
         assert!(checkpoints_suffice(&cluster));
         let refused = refused(&cluster);
         assert_eq!(refused.is_some(), is_removed, "{refused:?}");
@@ -436,7 +436,7 @@ fn corrupt_record_superseded_elsewhere_raises_no_alarm() {
     cluster.put(1, "key", "\"new\"", &NONE);
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     corrupt_value(&mut cluster, 0, "needle-old");
-    let Reply::Found(found) = read_at_one(&mut cluster, 0, "key") else { panic!("it is there") };
+    let Reply::Found(found) = read_at_one(&mut cluster, 0, "key") else { panic!("the item exists") };
     assert_eq!((found.value, found.conflicts), (json("\"new\""), vec![]));
     assert_eq!(alarms(&mut cluster, 0), Vec::<String>::new());
 }
@@ -452,7 +452,7 @@ fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
     cluster.kill(2);
     read_at_one(&mut cluster, 0, "key");
     cluster.wait(7_000);
-    assert_eq!((alarms(&mut cluster, 0).len(), cluster.peer(0).store().keys()), (0, 1), "one owner has not been heard");
+    assert_eq!((alarms(&mut cluster, 0).len(), cluster.peer(0).store().keys()), (0, 1), "one owner has not responded");
     cluster.start(2);
     cluster.connect(2);
     cluster.wait(2_000);
@@ -461,7 +461,7 @@ fn unreplicated_corrupt_record_raises_an_alarm_only_after_all_owners_respond() {
     assert!(matches!(cluster.get(0, "key"), Reply::Missing(_)));
     cluster.wait(2_000);
     let reason = reopened(&cluster).err();
-    assert!(reason.is_some_and(|reason| reason.contains("is damaged at byte")), "what is lost is not passed over");
+    assert!(reason.is_some_and(|reason| reason.contains("is damaged at byte")), "lost data is not skipped");
 }
 
 /// Sets up three owners of the document "key". While the first is down, the document is deleted, expires or gains a leaf, depending
@@ -516,7 +516,7 @@ fn unreplicated_corrupt_leaf_raises_an_alarm_only_after_all_owners_respond() {
         let mut cluster = with_corrupt_document(what, true);
         read_at_one(&mut cluster, 0, "key");
         cluster.wait(7_000);
-        assert_eq!((cluster.peer(0).store().keys(), alarms(&mut cluster, 0).len()), (1, 0), "{what}: one owner has not been heard");
+        assert_eq!((cluster.peer(0).store().keys(), alarms(&mut cluster, 0).len()), (1, 0), "{what}: one owner has not responded");
         cluster.start(2);
         cluster.connect(2);
         cluster.wait(2_000);

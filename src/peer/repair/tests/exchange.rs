@@ -55,7 +55,7 @@ impl TestCluster {
             _ => None,
         };
         let place = self.network.iter().position(|network| of(network).is_some()).expect("an owner answers");
-        let network = self.network.remove(place).expect("it is there");
+        let network = self.network.remove(place).expect("the item exists");
         unpack(&of(&network).expect("an entry")).expect("a packed entry")
     }
 }
@@ -67,17 +67,17 @@ fn responses_that_depend_on_a_pulled_clock_wait_until_it_is_durable() {
     cluster.put(0, "held", "1", &NONE);
     cluster.wait(1_000);
     let partition = cluster.peer(0).env.cluster.partition_of(&key);
-    let peer = cluster.machines[0].peer.as_mut().expect("it is up");
+    let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
     let store = peer.replica.store_mut();
-    assert!(store.read_dots(partition, &key).expect("it is held").1 <= store.durable());
+    assert!(store.read_dots(partition, &key).expect("the entry is stored").1 <= store.durable());
     let seen: Seen = (1..=3).map(|counter| Dot { actor: Actor(77), counter }).collect();
     let taken_over = store.take_clock(partition, &seen);
     assert!(taken_over > store.durable());
     let removal = pack(&Entry::new(Vec::new(), seen));
     for key in [key, bytes("absent")] {
-        assert_eq!(store.read_dots(partition, &key).expect("it is read").1, taken_over);
+        assert_eq!(store.read_dots(partition, &key).expect("the read succeeds").1, taken_over);
         // A redundant delete: its dots are already superseded, but that is not yet durable.
-        assert_eq!(store.take(partition, &key, &removal, None).expect("it is taken").position, taken_over);
+        assert_eq!(store.take(partition, &key, &removal, None).expect("the write is applied").position, taken_over);
     }
 }
 
@@ -96,7 +96,7 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
     }
     (60..90).for_each(|n| drop(cluster.put(n % 2, &format!("user:{n}"), "1", &NONE)));
     cluster.start(2);
-    assert!(!cluster.differences().is_empty(), "else this test shows nothing");
+    assert!(!cluster.differences().is_empty(), "test precondition");
     cluster.connect(2);
     // Stop before gap sealing starts.
     cluster.wait(1_900);
@@ -105,7 +105,7 @@ fn anti_entropy_catches_up_a_restarted_peer_without_resurrecting_deletes() {
         assert_eq!(cluster.peer(node).store().keys(), 70, "the deleted ones are gone, and did not come back");
         assert_eq!(cluster.peer(node).env.stats.read_repairs(), 0, "no read has repaired anything");
         let (partitions, in_sync) = cluster.peer(node).repair.anti_entropy.rounds.in_step();
-        assert_eq!((partitions, in_sync), (8, 8), "and all know that they agree");
+        assert_eq!((partitions, in_sync), (8, 8), "all replicas report being in sync");
     }
 }
 
@@ -130,18 +130,18 @@ fn pull_request_is_satisfied_only_by_a_pull_that_starts_later() {
     let mut cluster = TestCluster::new(3);
     cluster.wait(1_000);
     let (partition, partner) = (PartitionId(3), cluster.id(1));
-    let peer = cluster.machines[0].peer.as_mut().expect("it is up");
+    let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
     let first = peer.repair.anti_entropy.rounds.want(partition, partner);
     assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) < first);
     cluster.wait(2_000);
-    let peer = cluster.machines[0].peer.as_mut().expect("it is up");
+    let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
     assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) >= first);
     let second = peer.repair.anti_entropy.rounds.want(partition, partner);
     assert!(second > first && peer.repair.anti_entropy.rounds.finished(partition, partner) < second);
     cluster.kill(1);
     cluster.wait(3_000);
-    let peer = cluster.machines[0].peer.as_mut().expect("it is up");
-    assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) < second, "the partner is away");
+    let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
+    assert!(peer.repair.anti_entropy.rounds.finished(partition, partner) < second, "the partner is down");
     cluster.start(1);
     cluster.connect(1);
     cluster.wait(2_000);
@@ -172,11 +172,11 @@ fn delayed_write_during_a_pull_does_not_resurrect_a_deleted_key() {
     // Drop `b`'s responses to the Merkle tree walk.
     cluster.filter =
         Box::new(move |to, message| !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, Comparing::Walked(_)))));
-    let peer = cluster.machines[a].peer.as_mut().expect("it is up");
+    let peer = cluster.machines[a].peer.as_mut().expect("the peer is up");
     let wanted = peer.repair.anti_entropy.rounds.want(partition, from);
     cluster.wait(1_200);
     cluster.step(a, Input::Message { from, start, message: late });
-    assert!(cluster.entry_at(a, "{g}k").versions().len() == 1, "it has come");
+    assert!(cluster.entry_at(a, "{g}k").versions().len() == 1, "the message arrived");
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(4_000);
     assert!(cluster.peer(a).repair.anti_entropy.rounds.finished(partition, from) >= wanted);
@@ -197,7 +197,7 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
     assert_eq!(
         (cluster.peer(a).repair.anti_entropy.rounds.in_step(), cluster.peer(a).store().keys()),
         ((8, 8), all),
-        "else this test shows nothing"
+        "test precondition"
     );
     cluster.filter = Box::new(move |to, message| !(to == a && matches!(message, Message::Apply(_))));
     cluster.put(b, "{g}different", "1", &NONE);
@@ -206,10 +206,10 @@ fn partition_dropped_during_a_pull_stays_incomplete_until_fully_restored() {
         Box::new(move |to, message| !(to == a && matches!(message, Message::Comparing(c) if matches!(**c, Comparing::Entries(_)))));
     for partner in [b, 2] {
         let partner = cluster.id(partner);
-        cluster.machines[a].peer.as_mut().expect("it is up").repair.anti_entropy.rounds.want(partition, partner);
+        cluster.machines[a].peer.as_mut().expect("the peer is up").repair.anti_entropy.rounds.want(partition, partner);
     }
     cluster.wait(1_200);
-    cluster.machines[a].peer.as_mut().expect("it is up").drop_partition(partition);
+    cluster.machines[a].peer.as_mut().expect("the peer is up").drop_partition(partition);
     assert!(cluster.peer(a).store().keys() < all && !cluster.peer(a).store().is_complete(partition));
     cluster.filter = Box::new(|_, _| true);
     while !cluster.peer(a).store().is_complete(partition) {
@@ -244,7 +244,7 @@ fn contexts_that_exceed_one_response_are_paged() {
         true
     });
     let from = cluster.id(b);
-    let wanted = cluster.machines[a].peer.as_mut().expect("it is up").repair.anti_entropy.rounds.want(partition, from);
+    let wanted = cluster.machines[a].peer.as_mut().expect("the peer is up").repair.anti_entropy.rounds.want(partition, from);
     cluster.wait(2_000);
     assert!(cluster.peer(a).repair.anti_entropy.rounds.finished(partition, from) >= wanted);
     assert_eq!(cluster.peer(a).store().contexts(), 9_000);
@@ -296,7 +296,7 @@ fn nemesis_run(seed: u64) {
                 let node = rng.random_range(0..cluster.network.len());
                 let (to, (from, start), message) = match rng.random_range(0..10) {
                     0 => cluster.network[node].clone(),
-                    _ => cluster.network.remove(node).expect("it is there"),
+                    _ => cluster.network.remove(node).expect("the item exists"),
                 };
                 if rng.random_range(0..10) > 0 {
                     cluster.step(to, Input::Message { from, start, message });
@@ -333,7 +333,7 @@ fn nemesis_run(seed: u64) {
                 let (node, partner) = (rng.random_range(0..3), rng.random_range(0..3));
                 let (key, partner) = (&keys[rng.random_range(0..2)], cluster.id(partner));
                 let partition = cluster.peer(node).env.cluster.partition_of(key.as_bytes());
-                cluster.machines[node].peer.as_mut().expect("it is up").repair.anti_entropy.rounds.want(partition, partner);
+                cluster.machines[node].peer.as_mut().expect("the peer is up").repair.anti_entropy.rounds.want(partition, partner);
             }
             _ => {
                 cluster.now.monotonic_ms += rng.random_range(1..400);

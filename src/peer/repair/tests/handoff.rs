@@ -69,7 +69,7 @@ fn writes_succeed_with_two_owners_down_and_hints_reach_them_later() {
 
     cluster.start_again(owners[1]);
     assert_eq!(cluster.pending_hints(owners[3]), []);
-    assert_eq!(cluster.pending_hints(owners[4]), [(owners[2], 1)], "that one is still away");
+    assert_eq!(cluster.pending_hints(owners[4]), [(owners[2], 1)], "that member is still down");
     cluster.start_again(owners[2]);
     cluster.drain();
     for owner in &owners[..3] {
@@ -101,7 +101,7 @@ fn owner_that_fails_during_a_write_gets_a_fallback_immediately() {
     let id = cluster.begin(first, put("k", "1", &NONE));
     assert!(cluster.replies.is_empty());
     cluster.kill(owners[1]);
-    let receipt = written(cluster.replies.remove(&id).expect("somebody has stood in at once"));
+    let receipt = written(cluster.replies.remove(&id).expect("a fallback node was used immediately"));
     assert_eq!(receipt.stood_in.len(), 1);
 }
 
@@ -115,7 +115,7 @@ fn fallback_for_two_owners_counts_once() {
     assert_eq!((receipt.acks.len(), receipt.stood_in[0].owed.len()), (2, 2));
     let Request::Put(all) = put("k", "2", &NONE) else { unreachable!() };
     let failure = failed(cluster.request(owners[0], Request::Put(Put { w: Quorum::All, ..all })));
-    assert_eq!(failure.kind, FailureKind::Unavailable, "two can take it, and three were asked for");
+    assert_eq!(failure.kind, FailureKind::Unavailable, "two replicas are available, and three are required");
     cluster.start_again(owners[1]);
     cluster.start_again(owners[2]);
     cluster.drain();
@@ -135,7 +135,7 @@ fn fallback_and_its_hint_target_count_once() {
     cluster.start_again(away);
     cluster.wait(600);
     assert_eq!((cluster.live_dots(away, "k"), cluster.pending_hints(owners[3])), (1, vec![]));
-    assert!(!cluster.replies.contains_key(&id), "the silent one has not got it");
+    assert!(!cluster.replies.contains_key(&id), "the unresponsive owner lacks the write");
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(600);
     let receipt = written(cluster.replies.remove(&id).expect("all three owners have it now"));
@@ -178,7 +178,7 @@ fn delete_needs_w_owners_unless_it_has_a_context() {
     cluster.start_again(owners[2]);
     cluster.drain();
     for owner in &owners[..3] {
-        assert_eq!(cluster.live_dots(*owner, "k"), 1, "the removal has come to p{owner} too");
+        assert_eq!(cluster.live_dots(*owner, "k"), 1, "the delete also reached p{owner}");
     }
     assert_eq!(cluster.found(owners[1], "k").value, json(r#"{"b":3}"#));
     written(cluster.request(owners[2], remove("k", "", &NONE)));
@@ -200,7 +200,7 @@ fn hint_updated_during_delivery_is_not_lost() {
     let hint_targets = vec![cluster.id(away)];
     let (partition, key) = (cluster.peer(fallback).env.cluster.partition_of(b"k"), bytes("k"));
     let entry = {
-        let peer = cluster.machines[fallback].peer.as_mut().expect("it is up");
+        let peer = cluster.machines[fallback].peer.as_mut().expect("the peer is up");
         let dot = peer.replica.store_mut().mint(partition, 1);
         let (path, value) = (crate::vclock::Path::ROOT, bytes("2"));
         let (kind, time) = (crate::vclock::Kind::Scalar, crate::vclock::Timestamp(1));
@@ -220,7 +220,7 @@ fn fallback_at_its_hint_limit_rejects_new_hints_and_the_next_is_used() {
     let mut cluster = TestCluster::new(5);
     let owners = cluster.owners("k");
     let bound = |cluster: &mut TestCluster, node: usize, count| {
-        let peer = cluster.machines[node].peer.as_mut().expect("it is up");
+        let peer = cluster.machines[node].peer.as_mut().expect("the peer is up");
         let bounds = StoreBounds { hint_bytes_max: 1 << 20, hints_max: count, ..StoreBounds::default() };
         peer.replica.store_mut().set_bounds(bounds);
     };
@@ -262,7 +262,7 @@ fn with_all_owners_down_a_fallback_coordinates_writes_that_need_no_read() {
     let receipt = cluster.put(owners[5], "k", "2", &NONE);
     assert_eq!((receipt.acks.len(), receipt.stood_in.len(), receipt.covered.len()), (2, 2, 0));
     let receipt = cluster.put(owners[4], "k", "3", &receipt.context);
-    assert_eq!(receipt.covered.len(), 1, "it sees what stand-ins have taken");
+    assert_eq!(receipt.covered.len(), 1, "the read sees hinted writes");
     for refused in [set("k", "a", "2", &NONE), set("k", "a", "2", &old), remove("k", "", &NONE), strict(put("k", "4", &NONE))] {
         assert_eq!(failed(cluster.request(owners[3], refused)).kind, FailureKind::Unavailable);
     }

@@ -27,7 +27,7 @@ fn retry_of_a_write_lost_to_corruption_is_not_acknowledged() {
     cluster.filter = Box::new(|_, message| !matches!(message, Message::Comparing(_)));
     read_at_one(&mut cluster, 0, "key");
     cluster.wait(7_000);
-    assert_eq!(alarms(&mut cluster, 0).len(), 1, "it has been given up");
+    assert_eq!(alarms(&mut cluster, 0).len(), 1, "the data was declared lost");
     // The dot is seen but not stored, which looks the same as superseded.
     let failure = failed(cluster.request(0, lost));
     assert!(failure.kind == FailureKind::Unknown && failure.message.contains("has since lost its copy"), "{failure:?}");
@@ -64,7 +64,7 @@ fn retry_of_a_write_lost_with_a_dropped_partition_is_not_acknowledged() {
         cluster.start(0);
         if is_alone {
             let partition = cluster.peer(0).env.cluster.partition_of(b"key");
-            cluster.machines[0].peer.as_mut().expect("it is up").drop_partition(partition);
+            cluster.machines[0].peer.as_mut().expect("the peer is up").drop_partition(partition);
             cluster.step(0, Input::Wake);
         }
         cluster.filter = Box::new(|_, _| true);

@@ -68,7 +68,7 @@ fn expired_value_is_hidden_immediately_and_dropped_a_minute_later() {
     cluster.machines.iter_mut().for_each(|machine| machine.peer = None);
     (0..3).for_each(|node| cluster.start(node));
     (0..3).for_each(|node| cluster.connect(node));
-    assert_eq!(keys(&cluster), [1, 1, 1], "it does not come back with a restart");
+    assert_eq!(keys(&cluster), [1, 1, 1], "a restart does not resurrect the value");
     assert!(matches!(cluster.get(1, "short"), Reply::Missing(_)));
 }
 
@@ -130,12 +130,12 @@ fn peer_with_a_jumped_or_unverified_clock_reclaims_nothing_early() {
     for by_ms in [3_000, 5_000, 70_000] {
         cluster.now = later(by_ms, right.wall_ms + YEARS_MS + by_ms);
         cluster.step(owner, Input::Wake);
-        assert_eq!(cluster.peer(owner).store().keys(), 1, "it has met nobody since its start");
+        assert_eq!(cluster.peer(owner).store().keys(), 1, "no handshake since startup");
     }
     cluster.now = later(70_000, right.wall_ms + 70_000);
     cluster.connect(owner);
     cluster.wait(600_000 + EXPIRED_KEPT_MS);
-    assert_eq!(keys(&cluster), [0, 0, 0], "and it drops what is over when it knows better");
+    assert_eq!(keys(&cluster), [0, 0, 0], "expired keys are reclaimed once the clock is correct");
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn write_forwarded_by_a_full_owner_is_deduplicated_through_any_peer() {
     fill(&mut cluster, full);
     let actor = cluster.peer(full).identity().actor;
     let dots = written(cluster.request(full, write_one(None))).dots;
-    assert!(dots.iter().all(|dot| dot.actor != actor), "it was handed on");
+    assert!(dots.iter().all(|dot| dot.actor != actor), "the request was forwarded");
     let first = Some(attempt(&cluster, full));
     for is_full in [true, false] {
         if !is_full {
@@ -87,7 +87,7 @@ fn two_full_owners_reject_a_write_without_looping_and_later_apply_it_once() {
         let first = Some(attempt(&cluster, first));
         assert!(failed(cluster.request(node, write_one(first))).message.contains("is full"), "{node}");
     }
-    assert_eq!(forwards.load(Ordering::Relaxed), 2, "each went to the one that was named, if it was another one");
+    assert_eq!(forwards.load(Ordering::Relaxed), 2, "each retry was forwarded to its original coordinator");
     has_space_again(&mut cluster, 0);
     has_space_again(&mut cluster, 1);
     let (first, again) = (write_one(None), write_one(Some(attempt(&cluster, 0))));
@@ -154,7 +154,7 @@ fn wal_waiting_for_disk_space_does_not_busy_loop() {
     assert!(cluster.peer(full).store().pending_bytes() > 0);
     cluster.wait(5_000);
     let next = cluster.peer(full).next_wake().expect("the disk is tried again");
-    assert!(next > cluster.now.monotonic_ms, "it wakes at once, again and again");
+    assert!(next > cluster.now.monotonic_ms, "the timer fires in a busy loop");
     has_space_again(&mut cluster, full);
     assert_eq!(cluster.peer(full).store().pending_bytes(), 0);
 }
@@ -173,7 +173,7 @@ fn fallback_node_with_a_full_disk_still_delivers_hints() {
     cluster.connect(away);
     cluster.wait(20_000);
     let store = cluster.peer(fallback).store();
-    assert!(store.is_full() && store.hints() == 0, "what it owed takes room, too");
+    assert!(store.is_full() && store.hints() == 0, "hints use space too");
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn shutdown_on_a_full_disk_finishes_once_space_returns_despite_a_frozen_wall_clo
     let mut cluster = TestCluster::new(3);
     let full = cluster.owners("k")[0];
     fill(&mut cluster, full);
-    let peer = cluster.machines[full].peer.as_mut().expect("it is up");
+    let peer = cluster.machines[full].peer.as_mut().expect("the peer is up");
     peer.stop();
     let next = peer.next_wake().expect("the disk is tried again");
     assert!(next > cluster.now.monotonic_ms && !cluster.peer(full).is_drained());

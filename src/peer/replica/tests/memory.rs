@@ -51,10 +51,10 @@ fn replica_out_of_memory_rejects_new_keys_until_memory_is_freed() {
     cluster.put(0, "old", "2", &NONE);
     cluster.put(0, "new", "1", &NONE);
     cluster.wait(70_000);
-    assert_eq!([0, 1, 2].map(|node| cluster.peer(node).store().keys()), [2, 2, 1], "not even a comparison brings it");
+    assert_eq!([0, 1, 2].map(|node| cluster.peer(node).store().keys()), [2, 2, 1], "anti-entropy does not deliver it either");
     cluster.limit_memory(2, SHORT);
     cluster.wait(70_000);
-    assert_eq!(cluster.peer(2).store().keys(), 2, "repair has some room yet");
+    assert_eq!(cluster.peer(2).store().keys(), 2, "repair still has headroom");
 }
 
 #[test]
@@ -69,6 +69,6 @@ fn cache_shrinks_under_memory_pressure() {
     (0..50).for_each(|n| drop(cluster.put(0, &format!("k{n}"), &format!("\"{}\"", "x".repeat(1_000)), &NONE)));
     let peer = cluster.machines[0].peer.as_mut().expect("the peer is up");
     peer.set_resident_memory(MEMORY_BYTES);
-    assert!(peer.store().memory().cached < 3_000, "the system counts more than the peer does");
+    assert!(peer.store().memory().cached < 3_000, "resident memory exceeds the peer's own accounting");
     assert_eq!(cluster.found(0, "k3").value, json(&format!("\"{}\"", "x".repeat(1_000))), "read from the disk");
 }

@@ -51,7 +51,7 @@ fn write_concurrently<const N: usize>(cluster: &mut TestCluster, requests: [(usi
     while !cluster.network.is_empty() {
         for (to, (from, start), message) in std::mem::take(&mut cluster.network) {
             let Machine { peer, held, .. } = &mut cluster.machines[to];
-            peer.as_mut().unwrap().take(cluster.now, &mut Input::Message { from, start, message }, &[], held);
+            peer.as_mut().unwrap().handle(cluster.now, &mut Input::Message { from, start, message }, &[], held);
         }
         (0..3).for_each(|node| cluster.step(node, Input::Wake));
     }

@@ -73,7 +73,7 @@ fn nested_counter_reads_as_a_number_and_survives_other_patches() {
     }
     written(cluster.request(1, set("k", "name", "\"y\"", &NONE)));
     assert_eq!(cluster.found(0, "k").value, json(r#"{"name":"y","views":{"today":6}}"#));
-    let Reply::Found(found) = cluster.request(0, get("k", "views.today")) else { panic!("it has to be there") };
+    let Reply::Found(found) = cluster.request(0, get("k", "views.today")) else { panic!("the value must exist") };
     assert_eq!(found.value, counter("6"));
 }
 
@@ -124,7 +124,7 @@ fn session_reads_its_increments_after_compaction() {
     for (receipt, r) in receipts.iter().zip([1, 1, 2]) {
         let Request::Get(mut get) = get("k", "") else { unreachable!() };
         (get.r, get.session) = (Quorum::Exactly(r), receipt.context.clone());
-        let Reply::Found(found) = cluster.request(lagging, Request::Get(get)) else { panic!("it has to be there") };
+        let Reply::Found(found) = cluster.request(lagging, Request::Get(get)) else { panic!("the value must exist") };
         assert_eq!(found.value, counter("6"));
     }
 }
@@ -144,7 +144,7 @@ fn retry_at_a_stale_owner_preserves_the_session_guarantee() {
     let Request::Get(get) = get("k", "") else { unreachable!() };
     let Reply::Found(found) = cluster.request(lagging, Request::Get(Get { r: Quorum::Exactly(1), session: again.context, ..get }))
     else {
-        panic!("it has to be there")
+        panic!("the value must exist")
     };
     assert_eq!(found.value, counter("11"));
 }
@@ -283,7 +283,7 @@ fn delete_resets_a_counter_but_a_concurrent_compaction_survives() {
     written(cluster.request(owners[0], increment("k", "", 1)));
     written(cluster.request(owners[1], remove("k", "", &seen)));
     written(cluster.request(owners[1], remove("k", "", &seen_now)));
-    assert_eq!(cluster.found(owners[2], "k").value, counter("2"), "the removal had not seen the fold");
+    assert_eq!(cluster.found(owners[2], "k").value, counter("2"), "the delete had not seen the compaction");
 }
 
 #[test]
@@ -318,7 +318,7 @@ fn counter_expires_as_a_whole_and_restarts_from_zero() {
     written(cluster.request(owners[1], Request::Expire(Expire::of(bytes("k"), node))));
     written(cluster.request(owners[0], increment("k", "", 1)));
     let found = cluster.found(owners[2], "k");
-    assert_eq!((found.value, found.expiry_ms), (counter("4"), node), "an increment keeps the term");
+    assert_eq!((found.value, found.expiry_ms), (counter("4"), node), "an increment keeps the TTL");
     cluster.wait(5_000);
     assert!(matches!(cluster.get(owners[2], "k"), Reply::Missing(_)));
     written(cluster.request(owners[0], increment("k", "", 7)));
@@ -326,7 +326,7 @@ fn counter_expires_as_a_whole_and_restarts_from_zero() {
     assert_eq!((found.value, found.expiry_ms), (counter("7"), 0));
     let later = cluster.now.wall_ms + 900_000;
     written(cluster.request(owners[1], Request::Expire(Expire::of(bytes("k"), later))));
-    assert_eq!(cluster.found(owners[0], "k").value, counter("7"), "what had ended does not come back with another term");
+    assert_eq!(cluster.found(owners[0], "k").value, counter("7"), "a new TTL does not resurrect expired amounts");
     written(cluster.request(owners[2], Request::Expire(Expire::of(bytes("k"), 0))));
     assert_eq!(cluster.found(owners[0], "k").expiry_ms, 0);
     cluster.wait(crate::limits::EXPIRED_KEPT_MS + 3_000);

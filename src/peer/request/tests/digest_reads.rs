@@ -12,7 +12,7 @@ fn make_quiescent(cluster: &mut TestCluster, node: usize, key: &str) {
 
 fn confirms(cluster: &mut TestCluster) -> Vec<(usize, usize)> {
     let sent_log = cluster.take_sent();
-    assert!(!sent_log.iter().any(|(_, message)| matches!(message, Message::Fetch(_))), "no key is asked for");
+    assert!(!sent_log.iter().any(|(_, message)| matches!(message, Message::Fetch(_))), "no key is fetched");
     let hashes = |(to, message): &(usize, Message)| match message {
         Message::Confirm(confirm) => Some((*to, confirm.sums.len())),
         _ => None,
@@ -56,7 +56,7 @@ fn digest_mismatch_reveals_a_missed_write() {
     let found = cluster.found(0, "k");
     assert_eq!(found.value, json("2"));
     let is_confirm = |(_, message): &(usize, Message)| matches!(message, Message::Confirm(_));
-    assert!(cluster.take_sent().iter().any(is_confirm), "it had asked for the partition first");
+    assert!(cluster.take_sent().iter().any(is_confirm), "a digest request was sent first");
     // Read repair has changed the partition, so the next read skips the fast path.
     assert_eq!(cluster.found(0, "k").agreed, 2);
     assert!(!cluster.take_sent().iter().any(is_confirm));

@@ -40,7 +40,7 @@ fn request_with_hints(cluster: &mut TestCluster, node: usize, request: Request, 
         cluster.run();
     }
     cluster.filter = Box::new(|_, _| true);
-    cluster.replies.remove(&id).expect("it is answered at once")
+    cluster.replies.remove(&id).expect("the response is immediate")
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn with_two_owners_down_a_hit_succeeds_and_a_miss_is_unavailable() {
     let failure = failed(cluster.get(order[0], &lacking));
     assert_eq!(failure.kind, FailureKind::Unavailable);
     assert!(failure.message.contains("1 of the 2 owners"), "{}", failure.message);
-    assert_eq!(cluster.peer(order[0]).store().contexts(), 0, "nobody was repaired with less than there is");
+    assert_eq!(cluster.peer(order[0]).store().contexts(), 0, "no read repair sent a partial state");
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn plain_value_held_only_by_fallbacks_is_found_through_any_peer() {
     (0..3).for_each(|nth| cluster.kill(order[nth]));
     for node in [order[3], order[4]] {
         let failure = failed(cluster.get(node, "k"));
-        assert_eq!(failure.kind, FailureKind::Unavailable, "nobody holds it, and nobody may say so");
+        assert_eq!(failure.kind, FailureKind::Unavailable, "absence cannot be confirmed without a quorum");
         let Reply::Found(found) = request_with_hints(&mut cluster, node, get("k", ""), &hint()) else { panic!("it is found") };
         assert_eq!((found.value, found.answered, found.agreed, found.stood_in), (json("7"), 2, 1, 2));
         let path = failed(request_with_hints(&mut cluster, node, get("k", "a"), &hint()));
@@ -85,7 +85,7 @@ fn hint_is_read_repaired_to_the_coordinating_owner() {
     assert_eq!((found.value, found.stood_in), (json("7"), 1));
     let partition = cluster.peer(order[0]).env.cluster.partition_of(b"k");
     assert_eq!(cluster.peer(order[0]).store().summary(partition).0, 1, "it was behind, and is repaired");
-    assert_eq!(cluster.peer(order[3]).store().keys(), 0, "a stand-in is not");
+    assert_eq!(cluster.peer(order[3]).store().keys(), 0, "a fallback node is not");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn fallbacks_are_not_queried_while_r_owners_are_live() {
     cluster.take_sent();
     assert!(matches!(cluster.get(order[0], "k"), Reply::Missing(_)));
     cluster.kill(order[2]);
-    assert!(matches!(cluster.get(order[0], "k"), Reply::Missing(_)), "two complete owners say so");
+    assert!(matches!(cluster.get(order[0], "k"), Reply::Missing(_)), "two complete owners confirm it");
     let asked = cluster.take_sent().into_iter().filter(|(_, message)| matches!(message, Message::Fetch(_)));
     let asked: Vec<usize> = asked.map(|(to, _)| to).collect();
     assert!(!asked.is_empty() && asked.iter().all(|to| order[..3].contains(to)), "{asked:?}");
@@ -106,7 +106,7 @@ fn session_reads_an_undelivered_hint_after_all_owners_return() {
     let owners = order[..3].to_vec();
     owners.iter().for_each(|owner| cluster.kill(*owner));
     let receipt = cluster.put(order[3], "k", "1", &NONE);
-    assert_eq!(receipt.acks.len(), 2, "both stand in");
+    assert_eq!(receipt.acks.len(), 2, "both are fallback nodes");
     // Drop the hint deliveries.
     cluster.filter = Box::new(move |to, message| !(owners.contains(&to) && matches!(message, Message::Apply(_))));
     for owner in &order[..3] {

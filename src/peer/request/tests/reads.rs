@@ -11,7 +11,7 @@ fn read_repairs_stale_replicas() {
     cluster.filter = Box::new(|_, _| true);
     let Request::Get(all) = get("k", "") else { unreachable!() };
     let Reply::Found(found) = cluster.request(owners[0], Request::Get(Get { r: Quorum::All, ..all })) else {
-        panic!("it is there")
+        panic!("the item exists")
     };
     assert_eq!((found.answered, found.agreed), (3, 2));
     let partition = cluster.peer(behind).env.cluster.partition_of(b"k");
@@ -44,7 +44,7 @@ fn omitting_the_context_leaves_the_rest_of_the_response_unchanged() {
         };
         let receipt = written(cluster.request(node, Request::Put(Put { wants_context: false, ..one })));
         let Reply::Found(found) = cluster.request(node, Request::Get(Get { wants_context: false, ..all })) else {
-            panic!("it is there")
+            panic!("the item exists")
         };
         assert_eq!((&missing.context, &receipt.context, &found.context), (&NONE, &NONE, &NONE));
         let wanted = cluster.found(node, "k");
@@ -65,7 +65,7 @@ fn session_reads_its_own_writes() {
         Request::Get(Get { r: Quorum::Exactly(1), session: context.clone(), ..one })
     };
     assert!(matches!(cluster.request(behind, session(&NONE)), Reply::Missing(_)), "R=1 alone is allowed to be behind");
-    let Reply::Found(found) = cluster.request(behind, session(&receipt.context)) else { panic!("it is there") };
+    let Reply::Found(found) = cluster.request(behind, session(&receipt.context)) else { panic!("the item exists") };
     assert_eq!(found.value, json("1"));
     cluster.kill(owners[1]);
     cluster.kill(owners[2]);
@@ -79,11 +79,11 @@ fn session_reads_its_own_writes() {
 fn context_of_a_path_read_supersedes_only_that_path() {
     let mut cluster = TestCluster::new(3);
     cluster.put(0, "k", r#"{"a":{"x":1,"y":2},"b":3}"#, &NONE);
-    let Reply::Found(found) = cluster.request(1, get("k", "a")) else { panic!("it is there") };
+    let Reply::Found(found) = cluster.request(1, get("k", "a")) else { panic!("the item exists") };
     assert_eq!(found.value, json(r#"{"x":1,"y":2}"#));
     cluster.put(2, "k", "5", &found.context);
     let whole = cluster.found(0, "k");
-    assert_eq!(whole.conflicts.len(), 1, "what the client did not read is not swept away");
+    assert_eq!(whole.conflicts.len(), 1, "versions that the client did not read survive");
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn last_writer_wins_affects_only_the_response() {
     cluster.put(1, "k", "3", &context);
     let Request::Get(lww) = get("k", "") else { unreachable!() };
     let Reply::Found(found) = cluster.request(2, Request::Get(Get { last_writer_wins: true, ..lww })) else {
-        panic!("it is there")
+        panic!("the item exists")
     };
     assert_eq!((found.value, found.hidden, found.conflicts.len()), (json("3"), 1, 0));
     assert_eq!(cluster.found(2, "k").conflicts.len(), 1, "nothing was dropped");

@@ -40,7 +40,7 @@ fn members_are_arbitrary_bytes_added_and_removed_independently() {
     assert_eq!(members(&found), expected);
     assert_eq!((found.dots.len(), found.conflicts.len()), (6, 0));
     let path = Path::ROOT.push(&element_name(b"a.b")).expect("a path");
-    assert!(matches!(cluster.request(0, get("k", &path.to_text())), Reply::Found(_)), "a member is asked for by its path");
+    assert!(matches!(cluster.request(0, get("k", &path.to_text())), Reply::Found(_)), "a set member is read by its path");
     let path = Path::ROOT.push(&element_name(b"\xff\x00")).expect("a path");
     assert!(matches!(cluster.request(0, get("k", &path.to_text())), Reply::Missing(_)));
 }
@@ -63,7 +63,7 @@ fn member_added_and_removed_in_one_request_is_added() {
     written(cluster.request(0, elements("k", "tags", &[b"a"], &[])));
     written(cluster.request(1, elements("k", "tags", &[b"a"], &[b"a"])));
     assert_eq!(cluster.found(0, "k").value, json(r#"{"tags":["a"]}"#));
-    let Reply::Found(found) = cluster.request(2, get("k", "tags")) else { panic!("it has to be there") };
+    let Reply::Found(found) = cluster.request(2, get("k", "tags")) else { panic!("the value must exist") };
     assert_eq!(found.value, Some(Value::Set(Members::of([b"a"]))));
 }
 
@@ -76,7 +76,7 @@ fn add_wins_over_a_concurrent_remove() {
     written(cluster.request(2, with_context(elements("k", "", &[], &[b"a", b"b"]), &seen)));
     assert_eq!(members(&cluster.found(0, "k")), [bytes("a")]);
     written(cluster.request(2, elements("k", "", &[], &[b"a"])));
-    assert!(matches!(cluster.get(1, "k"), Reply::Missing(_)), "without a context whatever the owners hold is taken out");
+    assert!(matches!(cluster.get(1, "k"), Reply::Missing(_)), "a delete without a context removes the owners' versions");
 }
 
 #[test]
@@ -101,7 +101,8 @@ fn expiry_can_be_set_and_cleared_and_preserves_timestamps() {
     // Setting an expiry keeps the versions' timestamps, so values written after the original still sort later.
     let mine = cluster.owners("k")[0];
     let partition = cluster.peer(mine).env.cluster.partition_of(b"k");
-    let entry = cluster.machines[mine].peer.as_mut().expect("up").replica.store_mut().read(partition, b"k").expect("it is read").0;
+    let entry =
+        cluster.machines[mine].peer.as_mut().expect("up").replica.store_mut().read(partition, b"k").expect("the read succeeds").0;
     assert!(entry.versions().iter().all(|version| version.time.wall_ms() + 1_000 <= cluster.now.wall_ms));
     written(cluster.request(0, set("k", "a", "2", &NONE)));
     let found = cluster.found(2, "k");
@@ -127,7 +128,7 @@ fn expire_reports_a_missing_key_and_a_past_time_hides_the_key() {
     assert_eq!(cluster.found(2, "k").expiry_ms, node);
     written(expire(&mut cluster, 1, "k", 1));
     assert!(matches!(cluster.get(2, "k"), Reply::Missing(_)));
-    assert!(matches!(expire(&mut cluster, 0, "k", 0), Reply::Missing(_)), "it does not come back");
+    assert!(matches!(expire(&mut cluster, 0, "k", 0), Reply::Missing(_)), "the value is not resurrected");
     let far = cluster.now.wall_ms + crate::limits::TTL_MS_MAX + 1_000;
     assert_eq!(failed(expire(&mut cluster, 0, "k", far)).kind, FailureKind::BadRequest);
 }

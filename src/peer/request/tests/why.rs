@@ -38,7 +38,7 @@ fn down_owner_is_reported_without_waiting() {
     cluster.put(order[0], "k", "1", &NONE);
     cluster.kill(order[1]);
     let id = cluster.begin(order[0], why("k", ""));
-    let reported = explained(cluster.replies.remove(&id).expect("all that can be reached have answered at once"));
+    let reported = explained(cluster.replies.remove(&id).expect("all reachable members responded immediately"));
     let down = &reported.replicas[1];
     assert!(!down.is_live && down.held.is_none());
     assert_eq!(reported.quorums[2].choices.len(), 1);

@@ -42,7 +42,7 @@ fn write_without_context_supersedes_versions_the_coordinator_missed() {
     cluster.filter = Box::new(|_, _| true);
     cluster.now.wall_ms += 1;
     let receipt = cluster.put(owners[0], "k", "2", &NONE);
-    assert_eq!(receipt.covered.len(), 1, "the replicas have named what the coordinator did not see");
+    assert_eq!(receipt.covered.len(), 1, "the replicas reported the versions that the coordinator missed");
     for node in 0..3 {
         assert_eq!(cluster.found(node, "k").value, json("2"));
     }
@@ -250,12 +250,12 @@ fn retried_delete_without_context_removes_earlier_writes_despite_clock_skew() {
     let again = cluster.begin(coordinator, removal(1, attempt(&cluster, coordinator)));
     let by_another = cluster.begin(owners[1], removal(1, attempt(&cluster, coordinator)));
     cluster.wait(600);
-    assert!([first, again, by_another].iter().all(|id| !cluster.replies.contains_key(id)), "nobody has taken it in yet");
+    assert!([first, again, by_another].iter().all(|id| !cluster.replies.contains_key(id)), "no replica has applied it yet");
     cluster.filter = Box::new(|_, _| true);
     cluster.wait(600);
     let receipts = [first, again, by_another].map(|id| written(cluster.replies.remove(&id).expect("all of them are answered")));
     assert_eq!(receipts[0].covered.len(), 1);
-    assert!(receipts.iter().all(|receipt| *receipt == receipts[0]), "it was done once");
+    assert!(receipts.iter().all(|receipt| *receipt == receipts[0]), "the write was applied once");
     (0..3).for_each(|node| assert!(matches!(cluster.get(node, "k"), Reply::Missing(_))));
 }
 
@@ -270,7 +270,7 @@ fn retry_of_an_acknowledged_delete_keeps_later_writes_despite_clock_skew() {
     cluster.put(owners[1], "k", "2", &NONE);
     let again = removal(1, Some(receipt.coordinator));
     assert_eq!(written(cluster.request(owners[0], again.clone())), receipt);
-    assert_eq!(written(cluster.request(owners[2], again.clone())), receipt, "also by way of another peer");
+    assert_eq!(written(cluster.request(owners[2], again.clone())), receipt, "also through another peer");
     cluster.wait(10_000);
     assert_eq!(written(cluster.request(owners[0], again.clone())), receipt, "also much later");
     assert_eq!(cluster.found(owners[0], "k").value, json("2"));
@@ -285,7 +285,7 @@ fn retry_of_an_acknowledged_delete_keeps_later_writes_despite_clock_skew() {
     assert_eq!(failed(cluster.request(owners[0], again)).kind, FailureKind::Unknown);
     assert_eq!(cluster.found(owners[0], "k").value, json("2"));
     written(cluster.request(owners[0], removal(2, None)));
-    assert!(matches!(cluster.get(owners[1], "k"), Reply::Missing(_)), "a removal of its own does take it away");
+    assert!(matches!(cluster.get(owners[1], "k"), Reply::Missing(_)), "a new delete removes the value");
 }
 
 #[test]
@@ -302,7 +302,7 @@ fn retry_of_a_delete_with_an_unknown_outcome_deletes_nothing() {
     assert_eq!(failed(cluster.request(coordinator, again)).kind, FailureKind::Unknown);
     assert_eq!(cluster.found(coordinator, "k").value, json("2"));
     let receipt = written(cluster.request(coordinator, removal(2, None)));
-    assert_eq!(receipt.covered.len(), 1, "a removal of its own does take it away");
+    assert_eq!(receipt.covered.len(), 1, "a new delete removes the value");
 }
 
 #[test]
@@ -312,7 +312,7 @@ fn stale_coordinator_catches_up_with_the_context_before_patching() {
     let behind = owners[0];
     cluster.filter = Box::new(move |to, message| !(to == behind && matches!(message, Message::Apply(_))));
     cluster.put(owners[1], "k", r#"{"a":1,"b":1}"#, &NONE);
-    let Reply::Found(found) = cluster.request(owners[1], get("k", "")) else { panic!("it is there") };
+    let Reply::Found(found) = cluster.request(owners[1], get("k", "")) else { panic!("the item exists") };
     cluster.filter = Box::new(|_, _| true);
     let receipt = written(cluster.request(behind, set("k", "a", "2", &found.context)));
     assert_eq!(receipt.covered.len(), 1);
@@ -423,7 +423,7 @@ fn fast_and_general_put_paths_give_the_same_result() {
             let held: Vec<_> = (0..3).flat_map(|node| (0..8).map(move |n| (node, PartitionId(n)))).collect();
             let held: Vec<_> = held.into_iter().map(|(node, partition)| cluster.peer(node).store().summary(partition)).collect();
             // Only the fast path appends its record before `settle`.
-            let (now, peer) = (cluster.now, cluster.machines[0].peer.as_mut().expect("it is up"));
+            let (now, peer) = (cluster.now, cluster.machines[0].peer.as_mut().expect("the peer is up"));
             let mut input = Input::Request { from: Origin { client: 1, request: 99 }, request: request("4", wants_context) };
             let before = peer.store().appended();
             peer.handle(now, &mut input, &[], &mut Vec::new());
