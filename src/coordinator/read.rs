@@ -519,7 +519,8 @@ impl Read {
         // Prefer the most responsive holder.
         if let Some(holder) = self.holders(dot).min_by_key(|holder| holder.responsiveness) {
             let asked_already = effects.sends.iter().any(|(to, message)| {
-                to.contains(&holder.member) && matches!(message, Message::Fetch(fetch) if fetch.mode == FetchMode::Full)
+                to.contains(&holder.member)
+                    && matches!(message, Message::Fetch(fetch) if fetch.operation == id && fetch.mode == FetchMode::Full)
             });
             if !asked_already {
                 effects.send(holder.member, fetch(id, &self.key, FetchMode::Full, 0));
