@@ -137,7 +137,7 @@ fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
     let other = cluster.peer(1).identity();
     let moved = |by| MemberRecord { address: "10.0.0.9:1".into(), ..later_record(&other, by) };
     let addresses = |cluster: &TestCluster| cluster.peer(0).addresses_of(other.member).join(" ");
-    assert_eq!(known_addresses(&cluster), "127.0.0.1:7402");
+    assert_eq!(addresses(&cluster), "127.0.0.1:7402");
     // Drop all messages, or the member would refute the false address.
     cluster.filter = Box::new(|_, _| false);
     send_record(&mut cluster, 0, 2, moved(5));
@@ -147,7 +147,7 @@ fn member_addresses_and_generations_are_persisted_once_and_survive_a_restart() {
     cluster.kill(0);
     cluster.now.wall_ms += 5_000;
     cluster.start(0);
-    assert_eq!(known_addresses(&cluster), "10.0.0.9:1 127.0.0.1:7402", "the bootstrap address is included");
+    assert_eq!(addresses(&cluster), "10.0.0.9:1 127.0.0.1:7402", "the bootstrap address is included");
     assert_eq!(
         cluster.peer(0).known_addresses().join(" "),
         "10.0.0.9:1 127.0.0.1:7402 127.0.0.1:7403",
