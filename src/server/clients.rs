@@ -1,7 +1,7 @@
 //! Serves native client connections after the handshake.
 
 use super::connection::Connection;
-use super::core::{Core, SharedCore};
+use super::driver::{Core, SharedCore};
 use super::handshake::{self, Greeted};
 use super::reader::FrameReader;
 use crate::limits;

@@ -1,7 +1,7 @@
 //! Disk threads: one for ordered WAL writes, a pool for cold reads and a pool for maintenance.
 
 use super::file_disk::FileDisk;
-use super::timing::histogram;
+use super::metrics::histogram;
 use crate::limits::{DISK_THREADS, READS_BEGUN_MAX, UPKEEP_THREADS};
 use crate::storage::{DiskDone, DiskJob, OpenFiles, begin_read, execute, read_at_once};
 use prometheus_client::metrics::histogram::Histogram;

@@ -3,7 +3,7 @@
 //! With a secret, input that precedes the sender's proof can only fail its own connection. That includes refusals.
 
 use super::connection::{Connection, Total};
-use super::core::SharedCore;
+use super::driver::SharedCore;
 use super::linger::linger;
 use super::reader::FrameReader;
 use crate::limits;

@@ -2,7 +2,7 @@
 //! because the first may not have its current address.
 
 use super::connection::Connection;
-use super::core::{Core, SharedCore};
+use super::driver::{Core, SharedCore};
 use super::handshake::{self, Credentials, DialError, Greeted};
 use super::reader::FrameReader;
 use crate::limits;

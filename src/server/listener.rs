@@ -2,10 +2,10 @@
 
 use super::clients::serve_client;
 use super::config::{Config, ServeError};
-use super::core::SharedCore;
-use super::door::Gateway;
+use super::driver::SharedCore;
 use super::handshake::{self, Caller, Credentials};
 use super::links::serve_link;
+use super::local_client::Gateway;
 use crate::wire::{Refused, encode_refused};
 use bytes::BytesMut;
 use socket2::SockRef;

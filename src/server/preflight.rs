@@ -2,8 +2,8 @@
 
 use super::config::{Config, ServeError};
 use super::data_dir;
-use super::door::Gateway;
 use super::listener::{address_of, address_of_door};
+use super::local_client::Gateway;
 use std::net::SocketAddr;
 use tokio::net::TcpSocket;
 

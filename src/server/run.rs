@@ -2,16 +2,16 @@
 
 use super::clock::{Clock, wall_ms};
 use super::config::{Config, Replacement, ServeError, ServeOptions};
-use super::core::{Core, SharedCore, Signals, share_of_buffers};
 use super::disk::DiskThreads;
-use super::door::{Gateway, doors, serve_doors};
+use super::driver::{Core, SharedCore, Signals, share_of_buffers};
+use super::fd_limit::connections;
 use super::file_disk::{FileDisk, FileDiskError, is_full};
-use super::handles::connections;
 use super::handshake::Credentials;
 use super::links::keep_links;
 use super::listener::{Reserved, accept_all, reserve, reserve_door};
+use super::local_client::{Gateway, doors, serve_doors};
+use super::metrics::Timing;
 use super::seeds::spawn_seed_dialers;
-use super::timing::Timing;
 use super::{check, data_dir, refusal};
 use crate::limits;
 use crate::message::{Form, Request};

@@ -1,6 +1,6 @@
 //! Finds members through `--seeds` when their recorded addresses are stale. One link is enough: gossip supplies the other addresses.
 
-use super::core::{Core, SharedCore};
+use super::driver::{Core, SharedCore};
 use super::handshake::{self, Credentials, DialError};
 use super::links::serve_link;
 use crate::limits::REDIAL_MS_MAX;

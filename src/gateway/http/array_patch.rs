@@ -4,7 +4,7 @@
 //! merged here, and written back with the context of that read, which fails with 409 if the array has changed in between.
 
 use super::problem::{Kind, Problem};
-use super::serving::Serving;
+use super::state::Serving;
 use crate::message::{Found, Get, PatchBody, Quorum, Remove, Reply, Request, Update, Value};
 use crate::vclock::{Path, array};
 

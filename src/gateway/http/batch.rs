@@ -9,7 +9,7 @@ use super::query::Query;
 use super::read::json_response;
 use super::representation::{require_type, require_whole};
 use super::routes::Answer;
-use super::serving::{Serving, unexpected};
+use super::state::{Serving, unexpected};
 use crate::gateway::json::{ConflictShown, KeyShown, ValueShown};
 use crate::limits::{BATCH_ANSWER_BYTES_MAX, BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX};
 use crate::message::Request as Asked;

@@ -1,7 +1,7 @@
 //! The JSON bodies of `/batch/get` and `/batch/put`.
 
 use super::context::context_of;
-use super::place::check_key;
+use super::key_path::check_key;
 use super::problem::{Kind, Problem};
 use crate::limits::{BATCH_ENTRIES_MAX, TTL_MS_MAX};
 use crate::message::{Body, Put};

@@ -1,7 +1,7 @@
 //! Reads request bodies with size limits and a timeout.
 
 use super::problem::{Kind, Problem};
-use super::serving::Serving;
+use super::state::Serving;
 use crate::limits::{HTTP_BODY_BYTES_STEP, HTTP_BODY_DEADLINE_MS};
 use axum::body::Body;
 use axum::http::HeaderMap;

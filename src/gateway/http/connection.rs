@@ -1,6 +1,6 @@
 //! An HTTP/1 connection: sequential requests, size limits, timeouts and graceful shutdown.
 
-use super::draining::Draining;
+use super::write_timeout::Draining;
 use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS};
 use crate::server::linger;
 use axum::extract::Request;

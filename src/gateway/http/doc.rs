@@ -1,12 +1,12 @@
 //! `/doc/KEY/PATH`: documents and their paths.
 
 use super::body::arrived;
-use super::place::{Place, document_place};
+use super::key_path::{Place, document_place};
 use super::problem::{Kind, Problem};
 use super::read::{Wants, read};
 use super::representation::{require_patch_type, require_type, require_whole};
 use super::routes::Answer;
-use super::serving::Serving;
+use super::state::Serving;
 use super::write::{Terms, write};
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::message::Request as Asked;

@@ -1,10 +1,10 @@
 //! `/healthz` and `/readyz`: liveness and readiness probes.
 
-use super::insight::{ask_ring, ask_status};
+use super::diagnostics::{ask_ring, ask_status};
 use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::routes::Answer;
-use super::serving::Serving;
+use super::state::Serving;
 use crate::message::{RingTable, Status, ViewState};
 use crate::ring::MemberId;
 use axum::extract::{Request, State};

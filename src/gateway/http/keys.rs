@@ -5,7 +5,7 @@ use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::read::json_response;
 use super::routes::Answer;
-use super::serving::{Serving, unexpected};
+use super::state::{Serving, unexpected};
 use crate::gateway::json::KeyShown;
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::Request as Asked;

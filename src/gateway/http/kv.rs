@@ -1,11 +1,11 @@
 //! `/kv/KEY`: whole values, of bytes or JSON.
 
 use super::body::arrived;
-use super::place::key_behind;
+use super::key_path::key_behind;
 use super::read::{Wants, read};
 use super::representation::{body_of, require_whole};
 use super::routes::Answer;
-use super::serving::Serving;
+use super::state::Serving;
 use super::write::{Terms, write};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::message::Request as Asked;

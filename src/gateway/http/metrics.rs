@@ -3,7 +3,7 @@
 use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::routes::Answer;
-use super::serving::Serving;
+use super::state::Serving;
 use axum::extract::{Request, State};
 use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;

@@ -10,24 +10,24 @@ mod body;
 mod conditional;
 mod connection;
 mod context;
+mod diagnostics;
 mod doc;
-mod draining;
 mod health;
 mod host;
-mod insight;
+mod key_path;
 mod keys;
 mod kv;
 mod metrics;
 mod openapi;
 mod page;
-mod place;
 mod problem;
 mod query;
 mod read;
 mod representation;
 mod routes;
-mod serving;
+mod state;
 mod write;
+mod write_timeout;
 
 pub use host::{AllowedHost, AllowedHostError};
 
@@ -36,7 +36,7 @@ use super::accept::accept_all;
 use crate::server::{Door, Gateway};
 use connection::{Patience, serve_connection};
 use routes::Site;
-use serving::Serving;
+use state::Serving;
 use std::rc::Rc;
 
 /// Options of the HTTP frontend.

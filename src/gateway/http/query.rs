@@ -1,6 +1,6 @@
 //! Query string parsing.
 
-use super::place::percent_decoded;
+use super::key_path::percent_decoded;
 use super::problem::{Kind, Problem};
 use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
 use crate::message::Quorum;

@@ -6,7 +6,7 @@ use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::representation::represent;
 use super::routes::Answer;
-use super::serving::{Serving, unexpected};
+use super::state::{Serving, unexpected};
 use crate::gateway::json::{ConflictShown, ValueShown};
 use crate::message::Request as Asked;
 use crate::message::{Found, Get, Reply, Value};

@@ -4,8 +4,8 @@ use super::conditional::{apply_if_untagged, judge};
 use super::host::{AllowedHost, check_host, host_of};
 use super::problem::{Kind, Problem};
 use super::representation::accept_patch;
-use super::serving::Serving;
-use super::{batch, doc, health, insight, keys, kv, metrics, openapi, page};
+use super::state::Serving;
+use super::{batch, diagnostics, doc, health, keys, kv, metrics, openapi, page};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
@@ -40,10 +40,10 @@ impl Site {
             .route("/keys", get(keys::keys))
             .route("/batch/get", post(batch::get))
             .route("/batch/put", post(batch::put))
-            .route("/status", get(insight::status))
-            .route("/ring", get(insight::ring))
-            .route("/why/", get(insight::why))
-            .route("/why/{*key}", get(insight::why))
+            .route("/status", get(diagnostics::status))
+            .route("/ring", get(diagnostics::ring))
+            .route("/why/", get(diagnostics::why))
+            .route("/why/{*key}", get(diagnostics::why))
             .route("/metrics", get(metrics::metrics))
             .route("/healthz", get(health::alive))
             .route("/readyz", get(health::ready))

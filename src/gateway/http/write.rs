@@ -5,7 +5,7 @@ use super::context::{context_in, put_context};
 use super::query::Query;
 use super::read::json_response;
 use super::routes::Answer;
-use super::serving::{Serving, unexpected};
+use super::state::{Serving, unexpected};
 use crate::gateway::json::{Names, receipt_json};
 use crate::message::Request as Asked;
 use crate::message::{Quorum, Reply};

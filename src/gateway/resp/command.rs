@@ -1,10 +1,10 @@
 //! Command metadata, lookup and dispatch.
 
-use super::answer::{Answer, Protocol};
-use super::ask::Begin;
 use super::framing::Words;
-use super::gate::Gate;
+use super::frontend::Gate;
 use super::queue::{Touches, Work};
+use super::request::Begin;
+use super::response::{Answer, Protocol};
 use super::session::{Outcome, Session};
 use super::table::COMMANDS;
 use std::rc::Rc;

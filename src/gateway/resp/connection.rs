@@ -4,13 +4,13 @@
 //! Many clients write a whole pipeline before they read a reply, so plain backpressure would deadlock with them. While replies are
 //! blocked, the connection reads ahead within the buffer budget. If that is not enough, it rejects the rest of the pipeline.
 
-use super::answer::{Answer, Protocol};
 use super::buffer::ChunkedBuffer;
 use super::command::{self, Step};
 use super::framing::{Bounds, Frame};
-use super::gate::{Gate, add};
+use super::frontend::{Gate, add};
 use super::input::Input;
 use super::queue::Queue;
+use super::response::{Answer, Protocol};
 use super::session::Session;
 use crate::limits;
 use crate::server::linger;

@@ -2,11 +2,11 @@
 //!
 //! The response is a preceding majority read plus this increment, so it may omit concurrent increments.
 
-use super::answer::Answer;
-use super::ask::{get, work, written, wrong_type};
 use super::framing::Words;
-use super::gate::Gate;
+use super::frontend::Gate;
 use super::queue::Work;
+use super::request::{get, work, written, wrong_type};
+use super::response::Answer;
 use super::session::Outcome;
 use super::strings::integer;
 use crate::message::{Request, Update, Value};

@@ -1,13 +1,13 @@
 //! Key expiry: SET's time options and the EXPIRE and TTL commands.
 
-use super::answer::Answer;
-use super::ask::{error, get, work};
 use super::framing::Words;
-use super::gate::{Gate, wall_ms};
+use super::frontend::{Gate, wall_ms};
 use super::keys::remove;
 use super::queue::Work;
-use super::refused::EXPIRE_CONDITION;
+use super::request::{error, get, work};
+use super::response::Answer;
 use super::strings::integer;
+use super::unsupported::EXPIRE_CONDITION;
 use crate::limits::TTL_MS_MAX;
 use crate::message::{Expire, FailureKind, Reply, Request, TTL_ABSOLUTE};
 use bytes::Bytes;

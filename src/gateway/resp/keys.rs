@@ -1,10 +1,10 @@
 //! Commands for keys of any type, such as DEL, EXISTS and TYPE.
 
-use super::answer::Answer;
-use super::ask::{each, get, read_request, work, written};
 use super::framing::Words;
-use super::gate::Gate;
+use super::frontend::Gate;
 use super::queue::Work;
+use super::request::{each, get, read_request, work, written};
+use super::response::Answer;
 use super::strings::Failed;
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::{Quorum, Remove, Reply, Request, Value};

@@ -1,14 +1,11 @@
 //! The Redis frontend (RESP 2 and 3). docs/redis.md lists the supported commands and how they differ from Redis.
 //!
 //! [`framing`] parses commands, [`command`] dispatches them, [`queue`] orders a connection's commands by key dependencies, and
-//! [`answer`] encodes responses.
+//! [`response`] encodes responses.
 //!
 //! The codec is implemented here because the maintained crate, `redis-protocol`, recurses without limit on nested arrays and
 //! encodes some integers with an extra byte. `tests/resp.rs` uses that crate to decode our responses.
 
-mod about;
-mod answer;
-mod ask;
 mod buffer;
 mod command;
 mod connection;
@@ -16,23 +13,26 @@ mod counters;
 mod cursors;
 mod expiry;
 pub mod framing;
-mod gate;
+mod frontend;
 mod glob;
 mod inline;
 mod input;
 mod keys;
-mod listing;
 mod queue;
-mod refused;
+mod request;
+mod response;
+mod scan;
+mod server_info;
 mod session;
 mod sets;
 mod strings;
 mod table;
+mod unsupported;
 
 use super::Token;
 use super::accept::accept_all;
 use crate::server::{Door, Gateway};
-use gate::Gate;
+use frontend::Gate;
 use tokio::net::TcpListener;
 
 /// Options of the RESP frontend.

@@ -3,7 +3,7 @@
 //! A command waits for earlier commands that share a key with it, if either one writes. A command on many keys is a barrier for all
 //! commands that access keys. Pipelining clients therefore read their own writes on each key.
 
-use super::answer::{Answer, Protocol};
+use super::response::{Answer, Protocol};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};

@@ -1,8 +1,8 @@
 //! Connection state (client details, protocol version, authentication) and its commands, such as HELLO, AUTH and CLIENT.
 
-use super::answer::{Answer, Protocol};
 use super::framing::Words;
-use super::gate::Gate;
+use super::frontend::Gate;
+use super::response::{Answer, Protocol};
 use super::strings::integer;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};

@@ -1,14 +1,14 @@
 //! Add-wins sets. Each member is a separate version, so concurrent adds on different peers all survive, and an add beats a
 //! concurrent remove.
 
-use super::answer::Answer;
-use super::ask::{get, work, wrong_type};
 use super::expiry::write_until;
 use super::framing::Words;
-use super::gate::Gate;
+use super::frontend::Gate;
 use super::glob;
-use super::listing::parse_cursor;
 use super::queue::Work;
+use super::request::{get, work, wrong_type};
+use super::response::Answer;
+use super::scan::parse_cursor;
 use super::session::syntax;
 use super::strings::integer;
 use crate::message::{Request, Update, Value};

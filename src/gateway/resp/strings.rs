@@ -1,14 +1,14 @@
 //! String commands, such as GET and SET.
 
-use super::answer::Answer;
-use super::ask::{each, get_text, work, written};
 use super::expiry::{self, Expiry};
 use super::framing::Words;
-use super::gate::Gate;
+use super::frontend::Gate;
 use super::keys::check_key;
 use super::queue::Work;
-use super::refused;
+use super::request::{each, get_text, work, written};
+use super::response::Answer;
 use super::session::{Outcome, syntax};
+use super::unsupported;
 use crate::limits;
 use crate::message::{Body, Put, Quorum, Request};
 use bytes::Bytes;
@@ -23,7 +23,7 @@ pub(super) fn get(gate: Rc<Gate>, words: Words) -> Work {
 pub(super) fn getex(gate: Rc<Gate>, words: Words) -> Work {
     match words.len() {
         2 => get(gate, words),
-        _ => work(std::future::ready(Err(Answer::error(refused::GETEX)))),
+        _ => work(std::future::ready(Err(Answer::error(unsupported::GETEX)))),
     }
 }
 
@@ -33,10 +33,10 @@ pub(super) fn mget(gate: Rc<Gate>, words: Words) -> Work {
         let keys = &words[1..];
         let mut values = vec![Answer::Null; keys.len()];
         let (mut bytes, mut wrong) = (0, None);
-        each(keys.iter().map(|key| super::ask::get(&gate, key)), |number, found| {
+        each(keys.iter().map(|key| super::request::get(&gate, key)), |number, found| {
             match found {
                 Ok(found) => {
-                    if let Some(Ok(text)) = found.map(super::ask::text) {
+                    if let Some(Ok(text)) = found.map(super::request::text) {
                         bytes += text.len();
                         values[number] = Answer::Bulk(text);
                     }
@@ -73,7 +73,7 @@ fn set_options(mut options: &[Bytes]) -> Result<Expiry, Answer> {
     while let [option, rest @ ..] = options {
         options = rest;
         let option = option.to_ascii_uppercase();
-        if let Some(reason) = refused::set_option(&option) {
+        if let Some(reason) = unsupported::set_option(&option) {
             return Err(Answer::error(reason));
         }
         let time = match &option[..] {
@@ -173,7 +173,7 @@ async fn put(gate: &Gate, key: &Bytes, value: &Bytes, expiry: Expiry) -> Result<
         Expiry::In(ms) => return written(gate, request(ms)).await.map(drop),
         Expiry::Never => 0,
         Expiry::At(at) => at,
-        Expiry::Keep => super::ask::get(gate, key).await?.map_or(0, |found| found.expiry_ms),
+        Expiry::Keep => super::request::get(gate, key).await?.map_or(0, |found| found.expiry_ms),
     };
     expiry::write_until(gate, expiry_ms, request).await
 }

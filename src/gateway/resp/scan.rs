@@ -1,12 +1,12 @@
 //! SCAN, KEYS and DBSIZE. They list keys in order from a read quorum of each partition.
 
-use super::answer::Answer;
-use super::ask::{each, error, work};
 use super::framing::Words;
-use super::gate::Gate;
+use super::frontend::Gate;
 use super::glob;
 use super::keys::kind_of;
 use super::queue::Work;
+use super::request::{each, error, work};
+use super::response::Answer;
 use super::session::syntax;
 use super::strings::{integer, too_long};
 use crate::limits::{RESP_ANSWER_BYTES_MAX, RESP_COUNTED_KEYS_MAX, SCAN_PAGE_KEYS_MAX};

@@ -3,7 +3,7 @@
 //! A frontend runs on the peer's thread and sends the coordinator the same requests as a native client, so all frontends have the
 //! same guarantees. It never accesses the peer directly.
 
-use super::core::{Core, SharedCore};
+use super::driver::{Core, SharedCore};
 use crate::limits;
 use crate::message::{Failure, FailureKind, Reply, Request};
 use std::collections::HashMap;

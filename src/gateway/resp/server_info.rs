@@ -1,12 +1,12 @@
 //! Server information commands, which clients often send on connect: INFO, COMMAND, CONFIG, TIME.
 
-use super::answer::Answer;
-use super::ask::work;
 use super::command::{self, Command};
 use super::framing::Words;
-use super::gate::{Gate, wall_ms};
+use super::frontend::{Gate, wall_ms};
 use super::glob;
 use super::queue::Work;
+use super::request::work;
+use super::response::Answer;
 use super::session::{Outcome, SPOKEN_VERSION, Session, syntax};
 use crate::limits;
 use crate::message::{Reply, Request};

@@ -1,9 +1,9 @@
 //! Sends requests to the coordinator and translates its responses to RESP.
 
-use super::answer::Answer;
 use super::framing::Words;
-use super::gate::Gate;
+use super::frontend::Gate;
 use super::queue::Work;
+use super::response::Answer;
 use super::session::Outcome;
 use crate::limits;
 use crate::message::{Failure, FailureKind, Found, Get, Quorum, Receipt, Reply, Request, Value};

@@ -34,7 +34,7 @@ impl Disk for Portable {
 
 #[test]
 fn the_log_grows_reads_and_recovers_with_portable_calls_only() {
-    let folder = tests::Folder::new("portable");
+    let folder = Folder::new("portable");
     let (disk, mut files) = (Portable(FileDisk::open(&folder.0).unwrap()), OpenFiles::default());
     let options = OpenOptions { segment_bytes_min: 8 << 10, ..OpenOptions::new(0, 1) };
     let mut log = open(&disk, &options, &mut |_, _, _| {}).unwrap().log;

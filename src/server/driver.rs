@@ -3,10 +3,9 @@
 use super::clock::Clock;
 use super::connection::{Connection, Total, queue_for_all};
 use super::disk::DiskThreads;
-use super::door::{Doors, Usage};
-use super::figures::{self, Queues};
-use super::held::Held;
-use super::timing::{RequestId, Timing, place_of};
+use super::local_client::{Doors, Usage};
+use super::metrics::{self, Queues, RequestId, Timing, place_of};
+use super::pending_outputs::Held;
 use crate::limits;
 use crate::message::{Failure, FailureKind, Message, Position, Recipients, Reply, Request, Serves};
 use crate::peer::{Found, Input, Introduction, Origin, Output, Peer, Verdict};
@@ -329,7 +328,7 @@ impl Core {
         self.peer.takes_beside(limits::MEMORY_BYTES_OF_PROCESS + connections);
         let now_ms = self.clock.now().monotonic_ms;
         if now_ms >= self.measured_ms + MEASURE_MS
-            && let Some(resident) = figures::resident_bytes()
+            && let Some(resident) = metrics::resident_bytes()
         {
             self.measured_ms = now_ms;
             self.peer.takes_in_all(resident as usize);
@@ -381,13 +380,13 @@ impl Core {
             unsent_bytes: self.unsent.bytes(),
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),
         };
-        figures::text(&self.peer, now, &self.timing, &queues, self.disk.as_ref().map(DiskThreads::figures))
+        metrics::text(&self.peer, now, &self.timing, &queues, self.disk.as_ref().map(DiskThreads::figures))
     }
 
     pub(super) fn usage(&self) -> Usage {
         let store = self.peer.store();
         let memory = store.memory();
-        let resident_bytes = figures::resident_bytes().map_or((memory.held + memory.cached) as u64, |bytes| bytes as u64);
+        let resident_bytes = metrics::resident_bytes().map_or((memory.held + memory.cached) as u64, |bytes| bytes as u64);
         Usage { resident_bytes, keys: store.keys(), expiring_keys: store.expiring_keys() }
     }
 

@@ -53,7 +53,7 @@ pub(super) struct Durations {
 }
 
 /// Tracks in-flight requests and the metrics of completed ones.
-pub(super) struct Timing {
+pub(in crate::server) struct Timing {
     /// Requests that reached the slow threshold.
     pub slow: u64,
     /// Reads that returned siblings.
@@ -61,7 +61,7 @@ pub(super) struct Timing {
     /// Siblings that last-writer-wins has hidden.
     pub hidden: u64,
     /// One per label combination seen so far; a few dozen at most.
-    pub series: Vec<Series>,
+    pub(super) series: Vec<Series>,
     /// In-flight requests, keyed by slot rather than by client-chosen IDs.
     under_way: SlotMap<DefaultKey, Begun>,
     started: Instant,
@@ -88,7 +88,7 @@ struct Begun {
 /// A cluster-wide unique request ID: the receiving peer and its operation ID. Other peers log the request's messages under the same
 /// ID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct RequestId {
+pub(in crate::server) struct RequestId {
     pub member: MemberId,
     pub operation: OperationId,
 }
@@ -136,7 +136,7 @@ const TOLD_PER_SECOND: u32 = 10;
 const KEY_BYTES_TOLD: usize = 64;
 
 /// A histogram of seconds.
-pub(super) fn histogram() -> Histogram {
+pub(in crate::server) fn histogram() -> Histogram {
     Histogram::new(BUCKETS)
 }
 
@@ -164,7 +164,7 @@ impl Durations {
 }
 
 impl Timing {
-    pub(super) fn new(slow_bound: Duration) -> Timing {
+    pub(in crate::server) fn new(slow_bound: Duration) -> Timing {
         Timing {
             slow: 0,
             siblings: 0,
@@ -179,12 +179,12 @@ impl Timing {
     }
 
     /// Refreshes the cached time, which all events use until the next call.
-    pub(super) fn look(&mut self) {
+    pub(in crate::server) fn look(&mut self) {
         self.now = self.started.elapsed().as_nanos() as u64;
     }
 
     /// Starts tracking a request. Returns a unique origin to which the peer addresses its response.
-    pub(super) fn begin(&mut self, from: Origin, door: &'static str, request: &Request, id: RequestId) -> Origin {
+    pub(in crate::server) fn begin(&mut self, from: Origin, door: &'static str, request: &Request, id: RequestId) -> Origin {
         let (kind, key) = kind_and_key(request);
         tracing::debug!(request = %id, door, kind, key = %shown(&key), "request started");
         let series = self.series_of(Labels { kind, door });
@@ -193,14 +193,14 @@ impl Timing {
     }
 
     /// Records that the response is ready but may have to wait for local durability.
-    pub(super) fn answered(&mut self, origin: Origin) {
+    pub(in crate::server) fn answered(&mut self, origin: Origin) {
         if let Some(begun) = self.under_way.get_mut(place_of(origin.request)) {
             begun.answered = Some(self.now);
         }
     }
 
     /// Records a completed request. Returns the client's own origin, or `None` if it has disconnected.
-    pub(super) fn end(&mut self, origin: Origin, reply: &Reply) -> Option<Origin> {
+    pub(in crate::server) fn end(&mut self, origin: Origin, reply: &Reply) -> Option<Origin> {
         let Begun { from, series, key, id, at, answered } = self.under_way.remove(place_of(origin.request))?;
         let outcome = outcome(reply);
         if let Reply::Found(found) = reply {
@@ -239,13 +239,13 @@ impl Timing {
     }
 
     /// Drops the in-flight requests of a disconnected client.
-    pub(super) fn forget(&mut self, client: u64) {
+    pub(in crate::server) fn forget(&mut self, client: u64) {
         self.under_way.retain(|_, begun| begun.from.client != client);
     }
 }
 
 /// Converts a request or client ID to its slot map key.
-pub(super) fn place_of(number: u64) -> DefaultKey {
+pub(in crate::server) fn place_of(number: u64) -> DefaultKey {
     KeyData::from_ffi(number).into()
 }
 

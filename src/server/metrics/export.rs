@@ -1,14 +1,14 @@
 //! Prometheus metrics in the OpenMetrics text format (openmetrics.io, version 1.0.0).
 //!
-//! Request and disk metrics are recorded as events occur (`timing`, `disk`); the rest are read from the peer at scrape time. Names
+//! Request and disk metrics are recorded as events occur (`requests`, `disk`); the rest are read from the peer at scrape time. Names
 //! follow Prometheus conventions: base units (seconds, bytes), `_total` for counters, and one label per dimension.
 
-use super::disk::DiskFigures;
-use super::names::DisplayNames;
-use super::timing::{Durations, Ended, Labels, Series, Timing};
+use super::requests::{Durations, Ended, Labels, Series, Timing};
 use crate::message::{Status, ViewState};
 use crate::peer::{Load, Now, Peer};
 use crate::ring::MemberId;
+use crate::server::disk::DiskFigures;
+use crate::server::names::DisplayNames;
 use crate::storage::Store;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
@@ -21,7 +21,7 @@ use std::fmt;
 use std::sync::atomic::AtomicU64;
 
 /// The driver's connection counts and queue depths.
-pub(super) struct Queues {
+pub(in crate::server) struct Queues {
     /// Open connections per frontend.
     pub connections: Vec<(&'static str, usize)>,
     /// Responses and messages waiting for local WAL durability.
@@ -93,7 +93,7 @@ impl Page {
 }
 
 /// Renders all metrics.
-pub(super) fn text(peer: &Peer, now: Now, timing: &Timing, queues: &Queues, disk: Option<&DiskFigures>) -> String {
+pub(in crate::server) fn text(peer: &Peer, now: Now, timing: &Timing, queues: &Queues, disk: Option<&DiskFigures>) -> String {
     let mut page = Page { registry: Registry::with_prefix("henge") };
     let mut status = peer.status(now);
     // Members with one name would overwrite each other's series.
@@ -315,7 +315,7 @@ fn process() -> String {
 }
 
 /// Resident set size; `None` on systems without `/proc`.
-pub(super) fn resident_bytes() -> Option<f64> {
+pub(in crate::server) fn resident_bytes() -> Option<f64> {
     let text = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     Some(line.split_whitespace().next()?.parse::<f64>().ok()? * 1024.0)

@@ -1,11 +1,11 @@
 //! Diagnostic endpoints: `/status`, `/ring` and `/why/KEY`.
 
-use super::place::key_behind;
+use super::key_path::key_behind;
 use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::read::json_response;
 use super::routes::Answer;
-use super::serving::{Serving, unexpected};
+use super::state::{Serving, unexpected};
 use crate::gateway::json::{ring_json, status_json, why_json};
 use crate::message::Request as Asked;
 use crate::message::{Reply, RingTable, Status, Why};
