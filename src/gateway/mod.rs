@@ -1,10 +1,11 @@
 //! The HTTP and Redis (RESP) frontends.
 //!
 //! A frontend only translates between its protocol and the `message` requests that native clients use, which it submits through
-//! [`Door::ask`](crate::server::Door::ask). All protocols therefore have the same guarantees (docs/consistency.md). Each connection
-//! runs in its own task; [`accept`] limits their number, and each frontend limits their memory.
+//! [`LocalClient::call`](crate::server::LocalClient::call). All protocols therefore have the same guarantees (docs/consistency.md).
+//! Each connection runs in its own task; [`accept`] limits their number, and each frontend limits their memory.
 
 mod accept;
+mod compat;
 pub mod http;
 pub mod json;
 pub mod resp;

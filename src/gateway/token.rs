@@ -18,11 +18,11 @@ pub struct Token {
 /// A token file has invalid contents.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "a token must be {BYTES_MIN} to {BYTES_MAX} printable characters without spaces, and this one {what}; make one with: head -c \
+    "a token must be {BYTES_MIN} to {BYTES_MAX} printable characters without spaces, and this one {reason}; make one with: head -c \
      32 /dev/urandom | base64 > FILE"
 )]
 pub struct TokenError {
-    what: &'static str,
+    reason: &'static str,
 }
 
 impl Token {
@@ -32,22 +32,22 @@ impl Token {
     /// The token is too short, too long, or has characters unsuitable for an HTTP header.
     pub fn new(contents: &[u8]) -> Result<Token, TokenError> {
         let token = contents.trim_ascii();
-        let wrong = match token.len() {
+        let invalid = match token.len() {
             ..BYTES_MIN => Some("is too short"),
             BYTES_MIN..=BYTES_MAX => None,
             _ => Some("is too long"),
         };
-        let wrong = wrong.or((!token.iter().all(u8::is_ascii_graphic)).then_some("contains other characters"));
-        if let Some(what) = wrong {
-            return Err(TokenError { what });
+        let invalid = invalid.or((!token.iter().all(u8::is_ascii_graphic)).then_some("contains other characters"));
+        if let Some(reason) = invalid {
+            return Err(TokenError { reason });
         }
         let key = rand::random();
         Ok(Token { key, hash: hash(&key, token) })
     }
 
-    /// True if `shown` matches the token.
-    pub fn is(&self, shown: &[u8]) -> bool {
-        hash(&self.key, shown) == self.hash
+    /// True if `candidate` matches the token.
+    pub fn matches(&self, candidate: &[u8]) -> bool {
+        hash(&self.key, candidate) == self.hash
     }
 }
 
@@ -70,17 +70,17 @@ mod tests {
     #[test]
     fn token_matches_exactly_and_is_redacted_in_debug_output() {
         let token = Token::new(b"  correct-horse-battery\n").unwrap();
-        assert!(token.is(b"correct-horse-battery"));
+        assert!(token.matches(b"correct-horse-battery"));
         for other in [&b""[..], b"correct-horse-batter", b"correct-horse-battery\n", b"Correct-horse-battery"] {
-            assert!(!token.is(other));
+            assert!(!token.matches(other));
         }
         assert_eq!(format!("{token:?}"), "Token(not shown)");
     }
 
     #[test]
     fn invalid_tokens_are_rejected() {
-        for wrong in [&b""[..], b"short", b"fifteen-letters", b"with a space inside", b"not\x00printable-at-all", &[b'x'; 513]] {
-            assert!(Token::new(wrong).is_err(), "{wrong:?}");
+        for invalid in [&b""[..], b"short", b"fifteen-letters", b"with a space inside", b"not\x00printable-at-all", &[b'x'; 513]] {
+            assert!(Token::new(invalid).is_err(), "{invalid:?}");
         }
         assert!(Token::new(&[b'x'; 16]).is_ok() && Token::new(&[b'x'; 512]).is_ok());
     }

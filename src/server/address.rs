@@ -3,7 +3,8 @@
 use crate::limits::MEMBER_ADDRESS_BYTES_MAX;
 use std::net::SocketAddr;
 
-/// Checks that another process could dial `address`. A host name is not resolved: its record may not exist yet, or not be visible from here.
+/// Checks that another process could dial `address`. A host name is not resolved: its record may not exist yet, or not be visible
+/// from here.
 ///
 /// # Errors
 /// The reason, if the host or the port is missing or malformed, or the port is 0.

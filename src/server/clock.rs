@@ -7,18 +7,18 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// A clock whose monotonic time starts at its creation.
 #[derive(Clone)]
 pub(super) struct Clock {
-    beginning: Instant,
+    origin: Instant,
     /// The last reading, cached so that the wall clock is read at most once per millisecond.
     last: Cell<Now>,
 }
 
 impl Clock {
     pub(super) fn start() -> Clock {
-        Clock { beginning: Instant::now(), last: Cell::new(Now { monotonic_ms: 0, wall_ms: wall_ms() }) }
+        Clock { origin: Instant::now(), last: Cell::new(Now { monotonic_ms: 0, wall_ms: wall_ms() }) }
     }
 
     pub(super) fn now(&self) -> Now {
-        let monotonic_ms = self.beginning.elapsed().as_millis() as u64;
+        let monotonic_ms = self.origin.elapsed().as_millis() as u64;
         if monotonic_ms != self.last.get().monotonic_ms {
             self.last.set(Now { monotonic_ms, wall_ms: wall_ms() });
         }
@@ -28,8 +28,8 @@ impl Clock {
     /// The instant from which `now` returns at least `monotonic_ms`.
     pub(super) fn instant(&self, monotonic_ms: u64) -> tokio::time::Instant {
         // A time that overflows `Instant` effectively means never.
-        let moment = self.beginning.checked_add(Duration::from_millis(monotonic_ms));
-        moment.unwrap_or_else(|| self.beginning + Duration::from_secs(86_400 * 365)).into()
+        let instant = self.origin.checked_add(Duration::from_millis(monotonic_ms));
+        instant.unwrap_or_else(|| self.origin + Duration::from_secs(86_400 * 365)).into()
     }
 }
 

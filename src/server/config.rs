@@ -45,7 +45,8 @@ pub struct Config {
     pub stop_at_eof: bool,
 }
 
-/// Optional settings of [`serve_with`](super::serve_with). Start from `ServeOptions::default()` and assign fields; later versions may add more.
+/// Optional settings of [`serve_with`](super::serve_with). Start from `ServeOptions::default()` and assign fields; later versions
+/// may add more.
 #[derive(Clone, Default, Debug)]
 #[non_exhaustive]
 pub struct ServeOptions {

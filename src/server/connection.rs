@@ -11,28 +11,28 @@ use tokio::sync::Notify;
 
 /// A byte count shared by several connections, with a soft limit.
 #[derive(Clone)]
-pub(super) struct Total {
+pub(super) struct BufferBudget {
     bytes: Rc<Cell<usize>>,
     bytes_max: usize,
 }
 
-impl Default for Total {
-    fn default() -> Total {
-        Total::up_to(usize::MAX)
+impl Default for BufferBudget {
+    fn default() -> BufferBudget {
+        BufferBudget::with_limit(usize::MAX)
     }
 }
 
-impl Total {
+impl BufferBudget {
     /// Starts at zero. Above `bytes_max`, connections that hold buffered bytes must wait.
-    pub(super) fn up_to(bytes_max: usize) -> Total {
-        Total { bytes: Rc::default(), bytes_max }
+    pub(super) fn with_limit(bytes_max: usize) -> BufferBudget {
+        BufferBudget { bytes: Rc::default(), bytes_max }
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes.get()
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_exceeded(&self) -> bool {
         self.bytes() > self.bytes_max
     }
 
@@ -45,7 +45,7 @@ impl Total {
     }
 }
 
-/// The write half of a connection. Shared by its reader task, the core and the flusher, which all run on one thread.
+/// The write half of a connection. Shared by its reader task, the driver and the flusher, which all run on one thread.
 pub(super) struct Connection {
     /// Remote `HOST:PORT`, for logs.
     pub(super) address: String,
@@ -53,11 +53,11 @@ pub(super) struct Connection {
     /// Encoded frames that wait for the flusher.
     queue: RefCell<BytesMut>,
     /// Unsent bytes of all connections that share this bound.
-    total: Total,
+    budget: BufferBudget,
     /// Whether the connection is in the flusher's list.
-    listed: Cell<bool>,
+    flush_scheduled: Cell<bool>,
     /// A write would have blocked, so a dedicated task is draining the queue.
-    stuck: Cell<bool>,
+    blocked: Cell<bool>,
     closed: Cell<bool>,
     /// Whether the reader is paused by backpressure.
     paused: Cell<bool>,
@@ -66,14 +66,14 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(address: String, socket: OwnedWriteHalf, total: Total) -> Rc<Connection> {
+    pub(super) fn new(address: String, socket: OwnedWriteHalf, budget: BufferBudget) -> Rc<Connection> {
         Rc::new(Connection {
             address,
             socket,
             queue: RefCell::default(),
-            total,
-            listed: Cell::new(false),
-            stuck: Cell::new(false),
+            budget,
+            flush_scheduled: Cell::new(false),
+            blocked: Cell::new(false),
             closed: Cell::new(false),
             paused: Cell::new(false),
             wake: Notify::new(),
@@ -88,12 +88,12 @@ impl Connection {
         let mut queue = self.queue.borrow_mut();
         let before = queue.len();
         encode(&mut queue);
-        self.total.add(queue.len() - before);
-        !self.listed.replace(true)
+        self.budget.add(queue.len() - before);
+        !self.flush_scheduled.replace(true)
     }
 
     /// The tail of the queue, which must hold at least `bytes` bytes.
-    fn queued_last(&self, bytes: usize) -> Ref<'_, [u8]> {
+    fn queue_tail(&self, bytes: usize) -> Ref<'_, [u8]> {
         Ref::map(self.queue.borrow(), |queue| &queue[queue.len() - bytes..])
     }
 
@@ -103,26 +103,26 @@ impl Connection {
 
     /// Writes as much of the queue as the socket accepts, usually in one system call, and spawns a task to drain the rest.
     pub(super) fn flush(self: &Rc<Self>) {
-        self.listed.set(false);
-        if self.stuck.get() || self.closed.get() {
+        self.flush_scheduled.set(false);
+        if self.blocked.get() || self.closed.get() {
             return;
         }
-        if self.write_now() {
+        if self.try_write() {
             self.resume();
         } else {
-            self.stuck.set(true);
+            self.blocked.set(true);
             tokio::task::spawn_local(drain(self.clone()));
         }
     }
 
     /// Writes without blocking. Returns true if the queue is now empty or the connection closed.
-    fn write_now(&self) -> bool {
+    fn try_write(&self) -> bool {
         let mut queue = self.queue.borrow_mut();
         while !queue.is_empty() {
             match self.socket.try_write(&queue) {
                 Ok(written) => {
                     queue.advance(written);
-                    self.total.subtract(written);
+                    self.budget.subtract(written);
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
                 Err(error) => {
@@ -133,18 +133,18 @@ impl Connection {
                 }
             }
         }
-        if queue.capacity() > QUEUE_BYTES_KEPT {
+        if queue.capacity() > RETAINED_BYTES_MAX {
             // Release the memory left by a burst.
             *queue = BytesMut::new();
         }
         true
     }
 
-    /// Closes the connection. Its reader task then exits and deregisters it from the core.
+    /// Closes the connection. Its reader task then exits and deregisters it from the driver.
     pub(super) fn close(&self) {
         self.closed.set(true);
         let unsent = std::mem::take(&mut *self.queue.borrow_mut());
-        self.total.subtract(unsent.len());
+        self.budget.subtract(unsent.len());
         self.wake.notify_one();
     }
 
@@ -174,29 +174,30 @@ impl Connection {
     }
 }
 
-/// Encodes a frame once and queues it on several connections. Calls `list` for each one that must be added to the flusher's list.
+/// Encodes a frame once and queues it on several connections. Calls `schedule_flush` for each one that must be added to the
+/// flusher's list.
 pub(super) fn queue_for_all<'a>(
     connections: impl Iterator<Item = &'a Rc<Connection>>,
     encode: impl Fn(&mut BytesMut),
-    mut list: impl FnMut(&Rc<Connection>),
+    mut schedule_flush: impl FnMut(&Rc<Connection>),
 ) {
-    let mut made: Option<(&Connection, usize)> = None;
+    let mut encoded: Option<(&Connection, usize)> = None;
     // A closed connection queues nothing, so it cannot be the source of the copy.
     for connection in connections.filter(|connection| !connection.is_closed()) {
         let before = connection.queued_bytes();
-        let unlisted = connection.queue(|out| match made {
-            Some((other, bytes)) => out.extend_from_slice(&other.queued_last(bytes)),
+        let needs_flush = connection.queue(|out| match encoded {
+            Some((other, bytes)) => out.extend_from_slice(&other.queue_tail(bytes)),
             None => encode(out),
         });
-        made.get_or_insert((connection, connection.queued_bytes() - before));
-        if unlisted {
-            list(connection);
+        encoded.get_or_insert((connection, connection.queued_bytes() - before));
+        if needs_flush {
+            schedule_flush(connection);
         }
     }
 }
 
 /// A queue with a larger capacity is freed once it is empty.
-const QUEUE_BYTES_KEPT: usize = 1 << 20;
+const RETAINED_BYTES_MAX: usize = 1 << 20;
 
 impl Drop for Connection {
     fn drop(&mut self) {
@@ -206,11 +207,11 @@ impl Drop for Connection {
 
 /// Drains the queue as the socket becomes writable. Closes a connection that makes no progress within `DRAIN_DEADLINE_MS`.
 async fn drain(connection: Rc<Connection>) {
-    let patience = Duration::from_millis(limits::DRAIN_DEADLINE_MS);
+    let drain_timeout = Duration::from_millis(limits::DRAIN_DEADLINE_MS);
     loop {
-        match tokio::time::timeout(patience, connection.socket.writable()).await {
+        match tokio::time::timeout(drain_timeout, connection.socket.writable()).await {
             Ok(Ok(())) if connection.is_closed() => break,
-            Ok(Ok(())) if connection.write_now() => break,
+            Ok(Ok(())) if connection.try_write() => break,
             Ok(Ok(())) => connection.resume(),
             Ok(Err(_)) => {
                 connection.close();
@@ -223,7 +224,7 @@ async fn drain(connection: Rc<Connection>) {
             }
         }
     }
-    connection.stuck.set(false);
+    connection.blocked.set(false);
     connection.resume();
 }
 
@@ -236,7 +237,7 @@ mod tests {
         let address = listener.local_addr().expect("it listens");
         let (socket, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
         accepted.expect("it is accepted");
-        Connection::new(address.to_string(), socket.expect("it connects").into_split().1, Total::default())
+        Connection::new(address.to_string(), socket.expect("it connects").into_split().1, BufferBudget::default())
     }
 
     #[tokio::test]
@@ -244,9 +245,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let connections = [connection(&listener).await, connection(&listener).await, connection(&listener).await];
         connections[0].close();
-        let mut listed = 0;
-        queue_for_all(connections.iter(), |out| out.extend_from_slice(b"frame"), |_| listed += 1);
-        assert_eq!((connections.each_ref().map(|connection| connection.queued_bytes()), listed), ([0, 5, 5], 2));
-        assert_eq!(&*connections[2].queued_last(5), b"frame");
+        let mut scheduled = 0;
+        queue_for_all(connections.iter(), |out| out.extend_from_slice(b"frame"), |_| scheduled += 1);
+        assert_eq!((connections.each_ref().map(|connection| connection.queued_bytes()), scheduled), ([0, 5, 5], 2));
+        assert_eq!(&*connections[2].queue_tail(5), b"frame");
     }
 }

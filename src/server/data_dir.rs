@@ -61,7 +61,7 @@ pub(crate) fn create(dir: &Path) -> io::Result<()> {
 
 /// Warns if every user can reach the log. Modes are not changed: a backup job may rely on them.
 pub(super) fn warn_if_exposed(dir: &Path) {
-    let is_open = |path: &Path| fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o001 != 0);
+    let is_open = |path: &Path| fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & 0o001 != 0);
     if is_open(dir) && is_open(&dir.join("log")) {
         tracing::warn!(dir = %dir.display(), "the data directory holds the cluster's key and is open to other users; run chmod 700 on it");
     }

@@ -16,40 +16,40 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 ///
 /// The queues are unbounded: the peer has at most one WAL write in flight, and its request limit bounds the reads.
 pub struct DiskThreads {
-    log: Jobs,
-    reads: Jobs,
-    upkeep: Jobs,
-    figures: DiskFigures,
+    log: Pool,
+    reads: Pool,
+    maintenance: Pool,
+    metrics: DiskMetrics,
     /// For page cache reads on the calling thread.
     disk: Arc<FileDisk>,
     files: OpenFiles<FileDisk>,
-    luck: Luck,
+    backoff: InlineReadBackoff,
     done: UnboundedSender<DiskDone>,
 }
 
 /// The producer side of a pool's queue. After it is dropped, the threads drain the queue and exit.
-struct Jobs(Arc<Queue>);
+struct Pool(Arc<Queue>);
 
 /// Uses a condition variable rather than a channel behind a mutex: an idle thread would hold that mutex, so each job would wake two
 /// threads.
 #[derive(Default)]
 struct Queue {
-    waiting: Mutex<Waiting>,
-    more: Condvar,
+    state: Mutex<QueueState>,
+    available: Condvar,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct QueueState {
     jobs: VecDeque<DiskJob>,
     /// Number of threads waiting for a job.
     idle: usize,
     /// Whether the producer has been dropped.
-    is_over: bool,
+    is_closed: bool,
 }
 
 /// Exponential backoff for inline page cache reads. A miss costs as much as a read, because the kernel starts the I/O.
 #[derive(Default)]
-struct Luck {
+struct InlineReadBackoff {
     /// Consecutive misses.
     misses: u32,
     /// Reads to skip before the next attempt.
@@ -58,7 +58,7 @@ struct Luck {
 
 /// Latency histograms of disk jobs.
 #[derive(Clone)]
-pub(super) struct DiskFigures {
+pub(super) struct DiskMetrics {
     /// WAL batch writes, including the sync if the mode requires one.
     pub log: Histogram,
     /// Everything else: mostly cold reads.
@@ -72,127 +72,139 @@ impl DiskThreads {
     /// Fails if a thread cannot be spawned.
     pub fn start(disk: Arc<FileDisk>) -> io::Result<(DiskThreads, UnboundedReceiver<DiskDone>)> {
         let (done, results) = unbounded_channel();
-        let figures = DiskFigures { log: histogram(), other: histogram() };
-        let log = start_some("henge-log", (1, 1), &disk, &done, &figures.log)?;
-        let reads = start_some("henge-disk", (DISK_THREADS, READS_BEGUN_MAX), &disk, &done, &figures.other)?;
-        let upkeep = start_some("henge-upkeep", (UPKEEP_THREADS, 1), &disk, &done, &figures.other)?;
-        Ok((DiskThreads { log, reads, upkeep, figures, disk, files: OpenFiles::default(), luck: Luck::default(), done }, results))
+        let metrics = DiskMetrics { log: histogram(), other: histogram() };
+        let log = spawn_pool("henge-log", (1, 1), &disk, &done, &metrics.log)?;
+        let reads = spawn_pool("henge-disk", (DISK_THREADS, READS_BEGUN_MAX), &disk, &done, &metrics.other)?;
+        let maintenance = spawn_pool("henge-upkeep", (UPKEEP_THREADS, 1), &disk, &done, &metrics.other)?;
+        Ok((
+            DiskThreads {
+                log,
+                reads,
+                maintenance,
+                metrics,
+                disk,
+                files: OpenFiles::default(),
+                backoff: InlineReadBackoff::default(),
+                done,
+            },
+            results,
+        ))
     }
 
-    pub(super) fn figures(&self) -> &DiskFigures {
-        &self.figures
+    pub(super) fn metrics(&self) -> &DiskMetrics {
+        &self.metrics
     }
 
     /// Submits a WAL write. Returns false if the thread has exited.
     pub fn write_log(&self, job: DiskJob) -> bool {
-        self.log.add(job)
+        self.log.submit(job)
     }
 
     /// Submits any other job. Returns false if the threads have exited. A read that is likely to hit the page cache is first tried
     /// on the calling thread.
     pub fn run(&mut self, job: DiskJob) -> bool {
         if let DiskJob::Read(read) = &job
-            && self.luck.is_worth_a_try()
+            && self.backoff.should_try()
         {
-            let found = read_at_once(&*self.disk, &mut self.files, read);
-            self.luck.note(found.is_some());
-            if let Some(done) = found {
+            let cached = read_at_once(&*self.disk, &mut self.files, read);
+            self.backoff.record(cached.is_some());
+            if let Some(done) = cached {
                 return self.done.send(done).is_ok();
             }
         }
-        let threads = if matches!(job, DiskJob::Read(_)) { &self.reads } else { &self.upkeep };
-        threads.add(job)
+        let threads = if matches!(job, DiskJob::Read(_)) { &self.reads } else { &self.maintenance };
+        threads.submit(job)
     }
 }
 
-impl Jobs {
+impl Pool {
     /// Returns false if no worker thread is left.
-    fn add(&self, job: DiskJob) -> bool {
-        let mut waiting = self.0.lock();
-        waiting.jobs.push_back(job);
-        if waiting.idle > 0 {
-            self.0.more.notify_one();
+    fn submit(&self, job: DiskJob) -> bool {
+        let mut state = self.0.lock();
+        state.jobs.push_back(job);
+        if state.idle > 0 {
+            self.0.available.notify_one();
         }
         Arc::strong_count(&self.0) > 1
     }
 }
 
-impl Drop for Jobs {
+impl Drop for Pool {
     fn drop(&mut self) {
-        self.0.lock().is_over = true;
-        self.0.more.notify_all();
+        self.0.lock().is_closed = true;
+        self.0.available.notify_all();
     }
 }
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
+        self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// Waits for jobs and takes up to `most`; `None` once the queue is closed and empty.
-    fn next(&self, most: usize) -> Option<Vec<DiskJob>> {
-        let mut waiting = self.lock();
-        while waiting.jobs.is_empty() && !waiting.is_over {
-            waiting.idle += 1;
-            waiting = self.more.wait(waiting).unwrap_or_else(|poisoned| poisoned.into_inner());
-            waiting.idle -= 1;
+    /// Waits for jobs and takes up to `batch_max`; `None` once the queue is closed and empty.
+    fn next_batch(&self, batch_max: usize) -> Option<Vec<DiskJob>> {
+        let mut state = self.lock();
+        while state.jobs.is_empty() && !state.is_closed {
+            state.idle += 1;
+            state = self.available.wait(state).unwrap_or_else(|poisoned| poisoned.into_inner());
+            state.idle -= 1;
         }
-        let count = waiting.jobs.len().min(most);
-        (count > 0).then(|| waiting.jobs.drain(..count).collect())
+        let count = state.jobs.len().min(batch_max);
+        (count > 0).then(|| state.jobs.drain(..count).collect())
     }
 }
 
-impl Luck {
-    fn is_worth_a_try(&mut self) -> bool {
+impl InlineReadBackoff {
+    fn should_try(&mut self) -> bool {
         let is_due = self.skips == 0;
         self.skips = self.skips.saturating_sub(1);
         is_due
     }
 
     /// A miss doubles the backoff and a hit resets it.
-    fn note(&mut self, was_there: bool) {
-        self.misses = if was_there { 0 } else { (self.misses + 1).min(MISSES_COUNTED) };
+    fn record(&mut self, is_hit: bool) {
+        self.misses = if is_hit { 0 } else { (self.misses + 1).min(BACKOFF_EXPONENT_MAX) };
         self.skips = (1 << self.misses) - 1;
     }
 }
 
-/// Caps the backoff: if every read misses, one in `2^MISSES_COUNTED` is still tried inline.
-const MISSES_COUNTED: u32 = 6;
+/// Caps the backoff: if every read misses, one in `2^BACKOFF_EXPONENT_MAX` is still tried inline.
+const BACKOFF_EXPONENT_MAX: u32 = 6;
 
-/// Spawns a pool of `count` threads, each taking up to `most` jobs at a time.
-fn start_some(
+/// Spawns a pool of `count` threads, each taking up to `batch_max` jobs at a time.
+fn spawn_pool(
     name: &str,
-    (count, most): (usize, usize),
+    (count, batch_max): (usize, usize),
     disk: &Arc<FileDisk>,
     done: &UnboundedSender<DiskDone>,
-    took: &Histogram,
-) -> io::Result<Jobs> {
-    let jobs = Jobs(Arc::default());
+    latency: &Histogram,
+) -> io::Result<Pool> {
+    let jobs = Pool(Arc::default());
     for _ in 0..count {
-        start_one(name, disk, (jobs.0.clone(), most), done, took.clone())?;
+        spawn_worker(name, disk, (jobs.0.clone(), batch_max), done, latency.clone())?;
     }
     Ok(jobs)
 }
 
-fn start_one(
+fn spawn_worker(
     name: &str,
     disk: &Arc<FileDisk>,
-    (jobs, most): (Arc<Queue>, usize),
+    (jobs, batch_max): (Arc<Queue>, usize),
     done: &UnboundedSender<DiskDone>,
-    took: Histogram,
+    latency: Histogram,
 ) -> io::Result<()> {
     let (disk, done) = (disk.clone(), done.clone());
     let work = move || {
         let mut files = OpenFiles::default();
-        while let Some(some) = jobs.next(most) {
-            if some.len() > 1 {
-                let reads = some.iter().filter_map(|job| if let DiskJob::Read(read) = job { Some(read) } else { None });
+        while let Some(batch) = jobs.next_batch(batch_max) {
+            if batch.len() > 1 {
+                let reads = batch.iter().filter_map(|job| if let DiskJob::Read(read) = job { Some(read) } else { None });
                 reads.for_each(|read| begin_read(&*disk, &mut files, read));
             }
-            for job in some {
-                let begun = Instant::now();
+            for job in batch {
+                let started = Instant::now();
                 let result = execute(&*disk, &mut files, job);
-                took.observe(begun.elapsed().as_secs_f64());
+                latency.observe(started.elapsed().as_secs_f64());
                 if done.send(result).is_err() {
                     return;
                 }
@@ -208,38 +220,38 @@ mod tests {
 
     #[test]
     fn inline_reads_back_off_on_misses_and_resume_on_a_hit() {
-        let mut luck = Luck::default();
-        let mut tries = |was_there: bool| {
+        let mut backoff = InlineReadBackoff::default();
+        let mut tries = |is_hit: bool| {
             let is_tried = |_: &i32| {
-                let is_tried = luck.is_worth_a_try();
+                let is_tried = backoff.should_try();
                 if is_tried {
-                    luck.note(was_there);
+                    backoff.record(is_hit);
                 }
                 is_tried
             };
             (0..1_000).filter(is_tried).count()
         };
-        let unlucky = tries(false);
-        assert!((15..30).contains(&unlucky), "{unlucky}");
-        let lucky = tries(true);
-        assert!((937..=1_000).contains(&lucky), "{lucky}");
+        let on_misses = tries(false);
+        assert!((15..30).contains(&on_misses), "{on_misses}");
+        let on_hits = tries(true);
+        assert!((937..=1_000).contains(&on_hits), "{on_hits}");
     }
 
     #[test]
     fn workers_take_each_job_once_and_exit_after_the_last() {
         const JOBS: usize = 2_000;
-        let jobs = Jobs(Arc::default());
+        let jobs = Pool(Arc::default());
         let workers: Vec<_> = (0..4)
             .map(|_| {
                 let queue = jobs.0.clone();
-                thread::spawn(move || std::iter::from_fn(|| queue.next(3)).map(|some| some.len()).sum::<usize>())
+                thread::spawn(move || std::iter::from_fn(|| queue.next_batch(3)).map(|batch| batch.len()).sum::<usize>())
             })
             .collect();
-        (0..JOBS).for_each(|_| assert!(jobs.add(DiskJob::MeasureRoom)));
+        (0..JOBS).for_each(|_| assert!(jobs.submit(DiskJob::MeasureRoom)));
         let queue = jobs.0.clone();
         drop(jobs);
         let done: usize = workers.into_iter().map(|worker| worker.join().expect("it ends")).sum();
         assert_eq!(done, JOBS);
-        assert!(!Jobs(queue).add(DiskJob::MeasureRoom), "nobody is left to do it");
+        assert!(!Pool(queue).submit(DiskJob::MeasureRoom), "nobody is left to do it");
     }
 }

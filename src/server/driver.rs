@@ -1,11 +1,11 @@
 //! The driver's state: the peer and the destinations of its outputs. One thread owns it, and the socket tasks borrow it.
 
 use super::clock::Clock;
-use super::connection::{Connection, Total, queue_for_all};
+use super::connection::{BufferBudget, Connection, queue_for_all};
 use super::disk::DiskThreads;
-use super::local_client::{Doors, Usage};
-use super::metrics::{self, Queues, RequestId, Timing, place_of};
-use super::pending_outputs::Held;
+use super::local_client::{Frontends, Usage};
+use super::metrics::{self, Queues, RequestId, RequestMetrics, slot_key};
+use super::pending_outputs::PendingOutputs;
 use crate::limits;
 use crate::message::{Failure, FailureKind, Message, Position, Recipients, Reply, Request, Serves};
 use crate::peer::{Found, Input, Introduction, Origin, Output, Peer, Verdict};
@@ -20,11 +20,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use tokio::sync::Notify;
 
-/// The core, shared by the tasks of one thread. Never borrow it across an await.
-pub(super) type SharedCore = Rc<RefCell<Core>>;
+/// The driver, shared by the tasks of one thread. Never borrow it across an await.
+pub(super) type SharedDriver = Rc<RefCell<Driver>>;
 
 /// Batches inputs for the peer and routes its outputs.
-pub(super) struct Core {
+pub(super) struct Driver {
     pub(super) peer: Peer,
     me: MemberId,
     pub(super) clock: Clock,
@@ -32,31 +32,31 @@ pub(super) struct Core {
     /// Inputs for the next batch, in arrival order, each with its frontend's name (used only for requests).
     inbox: Vec<(Input, &'static str)>,
     /// Size of the pending batch, in `Input::parts`.
-    arrived: usize,
+    batch_size: usize,
     outbox: Vec<Output>,
-    clients: SlotMap<DefaultKey, ClientSide>,
-    pub(super) doors: Doors,
-    pub(super) timing: Timing,
-    links: BTreeMap<MemberId, LinkSide>,
+    clients: SlotMap<DefaultKey, ClientState>,
+    pub(super) frontends: Frontends,
+    pub(super) request_metrics: RequestMetrics,
+    links: BTreeMap<MemberId, LinkState>,
     next_link: u64,
-    held_replies: Held<(Origin, Reply)>,
-    held_messages: Held<(Recipients, Message)>,
+    held_replies: PendingOutputs<(Origin, Reply)>,
+    held_messages: PendingOutputs<(Recipients, Message)>,
     /// The LSN up to which held outputs have been released.
     released: Position,
     /// Connections with queued data for the flusher.
     unflushed: Vec<Rc<Connection>>,
-    life: Life,
+    phase: Phase,
     /// None once the server has stopped.
     disk: Option<DiskThreads>,
     /// Hashes of the refusal reasons already logged.
-    told: BTreeSet<u64>,
+    logged_refusals: BTreeSet<u64>,
     /// A link with more unsent bytes is closed.
     link_queue_bytes_max: usize,
     /// When resident memory was last measured, in monotonic milliseconds.
     measured_ms: u64,
     /// Bytes of unsent responses and of partially received frames, across all clients.
-    pub(super) unsent: Total,
-    pub(super) unfinished: Total,
+    pub(super) unsent: BufferBudget,
+    pub(super) partial_frames: BufferBudget,
 }
 
 /// Notifications for the background tasks.
@@ -72,41 +72,41 @@ pub(super) struct Signals {
     pub(super) stop: Notify,
     halted: RefCell<Option<String>>,
     /// The reason for a requested restart.
-    again: RefCell<Option<String>>,
+    restart_reason: RefCell<Option<String>>,
     /// Whether other peers refused the data directory as stale or cloned.
-    pub(super) is_copy: Cell<bool>,
+    pub(super) is_stale: Cell<bool>,
 }
 
 /// The server's shutdown phase.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Life {
+enum Phase {
     Serving,
     /// Draining in-flight requests and rejecting new ones.
-    Finishing,
+    Draining,
     /// Flushing the WAL. No other input reaches the peer.
     Stopping,
 }
 
-struct ClientSide {
+struct ClientState {
     connection: Rc<Connection>,
     in_flight: usize,
 }
 
-struct LinkSide {
+struct LinkState {
     connection: Rc<Connection>,
-    number: u64,
-    start: Start,
+    link_id: u64,
+    generation: Start,
 }
 
 impl Signals {
     /// Schedules the flusher to run after the tasks that are already runnable.
-    pub(super) fn want_flush(&self) {
+    pub(super) fn request_flush(&self) {
         if !self.flush_due.replace(true) {
             self.flush.notify_one();
         }
     }
 
-    pub(super) async fn flush_wanted(&self) {
+    pub(super) async fn flush_requested(&self) {
         self.flush.notified().await;
     }
 
@@ -117,23 +117,23 @@ impl Signals {
     }
 
     /// Halts because other peers refused the data directory as stale or cloned.
-    pub(super) fn halt_copy(&self, reason: String) {
-        self.is_copy.set(true);
+    pub(super) fn halt_stale(&self, reason: String) {
+        self.is_stale.set(true);
         self.halt(reason);
     }
 
     /// Requests a graceful restart.
-    pub(super) fn start_anew(&self, reason: String) {
-        if self.again.borrow().is_none() {
+    pub(super) fn request_restart(&self, reason: String) {
+        if self.restart_reason.borrow().is_none() {
             tracing::warn!("{reason}: restarting this peer");
-            *self.again.borrow_mut() = Some(reason);
+            *self.restart_reason.borrow_mut() = Some(reason);
             self.stop.notify_one();
         }
     }
 
     /// The reason for a requested restart, if any.
-    pub(super) fn again(&self) -> Option<String> {
-        self.again.borrow().clone()
+    pub(super) fn restart_reason(&self) -> Option<String> {
+        self.restart_reason.borrow().clone()
     }
 
     pub(super) fn halted(&self) -> Option<String> {
@@ -141,100 +141,107 @@ impl Signals {
     }
 }
 
-impl Core {
-    pub(super) fn new(peer: Peer, clock: Clock, disk: DiskThreads, signals: Rc<Signals>, doors: Doors, timing: Timing) -> Core {
-        let share = share_of_buffers(peer.store().memory().bytes_max);
-        Core {
+impl Driver {
+    pub(super) fn new(
+        peer: Peer,
+        clock: Clock,
+        disk: DiskThreads,
+        signals: Rc<Signals>,
+        frontends: Frontends,
+        request_metrics: RequestMetrics,
+    ) -> Driver {
+        let limit = buffer_limit(peer.store().memory().bytes_max);
+        Driver {
             me: peer.introduction().member,
             peer,
             clock,
             signals,
             inbox: Vec::new(),
-            arrived: 0,
+            batch_size: 0,
             outbox: Vec::new(),
             clients: SlotMap::new(),
-            doors,
-            timing,
+            frontends,
+            request_metrics,
             links: BTreeMap::new(),
             next_link: 0,
-            held_replies: Held::new(),
-            held_messages: Held::new(),
+            held_replies: PendingOutputs::new(),
+            held_messages: PendingOutputs::new(),
             released: Position::default(),
             unflushed: Vec::new(),
-            life: Life::Serving,
+            phase: Phase::Serving,
             disk: Some(disk),
-            told: BTreeSet::new(),
-            link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(share.max(2 * limits::FRAME_BYTES_MAX)),
+            logged_refusals: BTreeSet::new(),
+            link_queue_bytes_max: limits::LINK_QUEUE_BYTES_MAX.min(limit.max(2 * limits::FRAME_BYTES_MAX)),
             measured_ms: 0,
-            unsent: Total::up_to(limits::UNSENT_BYTES_MAX.min(share)),
-            unfinished: Total::up_to(limits::UNFINISHED_BYTES_MAX.min(share)),
+            unsent: BufferBudget::with_limit(limits::UNSENT_BYTES_MAX.min(limit)),
+            partial_frames: BufferBudget::with_limit(limits::UNFINISHED_BYTES_MAX.min(limit)),
         }
     }
 
     /// Adds an input to the pending batch, and runs the batch if it is full.
-    fn arrive(&mut self, input: Input, door: &'static str) {
-        self.arrived += input.parts();
-        self.inbox.push((input, door));
-        match self.arrived < limits::INPUTS_PER_TURN_MAX {
-            true => self.signals.want_flush(),
-            false => self.turn(),
+    fn enqueue(&mut self, input: Input, frontend: &'static str) {
+        self.batch_size += input.parts();
+        self.inbox.push((input, frontend));
+        match self.batch_size < limits::INPUTS_PER_TURN_MAX {
+            true => self.signals.request_flush(),
+            false => self.run_batch(),
         }
     }
 
     /// Whether the pending batch is non-empty but small enough to be worth a brief wait for more.
-    pub(super) fn has_few_inputs(&self) -> bool {
-        (1..limits::INPUTS_WORTH_A_TURN).contains(&self.arrived)
+    pub(super) fn has_small_batch(&self) -> bool {
+        (1..limits::INPUTS_WORTH_A_TURN).contains(&self.batch_size)
     }
 
     /// Queues a message received on a link.
-    pub(super) fn message(&mut self, from: MemberId, start: Start, message: Message) {
-        self.arrive(Input::Message { from, start, message }, NATIVE);
+    pub(super) fn on_message(&mut self, from: MemberId, generation: Start, message: Message) {
+        self.enqueue(Input::Message { from, start: generation, message }, NATIVE);
     }
 
     /// Queues a disk completion.
-    pub(super) fn done(&mut self, done: DiskDone) {
-        self.arrive(Input::Disk(done), NATIVE);
+    pub(super) fn on_disk_done(&mut self, done: DiskDone) {
+        self.enqueue(Input::Disk(done), NATIVE);
     }
 
     /// Adds an input and runs the batch immediately.
     pub(super) fn step(&mut self, input: Input) {
         self.inbox.push((input, NATIVE));
-        self.turn();
+        self.run_batch();
     }
 
     /// Runs one batch: the peer handles each pending input in order, then flushes their effects together.
-    fn turn(&mut self) {
+    fn run_batch(&mut self) {
         let mut inbox = std::mem::take(&mut self.inbox);
-        let arrived = std::mem::take(&mut self.arrived);
-        if self.life == Life::Stopping {
+        let batch_size = std::mem::take(&mut self.batch_size);
+        if self.phase == Phase::Stopping {
             // Nothing may be appended after the clean-shutdown marker, so keep only the WAL's own completions.
             inbox.retain(|(input, _)| matches!(input, Input::Disk(DiskDone::Written(_) | DiskDone::Prepared(_))));
         }
         if !inbox.is_empty() && self.signals.halted.borrow().is_none() {
             let now = self.clock.now();
-            self.timing.look();
-            let mut found = match arrived {
+            self.request_metrics.refresh_clock();
+            let mut lookup_hints = match batch_size {
                 0..=1 => Found::default(),
                 _ => self.peer.look_ahead(inbox.iter().map(|(input, _)| input)),
             };
-            for (input, door) in &mut inbox {
+            for (input, frontend) in &mut inbox {
                 match input {
                     Input::Request { from, request } => {
                         let id = RequestId { member: self.me, operation: self.peer.upcoming_operation() };
-                        *from = self.timing.begin(*from, door, request, id);
+                        *from = self.request_metrics.begin(*from, frontend, request, id);
                     }
                     Input::Message { from, message, .. } => self.trace(*from, message),
                     _ => {}
                 }
-                let found = found.next_of(input);
-                self.peer.take(now, input, found, &mut self.outbox);
+                let lookup_hints = lookup_hints.next_of(input);
+                self.peer.take(now, input, lookup_hints, &mut self.outbox);
                 if matches!(self.outbox.last(), Some(Output::Halt { .. })) {
                     // Inputs after a halt must get no response.
                     break;
                 }
             }
             self.peer.settle(now, &mut self.outbox);
-            self.carry_out();
+            self.execute_outputs();
         }
         inbox.clear();
         self.inbox = inbox;
@@ -245,23 +252,23 @@ impl Core {
         if !tracing::enabled!(tracing::Level::DEBUG) {
             return;
         }
-        let Some((what, whose, operations)) = message.serves() else { return };
-        let member = if whose == Serves::Sender { from } else { self.me };
+        let Some((kind, coordinator, operations)) = message.serves() else { return };
+        let member = if coordinator == Serves::Sender { from } else { self.me };
         for operation in operations {
             let request = RequestId { member, operation };
             match message {
                 Message::Forward(_) => {
-                    let goes_on_as = RequestId { member: self.me, operation: self.peer.upcoming_operation() };
-                    tracing::debug!(%request, ?from, %goes_on_as, "forward");
+                    let local_id = RequestId { member: self.me, operation: self.peer.upcoming_operation() };
+                    tracing::debug!(%request, ?from, goes_on_as = %local_id, "forward");
                 }
-                _ => tracing::debug!(%request, ?from, "{what}"),
+                _ => tracing::debug!(%request, ?from, "{kind}"),
             }
         }
     }
 
     /// Executes the peer's outputs and releases held ones whose LSN is now durable.
-    pub(super) fn carry_out(&mut self) {
-        self.timing.look();
+    pub(super) fn execute_outputs(&mut self) {
+        self.request_metrics.refresh_clock();
         let released = self.peer.released();
         let mut outbox = std::mem::take(&mut self.outbox);
         for output in &mut outbox {
@@ -269,29 +276,29 @@ impl Core {
             match output {
                 Output::Send { to, message, after } if *after <= released => self.send(to, message),
                 Output::Reply { to, reply, after } if *after <= released => self.reply(*to, reply),
-                _ => self.carry_out_one(std::mem::replace(output, Output::Members)),
+                _ => self.execute_output(std::mem::replace(output, Output::Members)),
             }
         }
         outbox.clear();
         self.outbox = outbox;
         if released > self.released {
             self.released = released;
-            while let Some((to, message)) = self.held_messages.take(released) {
+            while let Some((to, message)) = self.held_messages.pop_released(released) {
                 self.send(&to, &message);
             }
-            while let Some((to, mut reply)) = self.held_replies.take(released) {
+            while let Some((to, mut reply)) = self.held_replies.pop_released(released) {
                 self.reply(to, &mut reply);
             }
         }
-        self.signals.want_flush();
+        self.signals.request_flush();
     }
 
     /// Holds a message or response until its LSN is durable, or executes any other output.
-    fn carry_out_one(&mut self, output: Output) {
+    fn execute_output(&mut self, output: Output) {
         match output {
             Output::Send { to, message, after } => self.held_messages.push(after, (to, message)),
             Output::Reply { to, reply, after } => {
-                self.timing.answered(to);
+                self.request_metrics.mark_ready(to);
                 self.held_replies.push(after, (to, reply));
             }
             Output::Disk(job) => {
@@ -299,18 +306,18 @@ impl Core {
                     self.signals.halt("a disk thread exited; restart the peer".to_string());
                 }
             }
-            Output::HangUp => self.hang_up(),
+            Output::HangUp => self.disconnect_all(),
             Output::Members => self.signals.members.notify_one(),
-            Output::StartAnew { reason } => self.signals.start_anew(reason),
+            Output::StartAnew { reason } => self.signals.request_restart(reason),
             Output::Halt { reason } => self.signals.halt(reason),
-            Output::Refused { reason } => self.signals.halt_copy(reason),
+            Output::Refused { reason } => self.signals.halt_stale(reason),
         }
     }
 
     /// Runs the pending batch, submits the next WAL write and flushes the sockets. The flusher calls this after all runnable
     /// readers. Returns the peer's next wake-up time, in monotonic milliseconds.
     pub(super) fn flush(&mut self) -> Option<u64> {
-        self.turn();
+        self.run_batch();
         self.signals.flush_due.set(false);
         if self.signals.halted.borrow().is_none() {
             let now = self.clock.now();
@@ -324,10 +331,10 @@ impl Core {
             connection.flush();
         }
         let links: usize = self.links.values().map(|link| link.connection.queued_bytes()).sum();
-        let connections = self.clients.len() * CONNECTION_BYTES + self.unsent.bytes() + self.unfinished.bytes() + links;
+        let connections = self.clients.len() * CONNECTION_BYTES + self.unsent.bytes() + self.partial_frames.bytes() + links;
         self.peer.takes_beside(limits::MEMORY_BYTES_OF_PROCESS + connections);
         let now_ms = self.clock.now().monotonic_ms;
-        if now_ms >= self.measured_ms + MEASURE_MS
+        if now_ms >= self.measured_ms + MEMORY_SAMPLE_INTERVAL_MS
             && let Some(resident) = metrics::resident_bytes()
         {
             self.measured_ms = now_ms;
@@ -341,46 +348,46 @@ impl Core {
         if self.clients.len() >= limits::CLIENT_CONNECTIONS_MAX {
             return None;
         }
-        Some(self.clients.insert(ClientSide { connection, in_flight: 0 }).data().as_ffi())
+        Some(self.clients.insert(ClientState { connection, in_flight: 0 }).data().as_ffi())
     }
 
     /// Deregisters a client connection. Later responses to it are dropped.
     pub(super) fn remove_client(&mut self, client: u64) {
-        if self.clients.remove(place_of(client)).is_some_and(|side| side.in_flight > 0) {
-            self.timing.forget(client);
+        if self.clients.remove(slot_key(client)).is_some_and(|state| state.in_flight > 0) {
+            self.request_metrics.remove_client(client);
         }
     }
 
     /// Queues a request from a native client.
-    pub(super) fn request(&mut self, client: u64, id: u64, request: Request) {
-        if self.life != Life::Serving {
-            return self.answer(client, id, stopping());
+    pub(super) fn on_request(&mut self, client: u64, id: u64, request: Request) {
+        if self.phase != Phase::Serving {
+            return self.fail_request(client, id, shutdown_failure());
         }
-        if let Some(side) = self.clients.get_mut(place_of(client)) {
-            side.in_flight += 1;
-            self.arrive(Input::Request { from: Origin { client, request: id }, request }, NATIVE);
+        if let Some(state) = self.clients.get_mut(slot_key(client)) {
+            state.in_flight += 1;
+            self.enqueue(Input::Request { from: Origin { client, request: id }, request }, NATIVE);
         }
     }
 
     /// Queues a request from the HTTP or RESP frontend.
-    pub(super) fn request_at_door(&mut self, id: u64, door: &'static str, request: Request) {
-        if self.life != Life::Serving {
-            return self.doors.reply(id, Reply::Failed(stopping()));
+    pub(super) fn on_frontend_request(&mut self, id: u64, frontend: &'static str, request: Request) {
+        if self.phase != Phase::Serving {
+            return self.frontends.reply(id, Reply::Failed(shutdown_failure()));
         }
-        self.arrive(Input::Request { from: Origin { client: AT_DOORS, request: id }, request }, door);
+        self.enqueue(Input::Request { from: Origin { client: FRONTEND_CLIENT_ID, request: id }, request }, frontend);
     }
 
     /// This peer's metrics, as OpenMetrics text.
-    pub(super) fn figures(&mut self) -> String {
+    pub(super) fn metrics(&mut self) -> String {
         let now = self.clock.now();
         let queues = Queues {
-            connections: std::iter::once((NATIVE, self.clients.len())).chain(self.doors.connections()).collect(),
+            connections: std::iter::once((NATIVE, self.clients.len())).chain(self.frontends.connections()).collect(),
             held_replies: self.held_replies.len(),
             held_messages: self.held_messages.len(),
             unsent_bytes: self.unsent.bytes(),
             links: self.links.iter().map(|(member, link)| (*member, link.connection.queued_bytes())).collect(),
         };
-        metrics::text(&self.peer, now, &self.timing, &queues, self.disk.as_ref().map(DiskThreads::figures))
+        metrics::render(&self.peer, now, &self.request_metrics, &queues, self.disk.as_ref().map(DiskThreads::metrics))
     }
 
     pub(super) fn usage(&self) -> Usage {
@@ -391,44 +398,44 @@ impl Core {
     }
 
     /// Fails a client's request directly, bypassing the peer.
-    pub(super) fn answer(&mut self, client: u64, id: u64, failure: Failure) {
-        if let Some(side) = self.clients.get_mut(place_of(client)) {
-            side.in_flight += 1;
-            self.hand_over(Origin { client, request: id }, &mut Reply::Failed(failure));
-            self.signals.want_flush();
+    pub(super) fn fail_request(&mut self, client: u64, id: u64, failure: Failure) {
+        if let Some(state) = self.clients.get_mut(slot_key(client)) {
+            state.in_flight += 1;
+            self.deliver_reply(Origin { client, request: id }, &mut Reply::Failed(failure));
+            self.signals.request_flush();
         }
     }
 
     /// Backpressure: false while the client has too many requests in flight or is not reading its responses.
     pub(super) fn may_read(&self, client: u64) -> bool {
-        self.clients.get(place_of(client)).is_none_or(|side| {
-            let unsent = side.connection.queued_bytes();
-            let share = if !self.unsent.is_over() { limits::CLIENT_PAUSE_BYTES } else { 1 };
-            side.in_flight < limits::CLIENT_IN_FLIGHT_MAX && unsent < share
+        self.clients.get(slot_key(client)).is_none_or(|state| {
+            let unsent = state.connection.queued_bytes();
+            let limit = if !self.unsent.is_exceeded() { limits::CLIENT_PAUSE_BYTES } else { 1 };
+            state.in_flight < limits::CLIENT_IN_FLIGHT_MAX && unsent < limit
         })
     }
 
     /// Registers a link, replacing any existing one to that member, and returns its number for `remove_link`. Returns `None` if
     /// another generation of the member has connected since the handshake was validated.
-    pub(super) fn add_link(&mut self, other: &Introduction, connection: Rc<Connection>) -> Option<u64> {
-        if self.peer.judge(other) != Verdict::Welcome {
+    pub(super) fn add_link(&mut self, remote: &Introduction, connection: Rc<Connection>) -> Option<u64> {
+        if self.peer.judge(remote) != Verdict::Welcome {
             return None;
         }
-        if let Some(old) = self.links.remove(&other.member) {
+        if let Some(old) = self.links.remove(&remote.member) {
             old.connection.close();
-            self.step(Input::LinkDown { member: other.member });
+            self.step(Input::LinkDown { member: remote.member });
         }
-        self.peer.welcome(other);
+        self.peer.welcome(remote);
         self.next_link += 1;
-        self.links.insert(other.member, LinkSide { connection, number: self.next_link, start: other.start });
-        tracing::info!(member = %other.member, name = %other.name, "link up");
-        self.step(Input::LinkUp { member: other.member, actor: other.actor, start: other.start });
+        self.links.insert(remote.member, LinkState { connection, link_id: self.next_link, generation: remote.start });
+        tracing::info!(member = %remote.member, name = %remote.name, "link up");
+        self.step(Input::LinkUp { member: remote.member, actor: remote.actor, start: remote.start });
         Some(self.next_link)
     }
 
     /// Deregisters a closed link, unless it has already been replaced.
-    pub(super) fn remove_link(&mut self, member: MemberId, number: u64) {
-        if self.links.get(&member).is_some_and(|link| link.number == number) {
+    pub(super) fn remove_link(&mut self, member: MemberId, link_id: u64) {
+        if self.links.get(&member).is_some_and(|link| link.link_id == link_id) {
             self.links.remove(&member);
             tracing::info!(%member, "link down");
             self.step(Input::LinkDown { member });
@@ -437,13 +444,13 @@ impl Core {
     }
 
     /// Closes and deregisters all links and clients, so that their buffered input is never processed.
-    fn hang_up(&mut self) {
-        self.doors.hang_up();
-        for (client, side) in self.clients.drain() {
-            side.connection.close();
-            self.timing.forget(client.data().as_ffi());
+    fn disconnect_all(&mut self) {
+        self.frontends.disconnect_all();
+        for (client, state) in self.clients.drain() {
+            state.connection.close();
+            self.request_metrics.remove_client(client.data().as_ffi());
         }
-        self.timing.forget(AT_DOORS);
+        self.request_metrics.remove_client(FRONTEND_CLIENT_ID);
         while let Some((member, link)) = self.links.pop_first() {
             link.connection.close();
             self.step(Input::LinkDown { member });
@@ -452,18 +459,18 @@ impl Core {
     }
 
     /// True while this link has not been replaced.
-    pub(super) fn is_link(&self, member: MemberId, number: u64) -> bool {
-        self.links.get(&member).is_some_and(|link| link.number == number)
+    pub(super) fn is_current_link(&self, member: MemberId, link_id: u64) -> bool {
+        self.links.get(&member).is_some_and(|link| link.link_id == link_id)
     }
 
     /// Whether `text` has not been logged recently. Records it as logged.
-    pub(super) fn is_news(&mut self, text: &str) -> bool {
-        if self.told.len() >= TOLD_MAX {
-            self.told.clear();
+    pub(super) fn should_log(&mut self, text: &str) -> bool {
+        if self.logged_refusals.len() >= LOGGED_REFUSALS_MAX {
+            self.logged_refusals.clear();
         }
         let mut hasher = DefaultHasher::new();
         text.hash(&mut hasher);
-        self.told.insert(hasher.finish())
+        self.logged_refusals.insert(hasher.finish())
     }
 
     pub(super) fn has_link(&self, member: MemberId) -> bool {
@@ -471,39 +478,39 @@ impl Core {
     }
 
     /// The generation of a linked member.
-    pub(super) fn link_start(&self, member: MemberId) -> Option<Start> {
-        self.links.get(&member).map(|link| link.start)
+    pub(super) fn link_generation(&self, member: MemberId) -> Option<Start> {
+        self.links.get(&member).map(|link| link.generation)
     }
 
     /// Refuses new client requests and asks the other members to stop forwarding requests here.
-    pub(super) fn finish(&mut self) {
-        self.life = Life::Finishing;
-        self.doors.finish();
+    pub(super) fn begin_drain(&mut self) {
+        self.phase = Phase::Draining;
+        self.frontends.begin_drain();
         self.peer.begin_drain();
         self.step(Input::Wake);
     }
 
     /// True if neither a client nor another peer is waiting for a reply.
-    pub(super) fn is_quiet(&self) -> bool {
-        self.clients.values().all(|side| side.in_flight == 0) && self.doors.is_empty() && self.peer.is_ready_to_stop()
+    pub(super) fn is_idle(&self) -> bool {
+        self.clients.values().all(|state| state.in_flight == 0) && self.frontends.is_empty() && self.peer.is_ready_to_stop()
     }
 
     /// Closes the WAL, after which only its final writes run. Also closes the links, so that other peers stop relying on this one.
     pub(super) fn stop(&mut self) {
-        self.turn();
+        self.run_batch();
         self.links.values().for_each(|link| link.connection.close());
-        self.life = Life::Stopping;
+        self.phase = Phase::Stopping;
         self.peer.stop();
-        self.carry_out();
+        self.execute_outputs();
     }
 
     /// Closes all connections and stops the disk threads, which releases the data directory lock. The peer handles no further
     /// input.
-    pub(super) fn let_go(&mut self) {
+    pub(super) fn release(&mut self) {
         self.signals.halt("the server has stopped".to_string());
         self.disk = None;
-        for (_, side) in self.clients.drain() {
-            side.connection.close();
+        for (_, state) in self.clients.drain() {
+            state.connection.close();
         }
         while let Some((_, link)) = self.links.pop_first() {
             link.connection.close();
@@ -531,19 +538,19 @@ impl Core {
 
     /// Sends a response. May leave a placeholder in `reply`.
     fn reply(&mut self, to: Origin, reply: &mut Reply) {
-        if let Some(from) = self.timing.end(to, reply) {
-            self.hand_over(from, reply);
+        if let Some(from) = self.request_metrics.end(to, reply) {
+            self.deliver_reply(from, reply);
         }
     }
 
-    fn hand_over(&mut self, to: Origin, reply: &mut Reply) {
-        if to.client == AT_DOORS {
-            return self.doors.reply(to.request, std::mem::replace(reply, Reply::Formed));
+    fn deliver_reply(&mut self, to: Origin, reply: &mut Reply) {
+        if to.client == FRONTEND_CLIENT_ID {
+            return self.frontends.reply(to.request, std::mem::replace(reply, Reply::Formed));
         }
-        let Some(side) = self.clients.get_mut(place_of(to.client)) else { return };
-        let paused = side.in_flight >= limits::CLIENT_IN_FLIGHT_MAX;
-        side.in_flight = side.in_flight.saturating_sub(1);
-        let connection = &side.connection;
+        let Some(state) = self.clients.get_mut(slot_key(to.client)) else { return };
+        let paused = state.in_flight >= limits::CLIENT_IN_FLIGHT_MAX;
+        state.in_flight = state.in_flight.saturating_sub(1);
+        let connection = &state.connection;
         if connection.queue(|out| encode_reply(to.request, reply, out)) {
             self.unflushed.push(connection.clone());
         }
@@ -554,12 +561,12 @@ impl Core {
 }
 
 /// The limit for each kind of connection buffer, given the process's memory limit. Buffer use shrinks the cache.
-pub(super) fn share_of_buffers(memory_bytes: usize) -> usize {
+pub(super) fn buffer_limit(memory_bytes: usize) -> usize {
     memory_bytes / 8
 }
 
 /// Interval between measurements of resident memory. The allocator takes about this long to return freed memory.
-const MEASURE_MS: u64 = 1_000;
+const MEMORY_SAMPLE_INTERVAL_MS: u64 = 1_000;
 
 /// Approximate upper bound on the memory of an idle client connection.
 const CONNECTION_BYTES: usize = 24 << 10;
@@ -568,15 +575,15 @@ const CONNECTION_BYTES: usize = 24 << 10;
 const NATIVE: &str = "native";
 
 /// The client ID shared by all HTTP and RESP requests. No connection gets this ID.
-const AT_DOORS: u64 = u64::MAX - 1;
+const FRONTEND_CLIENT_ID: u64 = u64::MAX - 1;
 
-fn stopping() -> Failure {
+fn shutdown_failure() -> Failure {
     let message = "this peer is stopping; nothing was done; try another peer".to_string();
     Failure { kind: FailureKind::Unavailable, message, retry_after_ms: 0 }
 }
 
 /// Number of refusal reasons remembered, so that repeats are not logged every second.
-const TOLD_MAX: usize = 256;
+const LOGGED_REFUSALS_MAX: usize = 256;
 
 /// Replaces a response that exceeds the frame limit with a `TooLarge` failure.
 fn encode_reply(id: u64, reply: &Reply, out: &mut bytes::BytesMut) {

@@ -5,48 +5,54 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Limit on all native protocol connections, including unfinished handshakes. Leaves room for every peer when clients are at their
 /// limit.
-const OWN: u64 = (limits::CLIENT_CONNECTIONS_MAX + limits::MEMBERS_MAX) as u64;
+const NATIVE_CONNECTIONS_MAX: u64 = (limits::CLIENT_CONNECTIONS_MAX + limits::MEMBERS_MAX) as u64;
 
 /// Minimum connection limit, so that the peer stays reachable with very few descriptors.
-const LEAST: u64 = 64;
+const CONNECTIONS_MIN: u64 = 64;
 
 /// Limits on concurrent connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Connections {
+pub(super) struct ConnectionLimits {
     /// For the native protocol.
-    pub own: usize,
+    pub native: usize,
     /// For each other frontend.
-    pub each_gateway: usize,
+    pub per_frontend: usize,
 }
 
 /// Raises the soft descriptor limit as far as needed and allowed, and divides it among the listeners. Keeps a reserve so that a
 /// flood of connections cannot prevent the WAL from opening its next segment.
-pub(super) fn connections(gateways: usize) -> Connections {
+pub(super) fn connection_limits(gateways: usize) -> ConnectionLimits {
     let wanted = wanted(gateways as u64) + limits::HANDLES_RESERVED;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = maximum.map_or(wanted, |maximum| maximum.min(wanted));
-    let mut handles = current.unwrap_or(wanted);
-    if handles < raised && setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).is_ok() {
-        handles = raised;
+    let mut descriptors = current.unwrap_or(wanted);
+    if descriptors < raised && setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).is_ok() {
+        descriptors = raised;
     }
-    let shared = share(handles, gateways as u64);
-    if handles < wanted {
-        let (own, each_gateway) = (shared.own, shared.each_gateway);
-        tracing::warn!(handles, wanted, own, each_gateway, "the open file limit is low (ulimit -n); reducing the connection limit");
+    let divided = divide(descriptors, gateways as u64);
+    if descriptors < wanted {
+        let (native, per_frontend) = (divided.native, divided.per_frontend);
+        tracing::warn!(
+            handles = descriptors,
+            wanted,
+            own = native,
+            each_gateway = per_frontend,
+            "the open file limit is low (ulimit -n); reducing the connection limit"
+        );
     }
-    shared
+    divided
 }
 
 fn wanted(gateways: u64) -> u64 {
-    OWN + gateways * limits::GATEWAY_CONNECTIONS_MAX as u64
+    NATIVE_CONNECTIONS_MAX + gateways * limits::GATEWAY_CONNECTIONS_MAX as u64
 }
 
 /// Divides the unreserved descriptors in proportion to the listeners' full limits.
-fn share(handles: u64, gateways: u64) -> Connections {
+fn divide(descriptors: u64, gateways: u64) -> ConnectionLimits {
     let wanted = wanted(gateways);
-    let left = handles.saturating_sub(limits::HANDLES_RESERVED).min(wanted);
-    let part = |most: u64| (most * left / wanted).max(LEAST) as usize;
-    Connections { own: part(OWN), each_gateway: part(limits::GATEWAY_CONNECTIONS_MAX as u64) }
+    let available = descriptors.saturating_sub(limits::HANDLES_RESERVED).min(wanted);
+    let scale = |limit: u64| (limit * available / wanted).max(CONNECTIONS_MIN) as usize;
+    ConnectionLimits { native: scale(NATIVE_CONNECTIONS_MAX), per_frontend: scale(limits::GATEWAY_CONNECTIONS_MAX as u64) }
 }
 
 #[cfg(test)]
@@ -55,12 +61,15 @@ mod tests {
 
     #[test]
     fn connection_limits_scale_with_the_descriptor_limit() {
-        let plenty = share(1 << 20, 2);
-        assert_eq!(plenty, Connections { own: OWN as usize, each_gateway: limits::GATEWAY_CONNECTIONS_MAX });
-        let half = share(limits::HANDLES_RESERVED + wanted(2) / 2, 2);
-        assert_eq!(half.own, (OWN / 2) as usize);
-        assert_eq!(half.each_gateway, limits::GATEWAY_CONNECTIONS_MAX / 2);
-        assert!((half.own + 2 * half.each_gateway) as u64 <= wanted(2) / 2);
-        assert_eq!(share(0, 2), Connections { own: LEAST as usize, each_gateway: LEAST as usize });
+        let plenty = divide(1 << 20, 2);
+        assert_eq!(
+            plenty,
+            ConnectionLimits { native: NATIVE_CONNECTIONS_MAX as usize, per_frontend: limits::GATEWAY_CONNECTIONS_MAX }
+        );
+        let half = divide(limits::HANDLES_RESERVED + wanted(2) / 2, 2);
+        assert_eq!(half.native, (NATIVE_CONNECTIONS_MAX / 2) as usize);
+        assert_eq!(half.per_frontend, limits::GATEWAY_CONNECTIONS_MAX / 2);
+        assert!((half.native + 2 * half.per_frontend) as u64 <= wanted(2) / 2);
+        assert_eq!(divide(0, 2), ConnectionLimits { native: CONNECTIONS_MIN as usize, per_frontend: CONNECTIONS_MIN as usize });
     }
 }

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 
 /// Capacity of the channel in `pipe`.
-const PIPED: usize = 4;
+const PIPE_CAPACITY: usize = 4;
 
 /// A data directory, locked exclusively by this process.
 pub struct FileDisk {
@@ -48,7 +48,7 @@ pub enum FileDiskError {
         holder: String,
     },
     /// It cannot be created, read or written.
-    #[error("the data directory {root:?} cannot be used: {}; choose a directory that this user can write to", why(error))]
+    #[error("the data directory {root:?} cannot be used: {}; choose a directory that this user can write to", describe(error))]
     Io {
         /// The data directory.
         root: PathBuf,
@@ -58,7 +58,7 @@ pub enum FileDiskError {
 }
 
 /// Rewords the misleading system error (`File exists`) for a file in place of a directory.
-fn why(error: &io::Error) -> String {
+fn describe(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::AlreadyExists | ErrorKind::NotADirectory => "the path or one of its parents is a file".to_string(),
         _ => error.to_string(),
@@ -191,8 +191,8 @@ impl Disk for FileDisk {
     }
 
     fn sync_dir(&self, path: &str) -> Result<(), DiskError> {
-        let folder = File::open(self.root.join(path)).map_err(|e| error(Call::SyncDir, path, e))?;
-        folder.sync_all().map_err(|e| error(Call::SyncDir, path, e))
+        let dir = File::open(self.root.join(path)).map_err(|e| error(Call::SyncDir, path, e))?;
+        dir.sync_all().map_err(|e| error(Call::SyncDir, path, e))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
@@ -228,13 +228,13 @@ impl Disk for FileDisk {
         rustix::fs::statvfs(&self.root).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
-    fn pipe<T: Send, R: Send>(&self, make: impl FnOnce(&mut dyn FnMut(T)) -> R + Send, take: impl FnMut(T) + Send) -> R {
+    fn pipe<T: Send, R: Send>(&self, produce: impl FnOnce(&mut dyn FnMut(T)) -> R + Send, consume: impl FnMut(T) + Send) -> R {
         thread::scope(|scope| {
-            let (into, from) = sync_channel(PIPED);
+            let (into, from) = sync_channel(PIPE_CAPACITY);
             // The send fails only if the consumer panicked, and that panic propagates.
-            let maker = scope.spawn(move || make(&mut |made| drop(into.send(made))));
-            from.into_iter().for_each(take);
-            maker.join().unwrap_or_else(|panic| resume_unwind(panic))
+            let producer = scope.spawn(move || produce(&mut |produced| drop(into.send(produced))));
+            from.into_iter().for_each(consume);
+            producer.join().unwrap_or_else(|panic| resume_unwind(panic))
         })
     }
 }

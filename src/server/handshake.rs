@@ -2,8 +2,8 @@
 //!
 //! With a secret, input that precedes the sender's proof can only fail its own connection. That includes refusals.
 
-use super::connection::{Connection, Total};
-use super::driver::SharedCore;
+use super::connection::{BufferBudget, Connection};
+use super::driver::SharedDriver;
 use super::linger::linger;
 use super::reader::FrameReader;
 use crate::limits;
@@ -32,7 +32,7 @@ pub(super) enum Caller {
 }
 
 /// A connection after its handshake.
-pub(super) struct Greeted {
+pub(super) struct Established {
     pub(super) reader: FrameReader,
     pub(super) connection: Rc<Connection>,
 }
@@ -42,11 +42,11 @@ pub(super) enum DialError {
     /// The reason is logged and the dial retried.
     Failed(String),
     /// The remote peer has seen a newer generation of this member, or another process with the same one. This process must stop.
-    WeAreACopy(String),
+    StaleDataDir(String),
 }
 
 /// How a handshake failed.
-enum End {
+enum HandshakeError {
     /// We refuse the remote side.
     Refuse(Refused),
     /// The remote side refused us.
@@ -58,25 +58,30 @@ enum End {
 }
 
 /// Runs the handshake on an accepted connection; `None` if it fails or times out.
-pub(super) async fn accept(core: &SharedCore, stream: TcpStream, address: String, own: &Credentials) -> Option<(Caller, Greeted)> {
-    let mut greeting = Greeting::new(stream, own);
+pub(super) async fn accept(
+    driver: &SharedDriver,
+    stream: TcpStream,
+    address: String,
+    credentials: &Credentials,
+) -> Option<(Caller, Established)> {
+    let mut handshake = Handshake::new(stream, credentials);
     let deadline = Duration::from_millis(limits::HELLO_DEADLINE_MS);
-    match tokio::time::timeout(deadline, greeting.accept(core, own)).await {
+    match tokio::time::timeout(deadline, handshake.accept(driver, credentials)).await {
         Ok(Ok(Caller::Client)) => {
-            let (unsent, unfinished) = (core.borrow().unsent.clone(), core.borrow().unfinished.clone());
-            let mut greeted = greeting.done(address, unsent);
-            greeted.reader.restrict(limits::REQUEST_FRAME_BYTES_MAX, unfinished);
-            return Some((Caller::Client, greeted));
+            let (unsent, partial_frames) = (driver.borrow().unsent.clone(), driver.borrow().partial_frames.clone());
+            let mut established = handshake.finish(address, unsent);
+            established.reader.restrict(limits::REQUEST_FRAME_BYTES_MAX, partial_frames);
+            return Some((Caller::Client, established));
         }
-        Ok(Ok(peer)) => return Some((peer, greeting.into_link(address))),
-        Ok(Err(End::Refuse(refused))) => {
-            log_refusal(core, &address, &refused);
-            greeting.refuse(&refused).await;
+        Ok(Ok(peer)) => return Some((peer, handshake.into_link(address))),
+        Ok(Err(HandshakeError::Refuse(refused))) => {
+            log_refusal(driver, &address, &refused);
+            handshake.refuse(&refused).await;
         }
-        Ok(Err(End::Refused(refused))) => {
+        Ok(Err(HandshakeError::Refused(refused))) => {
             tracing::warn!(%address, reason = %refused.message, "the remote side rejected the handshake")
         }
-        Ok(Err(End::Broken(reason) | End::UnprovenRefusal(reason))) => {
+        Ok(Err(HandshakeError::Broken(reason) | HandshakeError::UnprovenRefusal(reason))) => {
             tracing::debug!(%address, reason = %printable(&reason), "a connection closed before the handshake")
         }
         Err(_) => tracing::debug!(%address, "closed a connection: handshake timed out"),
@@ -85,13 +90,13 @@ pub(super) async fn accept(core: &SharedCore, stream: TcpStream, address: String
 }
 
 /// Warns once per cause, because a refused peer retries every second. Port scanners cause no warning.
-fn log_refusal(core: &SharedCore, address: &str, refused: &Refused) {
+fn log_refusal(driver: &SharedDriver, address: &str, refused: &Refused) {
     let reason = printable(&refused.message);
     let is_new = match refused.code {
         RefusalCode::NoHello => false,
         // The message quotes numbers that an unauthenticated caller can vary at will.
-        RefusalCode::Version => core.borrow_mut().is_news("protocol version"),
-        _ => core.borrow_mut().is_news(&reason),
+        RefusalCode::Version => driver.borrow_mut().should_log("protocol version"),
+        _ => driver.borrow_mut().should_log(&reason),
     };
     match is_new {
         true => tracing::warn!(%address, %reason, "rejected a connection"),
@@ -100,51 +105,60 @@ fn log_refusal(core: &SharedCore, address: &str, refused: &Refused) {
 }
 
 /// Dials a peer to establish a link.
-pub(super) async fn dial(core: &SharedCore, address: &str, own: &Credentials) -> Result<(Introduction, Greeted), DialError> {
-    let (greeting, other) = connect(address, &hello(core, own), own).await.map_err(DialError::Failed)?;
-    match other.and_then(|other| judge(core, &other).map(|()| other).map_err(End::Refuse)) {
-        Ok(other) => Ok((other, greeting.into_link(address.to_string()))),
-        Err(End::Refused(refused)) if refused.code == RefusalCode::OldStart => {
-            Err(DialError::WeAreACopy(said_by(address, &refused)))
+pub(super) async fn dial(
+    driver: &SharedDriver,
+    address: &str,
+    credentials: &Credentials,
+) -> Result<(Introduction, Established), DialError> {
+    let (handshake, remote) = connect(address, &hello(driver, credentials), credentials).await.map_err(DialError::Failed)?;
+    match remote.and_then(|remote| validate_peer(driver, &remote).map(|()| remote).map_err(HandshakeError::Refuse)) {
+        Ok(remote) => Ok((remote, handshake.into_link(address.to_string()))),
+        Err(HandshakeError::Refused(refused)) if refused.code == RefusalCode::OldStart => {
+            Err(DialError::StaleDataDir(describe_refusal(address, &refused)))
         }
-        Err(end) => Err(DialError::Failed(greeting.fail(end).await)),
+        Err(error) => Err(DialError::Failed(handshake.fail(error).await)),
     }
 }
 
 /// Learns which peer listens at `address`, by a client's handshake. Dialling it as a peer would replace an existing link to that
 /// member and fail the requests in flight on it.
-pub(super) async fn identify(address: &str, own: &Credentials) -> Result<Introduction, String> {
-    let ours = Hello { versions: Versions::OURS, has_secret: own.secret.is_some(), nonce: rand::random(), role: Role::Client };
-    match connect(address, &ours, own).await? {
-        (_, Ok(other)) => Ok(other),
-        (greeting, Err(end)) => Err(greeting.fail(end).await),
+pub(super) async fn identify(address: &str, credentials: &Credentials) -> Result<Introduction, String> {
+    let ours =
+        Hello { versions: Versions::OURS, has_secret: credentials.secret.is_some(), nonce: rand::random(), role: Role::Client };
+    match connect(address, &ours, credentials).await? {
+        (_, Ok(remote)) => Ok(remote),
+        (handshake, Err(error)) => Err(handshake.fail(error).await),
     }
 }
 
 /// Connects and runs the dialler's side of the handshake, within the connect timeout.
-async fn connect(address: &str, ours: &Hello, own: &Credentials) -> Result<(Greeting, Result<Introduction, End>), String> {
+async fn connect(
+    address: &str,
+    ours: &Hello,
+    credentials: &Credentials,
+) -> Result<(Handshake, Result<Introduction, HandshakeError>), String> {
     let dialling = async {
-        let mut greeting = Greeting::new(TcpStream::connect(address).await.map_err(|error| error.to_string())?, own);
-        let other = greeting.dial(ours, own).await;
-        Ok((greeting, other))
+        let mut handshake = Handshake::new(TcpStream::connect(address).await.map_err(|error| error.to_string())?, credentials);
+        let remote = handshake.dial(ours, credentials).await;
+        Ok((handshake, remote))
     };
     tokio::time::timeout(Duration::from_millis(limits::CONNECT_TIMEOUT_MS), dialling).await.map_err(|_| "handshake timed out")?
 }
 
 /// Formats a fatal refusal with its sender's address.
-pub(super) fn said_by(address: &str, refused: &Refused) -> String {
+pub(super) fn describe_refusal(address: &str, refused: &Refused) -> String {
     format!("the peer at {address} reports: {}", refused.message)
 }
 
 /// Sends a refusal without blocking (best effort) and closes the connection.
-pub(super) fn turn_away(connection: &Rc<Connection>, refused: &Refused) {
+pub(super) fn reject(connection: &Rc<Connection>, refused: &Refused) {
     connection.queue(|out| write_refused(refused, out));
     connection.flush();
     connection.close();
 }
 
 /// A connection whose handshake is in progress.
-struct Greeting {
+struct Handshake {
     stream: TcpStream,
     inbox: BytesMut,
     /// Frames to send in one write with the refusal.
@@ -153,29 +167,29 @@ struct Greeting {
     is_trusted: bool,
 }
 
-impl Greeting {
-    fn new(stream: TcpStream, own: &Credentials) -> Greeting {
+impl Handshake {
+    fn new(stream: TcpStream, credentials: &Credentials) -> Handshake {
         tcp::configure(&stream);
-        Greeting { stream, inbox: BytesMut::new(), before_refusal: BytesMut::new(), is_trusted: own.secret.is_none() }
+        Handshake { stream, inbox: BytesMut::new(), before_refusal: BytesMut::new(), is_trusted: credentials.secret.is_none() }
     }
 
     /// The acceptor's side. An unauthenticated caller gets our identity, but must prove the secret before it learns whether it is
     /// admitted.
-    async fn accept(&mut self, core: &SharedCore, own: &Credentials) -> Result<Caller, End> {
+    async fn accept(&mut self, driver: &SharedDriver, credentials: &Credentials) -> Result<Caller, HandshakeError> {
         let first = self.frame().await?;
-        let theirs = decode_hello(&first).map_err(|error| End::Refuse(Refused::hello(&error)))?;
-        check_secrets(own, &theirs)?;
+        let theirs = decode_hello(&first).map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))?;
+        check_secrets(credentials, &theirs)?;
         let caller = caller(&theirs);
         let admit = || match &caller {
             Caller::Client => Ok(()),
-            Caller::Peer(other) => judge(core, other),
+            Caller::Peer(remote) => validate_peer(driver, remote),
         };
-        if own.secret.is_none() {
-            admit().map_err(End::Refuse)?;
+        if credentials.secret.is_none() {
+            admit().map_err(HandshakeError::Refuse)?;
         }
-        let ours = hello(core, own);
+        let ours = hello(driver, credentials);
         self.send(|out| encode_hello(&ours, out)).await?;
-        if let Some(secret) = &own.secret {
+        if let Some(secret) = &credentials.secret {
             let body = ours.body();
             let hellos = Hellos { dialer: first.body(), acceptor: &body };
             self.check_proof(secret, Side::Dialer, hellos).await?;
@@ -183,9 +197,9 @@ impl Greeting {
             if let Err(refused) = admit() {
                 if refused.code == RefusalCode::OldStart {
                     // A peer with a stale data directory halts only for a refusal that follows our proof.
-                    encode_proof(&proof, &mut self.before_refusal).map_err(|error| End::Broken(error.to_string()))?;
+                    encode_proof(&proof, &mut self.before_refusal).map_err(|error| HandshakeError::Broken(error.to_string()))?;
                 }
-                return Err(End::Refuse(refused));
+                return Err(HandshakeError::Refuse(refused));
             }
             self.send(|out| encode_proof(&proof, out)).await?;
         }
@@ -193,14 +207,14 @@ impl Greeting {
     }
 
     /// The dialler's side.
-    async fn dial(&mut self, ours: &Hello, own: &Credentials) -> Result<Introduction, End> {
+    async fn dial(&mut self, ours: &Hello, credentials: &Credentials) -> Result<Introduction, HandshakeError> {
         self.send(|out| encode_hello(ours, out)).await?;
-        let answer = self.frame().await?;
-        let theirs = decode_hello(&answer).map_err(|error| End::Refuse(Refused::hello(&error)))?;
-        check_secrets(own, &theirs)?;
-        if let Some(secret) = &own.secret {
+        let response = self.frame().await?;
+        let theirs = decode_hello(&response).map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))?;
+        check_secrets(credentials, &theirs)?;
+        if let Some(secret) = &credentials.secret {
             let body = ours.body();
-            let hellos = Hellos { dialer: &body, acceptor: answer.body() };
+            let hellos = Hellos { dialer: &body, acceptor: response.body() };
             self.send(|out| encode_proof(&prove(secret, Side::Dialer, hellos), out)).await?;
             self.check_proof(secret, Side::Acceptor, hellos).await?;
         }
@@ -208,43 +222,43 @@ impl Greeting {
         if let Ok(Some(next)) = take_frame(&mut self.inbox.clone(), limits::FRAME_BYTES_BEFORE_HELLO_MAX)
             && let Some(refused) = refusal(&next)
         {
-            return Err(End::Refused(refused));
+            return Err(HandshakeError::Refused(refused));
         }
         match caller(&theirs) {
-            Caller::Peer(other) => Ok(other),
-            Caller::Client => Err(End::Broken("it identifies itself as a client".to_string())),
+            Caller::Peer(remote) => Ok(remote),
+            Caller::Client => Err(HandshakeError::Broken("it identifies itself as a client".to_string())),
         }
     }
 
-    async fn check_proof(&mut self, secret: &Secret, side: Side, hellos: Hellos<'_>) -> Result<(), End> {
-        let proof = decode_proof(&self.frame().await?).map_err(|error| End::Broken(error.to_string()))?;
+    async fn check_proof(&mut self, secret: &Secret, side: Side, hellos: Hellos<'_>) -> Result<(), HandshakeError> {
+        let proof = decode_proof(&self.frame().await?).map_err(|error| HandshakeError::Broken(error.to_string()))?;
         self.is_trusted = check(secret, side, hellos, &proof);
-        if self.is_trusted { Ok(()) } else { Err(End::Refuse(Refused::secret_wrong())) }
+        if self.is_trusted { Ok(()) } else { Err(HandshakeError::Refuse(Refused::secret_wrong())) }
     }
 
     /// Reads the next frame, turning a refusal into an error.
-    async fn frame(&mut self) -> Result<Frame, End> {
+    async fn frame(&mut self) -> Result<Frame, HandshakeError> {
         loop {
-            let taken = take_frame(&mut self.inbox, limits::FRAME_BYTES_BEFORE_HELLO_MAX);
-            if let Some(frame) = taken.map_err(|error| End::Refuse(Refused::hello(&error)))? {
+            let parsed = take_frame(&mut self.inbox, limits::FRAME_BYTES_BEFORE_HELLO_MAX);
+            if let Some(frame) = parsed.map_err(|error| HandshakeError::Refuse(Refused::hello(&error)))? {
                 return match refusal(&frame) {
-                    Some(refused) if self.is_trusted => Err(End::Refused(refused)),
-                    Some(refused) => Err(End::UnprovenRefusal(refused.message)),
+                    Some(refused) if self.is_trusted => Err(HandshakeError::Refused(refused)),
+                    Some(refused) => Err(HandshakeError::UnprovenRefusal(refused.message)),
                     None => Ok(frame),
                 };
             }
             match self.stream.read_buf(&mut self.inbox).await {
-                Ok(0) => return Err(End::Broken("it closed the connection during the handshake".to_string())),
+                Ok(0) => return Err(HandshakeError::Broken("it closed the connection during the handshake".to_string())),
                 Ok(_) => {}
-                Err(error) => return Err(End::Broken(error.to_string())),
+                Err(error) => return Err(HandshakeError::Broken(error.to_string())),
             }
         }
     }
 
-    async fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Result<(), End> {
+    async fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Result<(), HandshakeError> {
         let mut out = BytesMut::new();
-        encode(&mut out).map_err(|error| End::Broken(error.to_string()))?;
-        self.stream.write_all(&out).await.map_err(|error| End::Broken(error.to_string()))
+        encode(&mut out).map_err(|error| HandshakeError::Broken(error.to_string()))?;
+        self.stream.write_all(&out).await.map_err(|error| HandshakeError::Broken(error.to_string()))
     }
 
     /// Sends a refusal without blocking (best effort), then does a lingering close.
@@ -257,26 +271,26 @@ impl Greeting {
     }
 
     /// Closes a failed dial, and returns the reason for the log.
-    async fn fail(self, end: End) -> String {
-        printable(&match end {
-            End::Refuse(refused) => {
+    async fn fail(self, error: HandshakeError) -> String {
+        printable(&match error {
+            HandshakeError::Refuse(refused) => {
                 self.refuse(&refused).await;
                 refused.message
             }
-            End::Refused(refused) => refused.message,
-            End::UnprovenRefusal(message) => format!("refused before authentication: {message}"),
-            End::Broken(reason) => reason,
+            HandshakeError::Refused(refused) => refused.message,
+            HandshakeError::UnprovenRefusal(message) => format!("refused before authentication: {message}"),
+            HandshakeError::Broken(reason) => reason,
         })
     }
 
-    fn into_link(self, address: String) -> Greeted {
+    fn into_link(self, address: String) -> Established {
         tcp::limit_retransmission(&self.stream);
-        self.done(address, Total::default())
+        self.finish(address, BufferBudget::default())
     }
 
-    fn done(self, address: String, total: Total) -> Greeted {
+    fn finish(self, address: String, budget: BufferBudget) -> Established {
         let (socket, writer) = self.stream.into_split();
-        Greeted { reader: FrameReader::new(socket, self.inbox), connection: Connection::new(address, writer, total) }
+        Established { reader: FrameReader::new(socket, self.inbox), connection: Connection::new(address, writer, budget) }
     }
 }
 
@@ -297,13 +311,13 @@ fn write_refused(refused: &Refused, out: &mut BytesMut) {
 
 /// Builds our hello. The first 8 nonce bytes are drawn at startup and distinguish cloned peers. The last 8 are drawn per hello and
 /// prevent replay of proofs.
-fn hello(core: &SharedCore, own: &Credentials) -> Hello {
+fn hello(driver: &SharedDriver, credentials: &Credentials) -> Hello {
     let Introduction { member, actor, start, previous, earlier, nonce: start_nonce, cluster, address, name } =
-        core.borrow().peer.introduction();
+        driver.borrow().peer.introduction();
     let mut nonce: [u8; 16] = rand::random();
     nonce[..8].copy_from_slice(&start_nonce.to_be_bytes());
     let role = Role::Peer(Identity { cluster, member, actor, start, previous, earlier, address, name });
-    Hello { versions: Versions::OURS, has_secret: own.secret.is_some(), nonce, role }
+    Hello { versions: Versions::OURS, has_secret: credentials.secret.is_some(), nonce, role }
 }
 
 fn caller(hello: &Hello) -> Caller {
@@ -318,18 +332,18 @@ fn caller(hello: &Hello) -> Caller {
     }
 }
 
-fn check_secrets(own: &Credentials, theirs: &Hello) -> Result<(), End> {
-    let ours = own.secret.is_some();
-    if theirs.has_secret == ours { Ok(()) } else { Err(End::Refuse(Refused::secret_missing(ours))) }
+fn check_secrets(credentials: &Credentials, theirs: &Hello) -> Result<(), HandshakeError> {
+    let ours = credentials.secret.is_some();
+    if theirs.has_secret == ours { Ok(()) } else { Err(HandshakeError::Refuse(Refused::secret_missing(ours))) }
 }
 
 /// Validates a remote peer's identity.
-fn judge(core: &SharedCore, other: &Introduction) -> Result<(), Refused> {
-    let core = core.borrow();
-    let (code, message) = match core.peer.judge(other) {
+fn validate_peer(driver: &SharedDriver, remote: &Introduction) -> Result<(), Refused> {
+    let driver = driver.borrow();
+    let (code, message) = match driver.peer.judge(remote) {
         Verdict::Welcome => return Ok(()),
         Verdict::Copy(message) => (RefusalCode::OldStart, message),
-        Verdict::Refused(message) if core.peer.introduction().cluster != other.cluster => (RefusalCode::WrongCluster, message),
+        Verdict::Refused(message) if driver.peer.introduction().cluster != remote.cluster => (RefusalCode::WrongCluster, message),
         Verdict::Refused(message) | Verdict::Myself(message) => (RefusalCode::WrongMember, message),
     };
     Err(Refused { code, message })

@@ -12,17 +12,17 @@ use tokio::time::timeout;
 ///
 /// The caller must have sent all its output and shut down its write half.
 pub async fn linger(socket: &mut (impl AsyncRead + Unpin)) {
-    let mut waste = vec![0; 16 << 10];
-    let taking = async {
-        let mut left = LINGER_BYTES_MAX;
-        while let Ok(read @ 1..) = socket.read(&mut waste).await
-            && read < left
+    let mut scratch = vec![0; 16 << 10];
+    let discard = async {
+        let mut remaining = LINGER_BYTES_MAX;
+        while let Ok(read @ 1..) = socket.read(&mut scratch).await
+            && read < remaining
         {
-            left -= read;
+            remaining -= read;
         }
     };
     // On timeout, close anyway.
-    let _ = timeout(Duration::from_millis(LINGER_MS), taking).await;
+    let _ = timeout(Duration::from_millis(LINGER_MS), discard).await;
 }
 
 #[cfg(test)]
@@ -33,11 +33,11 @@ mod tests {
     #[tokio::test]
     async fn linger_drains_input_up_to_its_byte_and_time_limits() {
         let (mut ours, mut theirs) = tokio::io::duplex(1 << 10);
-        let speaking = async {
+        let writer = async {
             theirs.write_all(&[7; 100_000]).await.expect("it is taken");
             drop(theirs);
         };
-        tokio::join!(linger(&mut ours), speaking);
+        tokio::join!(linger(&mut ours), writer);
         // Endless input hits the byte limit.
         linger(&mut repeat(7)).await;
         // A silent connection hits the time limit.

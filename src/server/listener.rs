@@ -2,7 +2,7 @@
 
 use super::clients::serve_client;
 use super::config::{Config, ServeError};
-use super::driver::SharedCore;
+use super::driver::SharedDriver;
 use super::handshake::{self, Caller, Credentials};
 use super::links::serve_link;
 use super::local_client::Gateway;
@@ -19,31 +19,31 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::task::JoinHandle;
 
 /// A port that is bound but not yet listening, so that connections during startup are refused rather than left waiting.
-pub(super) struct Reserved {
+pub(super) struct ReservedPort {
     socket: TcpSocket,
-    at: SocketAddr,
+    local_addr: SocketAddr,
     /// The advertised address.
     pub(super) address: String,
 }
 
-impl Reserved {
+impl ReservedPort {
     pub(super) fn listen(self) -> Result<TcpListener, ServeError> {
-        let at = self.at;
-        self.socket.listen(BACKLOG).map_err(|error| refused(at, &error))
+        let local_addr = self.local_addr;
+        self.socket.listen(BACKLOG).map_err(|error| listen_error(local_addr, &error))
     }
 }
 
 const BACKLOG: u32 = 1_024;
 
 /// Binds the native port. The data directory is not modified until this succeeds.
-pub(super) async fn reserve(config: &Config) -> Result<Reserved, ServeError> {
-    let (socket, at) = bind(address_of(config).await?)?;
-    let address = config.advertise.clone().unwrap_or_else(|| super::address::advertised(&config.listen, at));
-    Ok(Reserved { socket, at, address })
+pub(super) async fn reserve(config: &Config) -> Result<ReservedPort, ServeError> {
+    let (socket, local_addr) = bind(native_address(config).await?)?;
+    let address = config.advertise.clone().unwrap_or_else(|| super::address::advertised(&config.listen, local_addr));
+    Ok(ReservedPort { socket, local_addr, address })
 }
 
 /// Resolves and validates the native listen address.
-pub(super) async fn address_of(config: &Config) -> Result<SocketAddr, ServeError> {
+pub(super) async fn native_address(config: &Config) -> Result<SocketAddr, ServeError> {
     let listen = resolve(&config.listen).await?;
     if !listen.ip().is_loopback() && config.secret.is_none() {
         return Err(ServeError::NoSecret { listen });
@@ -55,13 +55,13 @@ pub(super) async fn address_of(config: &Config) -> Result<SocketAddr, ServeError
 }
 
 /// Binds a frontend's port.
-pub(super) async fn reserve_door(gateway: &Gateway) -> Result<Reserved, ServeError> {
-    let (socket, at) = bind(address_of_door(gateway).await?)?;
-    Ok(Reserved { socket, at, address: at.to_string() })
+pub(super) async fn reserve_frontend(gateway: &Gateway) -> Result<ReservedPort, ServeError> {
+    let (socket, local_addr) = bind(frontend_address(gateway).await?)?;
+    Ok(ReservedPort { socket, local_addr, address: local_addr.to_string() })
 }
 
 /// Resolves a frontend's listen address. Its traffic is unencrypted, so a non-loopback address requires `insecure`.
-pub(super) async fn address_of_door(gateway: &Gateway) -> Result<SocketAddr, ServeError> {
+pub(super) async fn frontend_address(gateway: &Gateway) -> Result<SocketAddr, ServeError> {
     let listen = resolve(&gateway.listen).await?;
     if !listen.ip().is_loopback() && !gateway.insecure {
         return Err(ServeError::PlainDoor { door: gateway.name, listen });
@@ -75,13 +75,13 @@ fn bind(listen: SocketAddr) -> Result<(TcpSocket, SocketAddr), ServeError> {
         // Allows binding while a previous process's connections are in `TIME_WAIT`, but not while another socket is listening.
         socket.set_reuseaddr(true)?;
         socket.bind(listen)?;
-        let at = socket.local_addr()?;
-        Ok((socket, at))
+        let local_addr = socket.local_addr()?;
+        Ok((socket, local_addr))
     })();
-    bound.map_err(|error| refused(listen, &error))
+    bound.map_err(|error| listen_error(listen, &error))
 }
 
-fn refused(listen: SocketAddr, error: &std::io::Error) -> ServeError {
+fn listen_error(listen: SocketAddr, error: &std::io::Error) -> ServeError {
     match error.kind() {
         ErrorKind::AddrInUse => ServeError::PortInUse { listen },
         _ => ServeError::Listen { listen, reason: error.to_string() },
@@ -89,44 +89,45 @@ fn refused(listen: SocketAddr, error: &std::io::Error) -> ServeError {
 }
 
 async fn resolve(listen: &str) -> Result<SocketAddr, ServeError> {
-    let wrong = |reason: String| ServeError::Address { listen: listen.to_string(), reason };
-    let mut found = lookup_host(listen).await.map_err(|error| wrong(error.to_string()))?;
-    found.next().ok_or_else(|| wrong("the host name does not resolve".to_string()))
+    let invalid = |reason: String| ServeError::Address { listen: listen.to_string(), reason };
+    let mut addresses = lookup_host(listen).await.map_err(|error| invalid(error.to_string()))?;
+    addresses.next().ok_or_else(|| invalid("the host name does not resolve".to_string()))
 }
 
 /// Delay after a failed accept, usually caused by running out of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The tasks of connections that are still in their handshake, in order of arrival.
 type Handshakes = Rc<RefCell<BTreeMap<u64, JoinHandle<()>>>>;
 
 /// The accept loop. Runs until aborted.
-pub(super) async fn accept_all(core: SharedCore, listener: TcpListener, own: Credentials, connections_max: usize) {
+pub(super) async fn accept_loop(driver: SharedDriver, listener: TcpListener, credentials: Credentials, connections_max: usize) {
     let open = Rc::new(Cell::new(0_usize));
     let handshakes = Handshakes::default();
-    for number in 0_u64.. {
+    for id in 0_u64.. {
         match listener.accept().await {
             Ok((stream, address)) => {
                 if open.get() >= connections_max && !evict_oldest(&handshakes).await {
-                    turn_away(&stream, connections_max);
+                    reject(&stream, connections_max);
                     continue;
                 }
-                let (core, own, pending, counted) = (core.clone(), own.clone(), handshakes.clone(), Counted::new(&open));
+                let (driver, credentials, pending, guard) =
+                    (driver.clone(), credentials.clone(), handshakes.clone(), OpenGuard::new(&open));
                 let task = tokio::task::spawn_local(async move {
-                    let accepted = handshake::accept(&core, stream, address.to_string(), &own).await;
-                    pending.borrow_mut().remove(&number);
+                    let accepted = handshake::accept(&driver, stream, address.to_string(), &credentials).await;
+                    pending.borrow_mut().remove(&id);
                     match accepted {
-                        Some((Caller::Client, greeted)) => serve_client(core, greeted).await,
-                        Some((Caller::Peer(other), greeted)) => serve_link(core, other, greeted).await,
+                        Some((Caller::Client, established)) => serve_client(driver, established).await,
+                        Some((Caller::Peer(other), established)) => serve_link(driver, other, established).await,
                         None => {}
                     }
-                    drop(counted);
+                    drop(guard);
                 });
-                handshakes.borrow_mut().insert(number, task);
+                handshakes.borrow_mut().insert(id, task);
             }
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -141,7 +142,7 @@ async fn evict_oldest(handshakes: &Handshakes) -> bool {
     true
 }
 
-fn turn_away(stream: &TcpStream, connections_max: usize) {
+fn reject(stream: &TcpStream, connections_max: usize) {
     let mut out = BytesMut::new();
     if encode_refused(&Refused::too_many_connections(connections_max), &mut out).is_ok() {
         // `try_write` would send nothing: tokio has not yet seen this socket become writable.
@@ -150,16 +151,16 @@ fn turn_away(stream: &TcpStream, connections_max: usize) {
 }
 
 /// Guard that counts one open connection until dropped.
-struct Counted(Rc<Cell<usize>>);
+struct OpenGuard(Rc<Cell<usize>>);
 
-impl Counted {
-    fn new(open: &Rc<Cell<usize>>) -> Counted {
+impl OpenGuard {
+    fn new(open: &Rc<Cell<usize>>) -> OpenGuard {
         open.set(open.get() + 1);
-        Counted(open.clone())
+        OpenGuard(open.clone())
     }
 }
 
-impl Drop for Counted {
+impl Drop for OpenGuard {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }

@@ -3,7 +3,7 @@
 //! A frontend runs on the peer's thread and sends the coordinator the same requests as a native client, so all frontends have the
 //! same guarantees. It never accesses the peer directly.
 
-use super::driver::{Core, SharedCore};
+use super::driver::{Driver, SharedDriver};
 use crate::limits;
 use crate::message::{Failure, FailureKind, Reply, Request};
 use std::collections::HashMap;
@@ -16,19 +16,19 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// A frontend's client for the coordinator in this process.
 #[derive(Clone, Debug)]
-pub struct Door {
+pub struct LocalClient {
     name: &'static str,
     calls: mpsc::Sender<Call>,
-    told: watch::Receiver<Told>,
+    lifecycle: watch::Receiver<Lifecycle>,
     open: Arc<AtomicUsize>,
-    share: usize,
+    bytes_max: usize,
 }
 
 /// Guard that counts one open frontend connection until dropped.
 #[derive(Debug)]
-pub struct Seat(Arc<AtomicUsize>);
+pub struct ConnectionGuard(Arc<AtomicUsize>);
 
-impl Drop for Seat {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -36,11 +36,11 @@ impl Drop for Seat {
 
 /// Lifecycle state broadcast to all frontends.
 #[derive(Clone, Copy, Default, Debug)]
-struct Told {
+struct Lifecycle {
     /// Whether shutdown has begun.
     stopping: bool,
     /// Number of times the peer has dropped all connections.
-    hang_ups: u64,
+    disconnects: u64,
 }
 
 /// A call from a frontend, with its response channel.
@@ -50,7 +50,7 @@ pub(super) enum Call {
     /// A client request.
     Request(&'static str, Request, oneshot::Sender<Reply>),
     /// This peer's metrics.
-    Figures(oneshot::Sender<String>),
+    Metrics(oneshot::Sender<String>),
     /// This peer's memory use and key counts.
     Usage(oneshot::Sender<Usage>),
 }
@@ -75,21 +75,21 @@ pub struct Gateway {
     pub listen: String,
     /// Allows a non-loopback listen address even though traffic is unencrypted.
     pub insecure: bool,
-    /// Serves clients until [`Door::stopping`] completes and all pending responses are sent.
+    /// Serves clients until [`LocalClient::stopping`] completes and all pending responses are sent.
     pub serve: Serve,
 }
 
 /// Serves a listener. The last argument is the maximum number of concurrent connections.
-pub type Serve = Box<dyn FnOnce(TcpListener, Door, usize) -> Pin<Box<dyn Future<Output = ()>>>>;
+pub type Serve = Box<dyn FnOnce(TcpListener, LocalClient, usize) -> Pin<Box<dyn Future<Output = ()>>>>;
 
-impl Door {
+impl LocalClient {
     /// Sends a request to the local peer and waits for the response, which arrives within the request's timeout. Errors are
     /// returned as `Reply::Failed`. Dropping the future does not cancel a submitted request.
-    pub async fn ask(&self, request: Request) -> Reply {
-        let (answer, reply) = oneshot::channel();
+    pub async fn call(&self, request: Request) -> Reply {
+        let (responder, reply) = oneshot::channel();
         let is_write =
             matches!(request, Request::Put(_) | Request::Remove(_) | Request::Update(_) | Request::Expire(_) | Request::Form(_));
-        if self.calls.send(Call::Request(self.name, request, answer)).await.is_err() {
+        if self.calls.send(Call::Request(self.name, request, responder)).await.is_err() {
             return stopping(FailureKind::Unavailable, "nothing was done");
         }
         reply.await.unwrap_or_else(|_| match is_write {
@@ -99,42 +99,42 @@ impl Door {
     }
 
     /// This peer's metrics, as OpenMetrics text. `None` once it has stopped.
-    pub async fn figures(&self) -> Option<String> {
-        let (answer, figures) = oneshot::channel();
-        self.calls.send(Call::Figures(answer)).await.ok()?;
-        figures.await.ok()
+    pub async fn metrics(&self) -> Option<String> {
+        let (responder, metrics) = oneshot::channel();
+        self.calls.send(Call::Metrics(responder)).await.ok()?;
+        metrics.await.ok()
     }
 
     /// This peer's memory use and key counts. `None` once it has stopped.
     pub async fn usage(&self) -> Option<Usage> {
-        let (answer, usage) = oneshot::channel();
-        self.calls.send(Call::Usage(answer)).await.ok()?;
+        let (responder, usage) = oneshot::channel();
+        self.calls.send(Call::Usage(responder)).await.ok()?;
         usage.await.ok()
     }
 
     /// Memory limit for all of this frontend's connections together, in bytes.
     pub fn bytes_max(&self) -> usize {
-        self.share
+        self.bytes_max
     }
 
     /// Counts a new connection until the returned guard is dropped.
-    pub fn sit_down(&self) -> Seat {
+    pub fn track_connection(&self) -> ConnectionGuard {
         self.open.fetch_add(1, Ordering::Relaxed);
-        Seat(self.open.clone())
+        ConnectionGuard(self.open.clone())
     }
 
     /// Completes when shutdown begins. New requests are rejected from then on.
     pub async fn stopping(&self) {
         // A closed channel also means that the peer has stopped.
-        let _ = self.told.clone().wait_for(|told| told.stopping).await;
+        let _ = self.lifecycle.clone().wait_for(|lifecycle| lifecycle.stopping).await;
     }
 
     /// Completes when the peer drops all connections after a long process pause. Clients have timed out by then, so requests still
     /// buffered in their connections must not be read.
-    pub fn hung_up(&self) -> impl Future<Output = ()> + use<> {
-        let (mut told, before) = (self.told.clone(), self.told.borrow().hang_ups);
+    pub fn disconnected(&self) -> impl Future<Output = ()> + use<> {
+        let (mut lifecycle, before) = (self.lifecycle.clone(), self.lifecycle.borrow().disconnects);
         async move {
-            let _ = told.wait_for(|told| told.hang_ups > before).await;
+            let _ = lifecycle.wait_for(|lifecycle| lifecycle.disconnects > before).await;
         }
     }
 }
@@ -146,30 +146,30 @@ fn stopping(kind: FailureKind, outcome: &str) -> Reply {
 /// Receives the calls of all frontends.
 pub(super) type Calls = mpsc::Receiver<Call>;
 
-/// Creates the call channel and the core's frontend state. `share` is the connection memory limit per frontend, in bytes.
-pub(super) fn doors(share: usize) -> (Calls, Doors) {
+/// Creates the call channel and the driver's frontend state. `bytes_max` is the connection memory limit per frontend, in bytes.
+pub(super) fn frontend_channel(bytes_max: usize) -> (Calls, Frontends) {
     let (sender, calls) = mpsc::channel(limits::FRAMES_PER_TURN_MAX);
-    let (tell, _) = watch::channel(Told::default());
-    (calls, Doors { replies: HashMap::new(), next: 0, tell, sender, open: Vec::new(), share })
+    let (lifecycle, _) = watch::channel(Lifecycle::default());
+    (calls, Frontends { replies: HashMap::new(), last_id: 0, lifecycle, sender, open: Vec::new(), bytes_max })
 }
 
-/// The core's state for all frontends, including their pending responses.
-pub(super) struct Doors {
+/// The driver's state for all frontends, including their pending responses.
+pub(super) struct Frontends {
     replies: HashMap<u64, oneshot::Sender<Reply>>,
-    next: u64,
-    tell: watch::Sender<Told>,
+    last_id: u64,
+    lifecycle: watch::Sender<Lifecycle>,
     sender: mpsc::Sender<Call>,
     /// Open connections per frontend.
     open: Vec<(&'static str, Arc<AtomicUsize>)>,
-    share: usize,
+    bytes_max: usize,
 }
 
-impl Doors {
+impl Frontends {
     /// Registers a frontend and returns its client.
-    pub(super) fn door(&mut self, name: &'static str) -> Door {
+    pub(super) fn register(&mut self, name: &'static str) -> LocalClient {
         let open = Arc::new(AtomicUsize::new(0));
         self.open.push((name, open.clone()));
-        Door { name, calls: self.sender.clone(), told: self.tell.subscribe(), open, share: self.share }
+        LocalClient { name, calls: self.sender.clone(), lifecycle: self.lifecycle.subscribe(), open, bytes_max: self.bytes_max }
     }
 
     /// Open connections per frontend.
@@ -178,16 +178,16 @@ impl Doors {
     }
 
     /// Registers a pending response and returns its request ID.
-    fn add(&mut self, answer: oneshot::Sender<Reply>) -> u64 {
-        self.next += 1;
-        self.replies.insert(self.next, answer);
-        self.next
+    fn add(&mut self, responder: oneshot::Sender<Reply>) -> u64 {
+        self.last_id += 1;
+        self.replies.insert(self.last_id, responder);
+        self.last_id
     }
 
     /// Delivers a response if its caller is still waiting.
     pub(super) fn reply(&mut self, request: u64, reply: Reply) {
-        if let Some(answer) = self.replies.remove(&request) {
-            let _ = answer.send(reply);
+        if let Some(responder) = self.replies.remove(&request) {
+            let _ = responder.send(reply);
         }
     }
 
@@ -197,34 +197,34 @@ impl Doors {
     }
 
     /// Signals the frontends to stop accepting clients.
-    pub(super) fn finish(&self) {
-        self.tell.send_modify(|told| told.stopping = true);
+    pub(super) fn begin_drain(&self) {
+        self.lifecycle.send_modify(|lifecycle| lifecycle.stopping = true);
     }
 
     /// Signals the frontends to close all connections.
-    pub(super) fn hang_up(&mut self) {
+    pub(super) fn disconnect_all(&mut self) {
         self.replies.clear();
-        self.tell.send_modify(|told| told.hang_ups += 1);
+        self.lifecycle.send_modify(|lifecycle| lifecycle.disconnects += 1);
     }
 }
 
-/// Forwards frontend calls to the core in bounded batches.
-pub(super) async fn serve_doors(core: SharedCore, mut calls: Calls) {
+/// Forwards frontend calls to the driver in bounded batches.
+pub(super) async fn serve_frontends(driver: SharedDriver, mut calls: Calls) {
     let mut batch = Vec::new();
     while calls.recv_many(&mut batch, limits::FRAMES_PER_TURN_MAX).await > 0 {
-        let mut core = core.borrow_mut();
-        batch.drain(..).for_each(|call| take(&mut core, call));
+        let mut driver = driver.borrow_mut();
+        batch.drain(..).for_each(|call| dispatch(&mut driver, call));
     }
 }
 
-fn take(core: &mut Core, call: Call) {
+fn dispatch(driver: &mut Driver, call: Call) {
     match call {
-        Call::Request(door, request, answer) => {
-            let number = core.doors.add(answer);
-            core.request_at_door(number, door, request);
+        Call::Request(frontend, request, responder) => {
+            let id = driver.frontends.add(responder);
+            driver.on_frontend_request(id, frontend, request);
         }
         // The caller may have stopped waiting.
-        Call::Figures(answer) => drop(answer.send(core.figures())),
-        Call::Usage(answer) => drop(answer.send(core.usage())),
+        Call::Metrics(responder) => drop(responder.send(driver.metrics())),
+        Call::Usage(responder) => drop(responder.send(driver.usage())),
     }
 }

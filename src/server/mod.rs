@@ -8,6 +8,7 @@
 mod address;
 mod clients;
 mod clock;
+mod compat;
 mod config;
 mod connection;
 pub(crate) mod data_dir;
@@ -30,9 +31,11 @@ mod run;
 mod seeds;
 
 pub use address::check_dial_address;
+#[allow(deprecated)]
+pub use compat::{Door, Seat};
 pub use config::{Config, Replacement, ServeError, ServeOptions};
 pub use linger::linger;
-pub use local_client::{Door, Gateway, Seat, Serve, Usage};
+pub use local_client::{ConnectionGuard, Gateway, LocalClient, Serve, Usage};
 pub use preflight::check;
 pub use reader::{READ_BYTES_MIN, next_read_bytes};
 pub use run::{serve, serve_with};

@@ -21,14 +21,14 @@ impl DisplayNames {
         DisplayNames(names)
     }
 
-    pub(crate) fn of(&self, member: MemberId) -> String {
+    pub(crate) fn name_of(&self, member: MemberId) -> String {
         self.0.get(&member).cloned().unwrap_or_else(|| member.to_string())
     }
 
     /// Renames the other members that `status` mentions.
     pub(crate) fn apply(&self, status: &mut Status) {
-        status.links.iter_mut().for_each(|link| link.name = self.of(link.member));
-        status.member.debts.iter_mut().for_each(|debt| debt.name = self.of(debt.member));
+        status.links.iter_mut().for_each(|link| link.name = self.name_of(link.member));
+        status.member.debts.iter_mut().for_each(|debt| debt.name = self.name_of(debt.member));
     }
 }
 
@@ -46,7 +46,7 @@ mod tests {
             weight: 1,
         });
         let names = DisplayNames::new(&members);
-        let names = members.map(|founder| names.of(founder.member));
+        let names = members.map(|founder| names.name_of(founder.member));
         assert_eq!(names[..2], ["solo", "data-a0000000"]);
         assert_ne!(names[2], names[3]);
     }

@@ -4,22 +4,22 @@ use crate::message::Position;
 use std::collections::VecDeque;
 
 /// A queue ordered by LSN, and FIFO among equal LSNs. Almost all pushes go to the back.
-pub(super) struct Held<T> {
+pub(super) struct PendingOutputs<T> {
     queue: VecDeque<(Position, T)>,
 }
 
-impl<T> Held<T> {
-    pub(super) fn new() -> Held<T> {
-        Held { queue: VecDeque::new() }
+impl<T> PendingOutputs<T> {
+    pub(super) fn new() -> PendingOutputs<T> {
+        PendingOutputs { queue: VecDeque::new() }
     }
 
-    pub(super) fn push(&mut self, after: Position, thing: T) {
+    pub(super) fn push(&mut self, after: Position, item: T) {
         match self.queue.back() {
             Some((last, _)) if *last > after => {
-                let place = self.queue.partition_point(|(position, _)| *position <= after);
-                self.queue.insert(place, (after, thing));
+                let index = self.queue.partition_point(|(lsn, _)| *lsn <= after);
+                self.queue.insert(index, (after, item));
             }
-            _ => self.queue.push_back((after, thing)),
+            _ => self.queue.push_back((after, item)),
         }
     }
 
@@ -28,9 +28,9 @@ impl<T> Held<T> {
     }
 
     /// Pops the first item if its LSN is at most `released`.
-    pub(super) fn take(&mut self, released: Position) -> Option<T> {
+    pub(super) fn pop_released(&mut self, released: Position) -> Option<T> {
         self.queue.front().filter(|(after, _)| *after <= released)?;
-        self.queue.pop_front().map(|(_, thing)| thing)
+        self.queue.pop_front().map(|(_, item)| item)
     }
 }
 
@@ -40,14 +40,14 @@ mod tests {
 
     #[test]
     fn items_are_released_in_lsn_order_and_never_early() {
-        let mut held = Held::new();
-        for (position, name) in [(3, 'a'), (5, 'b'), (3, 'c'), (4, 'd'), (9, 'e'), (5, 'f')] {
-            held.push(Position(position), name);
+        let mut held = PendingOutputs::new();
+        for (lsn, name) in [(3, 'a'), (5, 'b'), (3, 'c'), (4, 'd'), (9, 'e'), (5, 'f')] {
+            held.push(Position(lsn), name);
         }
-        let mut taken = |released| std::iter::from_fn(|| held.take(Position(released))).collect::<String>();
-        assert_eq!(taken(2), "");
-        assert_eq!(taken(4), "acd");
-        assert_eq!(taken(8), "bf");
-        assert_eq!(taken(9), "e");
+        let mut drain = |released| std::iter::from_fn(|| held.pop_released(Position(released))).collect::<String>();
+        assert_eq!(drain(2), "");
+        assert_eq!(drain(4), "acd");
+        assert_eq!(drain(8), "bf");
+        assert_eq!(drain(9), "e");
     }
 }

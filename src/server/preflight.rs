@@ -2,20 +2,20 @@
 
 use super::config::{Config, ServeError};
 use super::data_dir;
-use super::listener::{address_of, address_of_door};
+use super::listener::{frontend_address, native_address};
 use super::local_client::Gateway;
 use std::net::SocketAddr;
 use tokio::net::TcpSocket;
 
-/// Checks the addresses and the data directory as [`serve`](super::serve) does, without changing anything. A port or directory that is in use
-/// is no error here, so the configuration of a running peer passes.
+/// Checks the addresses and the data directory as [`serve`](super::serve) does, without changing anything. A port or directory that
+/// is in use is no error here, so the configuration of a running peer passes.
 ///
 /// # Errors
 /// An address is invalid, not local, given twice or not allowed with these options; or the directory cannot be used.
 pub async fn check(config: &Config, gateways: &[Gateway]) -> Result<(), ServeError> {
-    let mut addresses = vec![address_of(config).await?];
+    let mut addresses = vec![native_address(config).await?];
     for gateway in gateways {
-        let listen = address_of_door(gateway).await?;
+        let listen = frontend_address(gateway).await?;
         if addresses.iter().any(|other| overlap(listen, *other)) {
             return Err(ServeError::Listen { listen, reason: format!("--{} shares its port with another listener", gateway.name) });
         }

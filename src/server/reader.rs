@@ -1,6 +1,6 @@
 //! The read half of a connection: buffering and zero-copy framing.
 
-use super::connection::{Connection, Total};
+use super::connection::{BufferBudget, Connection};
 use super::linger::linger;
 use crate::limits;
 use crate::wire::{Frame, WireError, take_frame};
@@ -24,24 +24,24 @@ pub(super) struct FrameReader {
     /// Size of the next read, adapted by `next_read_bytes`.
     read_bytes: usize,
     /// When the wait for the rest of a partial frame began.
-    unfinished_since: Option<Instant>,
-    /// Bytes of partial frames across all connections that share the limit; `counted` is this connection's part.
-    unfinished: Total,
-    counted: usize,
+    partial_since: Option<Instant>,
+    /// Bytes of partial frames across all connections that share the limit; `charged_bytes` is this connection's part.
+    partial_frames: BufferBudget,
+    charged_bytes: usize,
 }
 
 thread_local! {
     /// Read buffer shared by the thread's connections. Consecutive reads are adjacent in memory and stay in the CPU cache, unlike
     /// with a buffer per connection.
-    static ROOM: RefCell<BytesMut> = RefCell::default();
+    static SHARED_BUFFER: RefCell<BytesMut> = RefCell::default();
 }
 
 /// Allocation size of the shared read buffer.
-const ROOM_BYTES: usize = 64 << 10;
+const SHARED_BUFFER_BYTES: usize = 64 << 10;
 /// Minimum size of a socket read, in bytes: enough for a few dozen small requests.
 pub const READ_BYTES_MIN: usize = 8 << 10;
 /// Polling interval while partial frames exceed their memory limit, which is expected only under attack.
-const MEMORY_PAUSE: Duration = Duration::from_millis(20);
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl FrameReader {
     /// `inbox` holds any bytes received after the handshake.
@@ -51,34 +51,34 @@ impl FrameReader {
             inbox,
             frame_bytes_max: limits::FRAME_BYTES_MAX,
             read_bytes: READ_BYTES_MIN,
-            unfinished_since: None,
-            unfinished: Total::default(),
-            counted: 0,
+            partial_since: None,
+            partial_frames: BufferBudget::default(),
+            charged_bytes: 0,
         }
     }
 
     /// Applies the client limits: a smaller frame size, and a shared budget for partial frames.
-    pub(super) fn restrict(&mut self, frame_bytes_max: usize, unfinished: Total) {
+    pub(super) fn restrict(&mut self, frame_bytes_max: usize, partial_frames: BufferBudget) {
         self.frame_bytes_max = frame_bytes_max;
-        self.unfinished = unfinished;
+        self.partial_frames = partial_frames;
     }
 
     /// Returns the next frame if it is fully buffered.
-    pub(super) fn take(&mut self) -> Result<Option<Frame>, WireError> {
-        let taken = take_frame(&mut self.inbox, self.frame_bytes_max)?;
-        if taken.is_some() {
-            self.unfinished_since = None;
+    pub(super) fn next_frame(&mut self) -> Result<Option<Frame>, WireError> {
+        let frame = take_frame(&mut self.inbox, self.frame_bytes_max)?;
+        if frame.is_some() {
+            self.partial_since = None;
         }
-        Ok(taken)
+        Ok(frame)
     }
 
     /// Waits for more input. Returns false at end of stream, if a partial frame times out, or if the connection was closed.
     pub(super) async fn read(&mut self, connection: &Connection) -> bool {
-        self.count();
+        self.update_budget();
         let read = if self.inbox.is_empty() {
             self.read_some(connection).await
         } else {
-            let since = *self.unfinished_since.get_or_insert_with(Instant::now);
+            let since = *self.partial_since.get_or_insert_with(Instant::now);
             let deadline = since + Duration::from_millis(limits::FRAME_DEADLINE_MS);
             match timeout_at(deadline, self.read_some(connection)).await {
                 Ok(read) => read,
@@ -88,13 +88,13 @@ impl FrameReader {
                 }
             }
         };
-        self.count();
+        self.update_budget();
         read && !connection.is_closed()
     }
 
     async fn read_some(&mut self, connection: &Connection) -> bool {
-        while self.inbox.len() > limits::UNFINISHED_BYTES_SMALL && self.unfinished.is_over() {
-            sleep(MEMORY_PAUSE).await;
+        while self.inbox.len() > limits::UNFINISHED_BYTES_SMALL && self.partial_frames.is_exceeded() {
+            sleep(MEMORY_POLL_INTERVAL).await;
         }
         let read = tokio::select! {
             biased;
@@ -119,12 +119,12 @@ impl FrameReader {
         }
         // An idle connection must not keep the shared buffer alive.
         self.inbox = BytesMut::new();
-        ROOM.with_borrow_mut(|room| {
-            if !room.try_reclaim(self.read_bytes) {
-                *room = BytesMut::with_capacity(self.read_bytes.max(ROOM_BYTES));
+        SHARED_BUFFER.with_borrow_mut(|buffer| {
+            if !buffer.try_reclaim(self.read_bytes) {
+                *buffer = BytesMut::with_capacity(self.read_bytes.max(SHARED_BUFFER_BYTES));
             }
-            let read = ready!(poll_read_buf(socket, context, &mut (&mut *room).limit(self.read_bytes)))?;
-            self.inbox = room.split();
+            let read = ready!(poll_read_buf(socket, context, &mut (&mut *buffer).limit(self.read_bytes)))?;
+            self.inbox = buffer.split();
             Poll::Ready(Ok(read))
         })
     }
@@ -132,27 +132,28 @@ impl FrameReader {
     /// Discards buffered and incoming data, so that the remote side can read the refusal before the socket closes.
     pub(super) async fn linger(mut self) {
         self.inbox = BytesMut::new();
-        self.count();
+        self.update_budget();
         linger(&mut self.socket).await;
     }
 
     /// Updates this connection's part of the shared total.
-    fn count(&mut self) {
-        self.unfinished.add(self.inbox.len());
-        self.unfinished.subtract(self.counted);
-        self.counted = self.inbox.len();
+    fn update_budget(&mut self) {
+        self.partial_frames.add(self.inbox.len());
+        self.partial_frames.subtract(self.charged_bytes);
+        self.charged_bytes = self.inbox.len();
     }
 }
 
 impl Drop for FrameReader {
     fn drop(&mut self) {
-        self.unfinished.subtract(self.counted);
+        self.partial_frames.subtract(self.charged_bytes);
     }
 }
 
-/// The size of the next socket read, in bytes. Doubles after a read that filled `room` and halves after a small one, within limits.
-pub fn next_read_bytes(current: usize, read: usize, room: usize) -> usize {
-    if read == room {
+/// The size of the next socket read, in bytes. Doubles after a read that filled `capacity` and halves after a small one, within
+/// limits.
+pub fn next_read_bytes(current: usize, read: usize, capacity: usize) -> usize {
+    if read == capacity {
         (current * 2).min(limits::READ_BYTES_PER_TURN)
     } else if read < current / 4 {
         (current / 2).max(READ_BYTES_MIN)

@@ -28,7 +28,8 @@ pub(super) fn clear(disk: &FileDisk) -> Result<(), DiskError> {
     }
 }
 
-/// Removes an earlier version's marker if the peer has been started since. Call before opening the store, which rewrites the identity files.
+/// Removes an earlier version's marker if the peer has been started since. Call before opening the store, which rewrites the
+/// identity files.
 pub(crate) fn discard_if_stale(disk: &FileDisk) -> Result<(), DiskError> {
     let Ok(text) = fs::read(disk.root().join(REFUSED_FILE)) else { return Ok(()) };
     if text.starts_with(HEADING.as_bytes()) {

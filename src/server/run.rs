@@ -3,14 +3,14 @@
 use super::clock::{Clock, wall_ms};
 use super::config::{Config, Replacement, ServeError, ServeOptions};
 use super::disk::DiskThreads;
-use super::driver::{Core, SharedCore, Signals, share_of_buffers};
-use super::fd_limit::connections;
+use super::driver::{Driver, SharedDriver, Signals, buffer_limit};
+use super::fd_limit::connection_limits;
 use super::file_disk::{FileDisk, FileDiskError, is_full};
 use super::handshake::Credentials;
-use super::links::keep_links;
-use super::listener::{Reserved, accept_all, reserve, reserve_door};
-use super::local_client::{Gateway, doors, serve_doors};
-use super::metrics::Timing;
+use super::links::maintain_links;
+use super::listener::{ReservedPort, accept_loop, reserve, reserve_frontend};
+use super::local_client::{Gateway, frontend_channel, serve_frontends};
+use super::metrics::RequestMetrics;
 use super::seeds::spawn_seed_dialers;
 use super::{check, data_dir, refusal};
 use crate::limits;
@@ -49,89 +49,94 @@ pub async fn serve_with(
     gateways: Vec<Gateway>,
     ready: impl FnOnce(),
 ) -> Result<(), ServeError> {
-    LocalSet::new().run_until(serve_here(config, options, gateways, ready)).await
+    LocalSet::new().run_until(serve_local(config, options, gateways, ready)).await
 }
 
-async fn serve_here(config: Config, options: ServeOptions, gateways: Vec<Gateway>, ready: impl FnOnce()) -> Result<(), ServeError> {
-    let mut calls_to_stop = CallsToStop::listen(&config);
+async fn serve_local(
+    config: Config,
+    options: ServeOptions,
+    gateways: Vec<Gateway>,
+    ready: impl FnOnce(),
+) -> Result<(), ServeError> {
+    let mut shutdown = ShutdownSignals::listen(&config);
     check(&config, &gateways).await?;
-    let connections = connections(gateways.len());
+    let connections = connection_limits(gateways.len());
     let reserved = reserve(&config).await?;
-    let mut reserved_doors = Vec::new();
+    let mut reserved_frontends = Vec::new();
     for gateway in gateways {
-        reserved_doors.push((reserve_door(&gateway).await?, gateway));
+        reserved_frontends.push((reserve_frontend(&gateway).await?, gateway));
     }
     let address = reserved.address.clone();
     let (peer, disk, clock) = open_peer(&config, address.clone())?;
     let listener = reserved.listen()?;
-    let kept = disk.clone();
+    let marker_disk = disk.clone();
     let (threads, results) = DiskThreads::start(disk).map_err(|error| ServeError::Threads { reason: error.to_string() })?;
     let signals = Rc::new(Signals::default());
-    let introduction = peer.introduction();
-    let (calls, side) = doors(share_of_buffers(config.memory_bytes) / 2);
-    let timing = Timing::new(config.slow_request);
-    let core = Rc::new(RefCell::new(Core::new(peer, clock, threads, signals.clone(), side, timing)));
-    let own = Credentials { secret: config.secret.clone() };
-    spawn_local(take_results(core.clone(), results));
-    spawn_local(flush_behind(core.clone()));
+    let identity = peer.introduction();
+    let (calls, frontends) = frontend_channel(buffer_limit(config.memory_bytes) / 2);
+    let request_metrics = RequestMetrics::new(config.slow_request);
+    let driver = Rc::new(RefCell::new(Driver::new(peer, clock, threads, signals.clone(), frontends, request_metrics)));
+    let credentials = Credentials { secret: config.secret.clone() };
+    spawn_local(forward_disk_results(driver.clone(), results));
+    spawn_local(run_flusher(driver.clone()));
     if config.found {
-        found_alone(&core, &config);
+        bootstrap_single_member(&driver, &config);
     }
-    spawn_seed_dialers(&core, &own, &options.seeds);
-    spawn_local(keep_links(core.clone(), own.clone()));
-    let accepting = spawn_local(accept_all(core.clone(), listener, own, connections.own));
-    spawn_local(serve_doors(core.clone(), calls));
-    let serving = open_doors(&core, reserved_doors, connections.each_gateway)?;
-    tracing::info!(name = %config.name, %address, member = %introduction.member, start = introduction.start.0, dir = %config.dir.display(), "ready");
+    spawn_seed_dialers(&driver, &credentials, &options.seeds);
+    spawn_local(maintain_links(driver.clone(), credentials.clone()));
+    let accepting = spawn_local(accept_loop(driver.clone(), listener, credentials, connections.native));
+    spawn_local(serve_frontends(driver.clone(), calls));
+    let frontend_tasks = start_frontends(&driver, reserved_frontends, connections.per_frontend)?;
+    tracing::info!(name = %config.name, %address, member = %identity.member, start = identity.start.0, dir = %config.dir.display(), "ready");
     ready();
-    let is_called = tokio::select! {
+    let shutdown_requested = tokio::select! {
         () = signals.stop.notified() => false,
-        () = calls_to_stop.next() => true,
+        () = shutdown.next() => true,
     };
-    if signals.is_copy.get()
+    if signals.is_stale.get()
         && let Some(reason) = signals.halted()
-        && let Err(error) = refusal::record(&kept, &reason)
+        && let Err(error) = refusal::record(&marker_disk, &reason)
     {
         tracing::error!(%error, "cannot record that the other peers refused this data directory");
     }
-    drop(kept);
+    drop(marker_disk);
     accepting.abort();
-    let mut stopped = stop(&core).await;
-    let last_answers = async {
-        for gateway in serving {
+    let mut stopped = stop(&driver).await;
+    let final_responses = async {
+        for gateway in frontend_tasks {
             // A task that panicked also counts as finished.
             let _ = gateway.await;
         }
     };
-    if timeout(FINISH_DEADLINE, last_answers).await.is_err() {
+    if timeout(DRAIN_TIMEOUT, final_responses).await.is_err() {
         tracing::warn!("some clients have not read their final responses");
     }
-    core.borrow_mut().let_go();
-    if let (Ok(()), Some(reason)) = (&stopped, signals.again())
-        && !is_called
-        && !calls_to_stop.has_one().await
+    driver.borrow_mut().release();
+    if let (Ok(()), Some(reason)) = (&stopped, signals.restart_reason())
+        && !shutdown_requested
+        && !shutdown.is_pending().await
     {
         stopped = Err(ServeError::StartAnew { reason });
     }
     // The process is about to exit, and freeing a large store's tries node by node would take seconds.
-    std::mem::forget(core);
+    std::mem::forget(driver);
     stopped
 }
 
 /// Starts the HTTP and RESP frontends.
-fn open_doors(
-    core: &SharedCore,
-    doors: Vec<(Reserved, Gateway)>,
+fn start_frontends(
+    driver: &SharedDriver,
+    frontends: Vec<(ReservedPort, Gateway)>,
     connections_max: usize,
 ) -> Result<Vec<JoinHandle<()>>, ServeError> {
-    let mut serving = Vec::new();
-    for (reserved, gateway) in doors {
+    let mut frontend_tasks = Vec::new();
+    for (reserved, gateway) in frontends {
         let (name, address) = (gateway.name, reserved.address.clone());
-        let door = core.borrow_mut().doors.door(name);
-        serving.push(spawn_local((gateway.serve)(reserved.listen()?, door, connections_max)));
+        let client = driver.borrow_mut().frontends.register(name);
+        frontend_tasks.push(spawn_local((gateway.serve)(reserved.listen()?, client, connections_max)));
         tracing::info!(door = name, %address, "open");
     }
-    Ok(serving)
+    Ok(frontend_tasks)
 }
 
 /// Opens the data directory. Blocking is fine, because nothing is served yet.
@@ -147,16 +152,16 @@ fn open_peer(config: &Config, address: String) -> Result<(Peer, Arc<FileDisk>, C
         replace(&*disk, &log, (*member, *last), changes).map_err(open_error)?;
     }
     let options = StoreOptions { sync: config.sync, cache_bytes: config.memory_bytes, log };
-    let (mut store, found) = Store::open(&*disk, &options).map_err(open_error)?;
+    let (mut store, recovery) = Store::open(&*disk, &options).map_err(open_error)?;
     refusal::clear(&disk).map_err(OpenError::from).map_err(open_error)?;
     let unload_after_ms = config.unload_after.as_millis() as u64;
     store.set_bounds(StoreBounds { memory_bytes: config.memory_bytes, unload_after_ms, ..StoreBounds::default() });
-    if found.records > 0 {
+    if recovery.records > 0 {
         tracing::info!(
-            records = found.records,
-            cut_bytes = found.cut_bytes,
-            clean = found.was_clean,
-            images = found.has_images,
+            records = recovery.records,
+            cut_bytes = recovery.cut_bytes,
+            clean = recovery.was_clean,
+            images = recovery.has_images,
             "log replay complete"
         );
     }
@@ -183,42 +188,42 @@ fn disk_full(error: &dyn std::fmt::Display) -> ServeError {
 }
 
 /// Feeds disk completions to the peer.
-async fn take_results(core: SharedCore, mut results: UnboundedReceiver<DiskDone>) {
+async fn forward_disk_results(driver: SharedDriver, mut results: UnboundedReceiver<DiskDone>) {
     let mut done = Vec::new();
     while results.recv_many(&mut done, limits::FRAMES_PER_TURN_MAX).await > 0 {
-        let mut core = core.borrow_mut();
-        done.drain(..).for_each(|result| core.done(result));
+        let mut driver = driver.borrow_mut();
+        done.drain(..).for_each(|result| driver.on_disk_done(result));
     }
 }
 
 /// The flusher task, which also runs the peer's timer. There is no periodic tick, so an idle peer uses no CPU.
-async fn flush_behind(core: SharedCore) {
-    let (signals, clock) = (core.borrow().signals.clone(), core.borrow().clock.clone());
+async fn run_flusher(driver: SharedDriver) {
+    let (signals, clock) = (driver.borrow().signals.clone(), driver.borrow().clock.clone());
     // Placeholder deadline, reset when the peer requests a wake-up.
     let sleep = sleep_until(Instant::now() + Duration::from_secs(86_400));
     tokio::pin!(sleep);
     let mut armed = None;
     // The first flush arms the timer. A peer without links or clients gets no input that would cause one.
-    signals.want_flush();
+    signals.request_flush();
     loop {
         let due = tokio::select! {
             biased;
-            () = signals.flush_wanted() => false,
+            () = signals.flush_requested() => false,
             () = &mut sleep, if armed.is_some() => true,
         };
-        if !due && core.borrow().has_few_inputs() {
+        if !due && driver.borrow().has_small_batch() {
             // Yield the CPU so that clients and peers on this machine can add to the batch, whose cost is largely fixed. With an
             // idle core, the yield takes about a microsecond.
             std::thread::yield_now();
             tokio::task::yield_now().await;
         }
         let next = {
-            let mut core = core.borrow_mut();
+            let mut driver = driver.borrow_mut();
             if due {
                 armed = None;
-                core.step(Input::Wake);
+                driver.step(Input::Wake);
             }
-            core.flush()
+            driver.flush()
         };
         if let Some(wake) = next
             && armed.is_none_or(|earlier| wake < earlier || due)
@@ -230,16 +235,16 @@ async fn flush_behind(core: SharedCore) {
 }
 
 /// Bootstraps a single-member cluster, unless the peer is already in a cluster.
-fn found_alone(core: &SharedCore, config: &Config) {
-    let mut core = core.borrow_mut();
-    if !core.peer.founders().is_empty() {
+fn bootstrap_single_member(driver: &SharedDriver, config: &Config) {
+    let mut driver = driver.borrow_mut();
+    if !driver.peer.founders().is_empty() {
         return;
     }
-    let introduction = core.peer.introduction();
+    let identity = driver.peer.introduction();
     let founder = Founder {
-        member: introduction.member,
-        name: introduction.name,
-        address: introduction.address,
+        member: identity.member,
+        name: identity.name,
+        address: identity.address,
         zone: config.zone.clone(),
         weight: config.weight,
     };
@@ -253,101 +258,101 @@ fn found_alone(core: &SharedCore, config: &Config) {
     };
     // No client has this ID, so the response is discarded.
     let from = Origin { client: u64::MAX, request: 0 };
-    core.step(Input::Request { from, request: Request::Form(Form { change }) });
+    driver.step(Input::Request { from, request: Request::Form(Form { change }) });
 }
 
 /// Sources of shutdown requests.
-struct CallsToStop {
+struct ShutdownSignals {
     terminate: Option<Signal>,
     interrupt: Option<Signal>,
     /// End of standard input, if `stop_at_eof` is set.
-    end: Option<oneshot::Receiver<()>>,
+    eof: Option<oneshot::Receiver<()>>,
 }
 
-impl CallsToStop {
-    fn listen(config: &Config) -> CallsToStop {
-        CallsToStop {
+impl ShutdownSignals {
+    fn listen(config: &Config) -> ShutdownSignals {
+        ShutdownSignals {
             terminate: signal(SignalKind::terminate()).ok(),
             interrupt: signal(SignalKind::interrupt()).ok(),
-            end: config.stop_at_eof.then(end_of_input),
+            eof: config.stop_at_eof.then(watch_stdin),
         }
     }
 
     /// Waits for a shutdown request.
     async fn next(&mut self) {
         tokio::select! {
-            () = received(self.terminate.as_mut()) => tracing::info!("SIGTERM: stopping"),
-            () = received(self.interrupt.as_mut()) => tracing::info!("SIGINT: stopping"),
-            () = ended_input(self.end.as_mut()) => tracing::info!("standard input closed: stopping"),
+            () = wait_for_signal(self.terminate.as_mut()) => tracing::info!("SIGTERM: stopping"),
+            () = wait_for_signal(self.interrupt.as_mut()) => tracing::info!("SIGINT: stopping"),
+            () = wait_for_eof(self.eof.as_mut()) => tracing::info!("standard input closed: stopping"),
         }
     }
 
     /// Whether a shutdown request is pending.
-    async fn has_one(&mut self) -> bool {
+    async fn is_pending(&mut self) -> bool {
         timeout(Duration::ZERO, self.next()).await.is_ok()
     }
 }
 
-async fn received(signal: Option<&mut Signal>) {
+async fn wait_for_signal(signal: Option<&mut Signal>) {
     match signal {
         Some(signal) => drop(signal.recv().await),
         None => std::future::pending().await,
     }
 }
 
-async fn ended_input(ended: Option<&mut oneshot::Receiver<()>>) {
-    match ended {
-        Some(ended) => drop(ended.await),
+async fn wait_for_eof(channel: Option<&mut oneshot::Receiver<()>>) {
+    match channel {
+        Some(channel) => drop(channel.await),
         None => std::future::pending().await,
     }
 }
 
 /// Completes at the end of standard input. Uses a detached thread, because the blocking read cannot be cancelled.
-fn end_of_input() -> oneshot::Receiver<()> {
-    let (ended, end) = oneshot::channel();
+fn watch_stdin() -> oneshot::Receiver<()> {
+    let (channel, eof) = oneshot::channel();
     std::thread::spawn(move || {
         // A read error counts as end of input.
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
-        let _ = ended.send(());
+        let _ = channel.send(());
     });
-    end
+    eof
 }
 
 /// Timeout for the final writes of a clean shutdown. Past it, the data is as safe as after a crash.
-const STOP_DEADLINE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for in-flight requests to finish before the WAL is closed.
-const FINISH_DEADLINE: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Polling interval during shutdown.
-const STOP_LOOK: Duration = Duration::from_millis(5);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 async fn wait_until(done: impl Fn() -> bool) {
     while !done() {
-        tokio::time::sleep(STOP_LOOK).await;
+        tokio::time::sleep(STOP_POLL_INTERVAL).await;
     }
 }
 
 /// Shuts down cleanly: drains in-flight requests, closes the links and flushes the WAL. Returns an error immediately if the peer
 /// has halted.
-async fn stop(core: &SharedCore) -> Result<(), ServeError> {
-    let signals = core.borrow().signals.clone();
+async fn stop(driver: &SharedDriver) -> Result<(), ServeError> {
+    let signals = driver.borrow().signals.clone();
     if let Some(reason) = signals.halted() {
-        let reason = if signals.is_copy.get() { format!("{reason}. {}", refusal::BACKUP_WARNING) } else { reason };
+        let reason = if signals.is_stale.get() { format!("{reason}. {}", refusal::BACKUP_WARNING) } else { reason };
         return Err(ServeError::Halted { reason });
     }
-    core.borrow_mut().finish();
-    let quiet = wait_until(|| core.borrow().is_quiet() || signals.halted().is_some());
-    if timeout(FINISH_DEADLINE, quiet).await.is_err() {
+    driver.borrow_mut().begin_drain();
+    let idle = wait_until(|| driver.borrow().is_idle() || signals.halted().is_some());
+    if timeout(DRAIN_TIMEOUT, idle).await.is_err() {
         tracing::warn!("stopping with requests in flight; their clients will retry");
     }
-    core.borrow_mut().stop();
-    let drained = timeout(STOP_DEADLINE, wait_until(|| core.borrow().peer.is_drained() || signals.halted().is_some()));
+    driver.borrow_mut().stop();
+    let drained = timeout(STOP_TIMEOUT, wait_until(|| driver.borrow().peer.is_drained() || signals.halted().is_some()));
     if drained.await.is_err() {
         tracing::warn!("timed out flushing at shutdown; the next startup will recover from the log");
     }
     if let Some(reason) = signals.halted() {
         return Err(ServeError::Halted { reason });
     }
-    core.borrow_mut().flush();
+    driver.borrow_mut().flush();
     tracing::info!("stopped");
     Ok(())
 }

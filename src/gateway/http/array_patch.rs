@@ -4,18 +4,18 @@
 //! merged here, and written back with the context of that read, which fails with 409 if the array has changed in between.
 
 use super::problem::{Kind, Problem};
-use super::state::Serving;
+use super::state::AppState;
 use crate::message::{Found, Get, PatchBody, Quorum, Remove, Reply, Request, Update, Value};
 use crate::vclock::{Path, array};
 
 /// The request that applies `patch`, a valid document, at `path`. That is `update`, the equivalent merge patch of the whole
 /// document, unless the path leads into an array.
-pub(super) async fn resolve(serving: &Serving, path: &Path, patch: &[u8], update: Request) -> Result<Request, Problem> {
+pub(super) async fn resolve(state: &AppState, path: &Path, patch: &[u8], update: Request) -> Result<Request, Problem> {
     let update = match update {
         Request::Update(update) if !path.is_root() => update,
         other => return Ok(other),
     };
-    let Some(found) = read_document(serving, &update).await? else { return Ok(Request::Update(update)) };
+    let Some(found) = read_document(state, &update).await? else { return Ok(Request::Update(update)) };
     let enters_array = |at: &Path, value: &Value| match value {
         Value::Json(json) => at.contains(path) && array::enters_array(json, &path.segments_below(at)),
         _ => false,
@@ -42,7 +42,7 @@ pub(super) async fn resolve(serving: &Serving, path: &Path, patch: &[u8], update
 }
 
 /// Reads from a majority, or else from one owner: the write may well succeed without a majority of owners.
-async fn read_document(serving: &Serving, update: &Update) -> Result<Option<Found>, Problem> {
+async fn read_document(state: &AppState, update: &Update) -> Result<Option<Found>, Problem> {
     let get = |r| {
         Request::Get(Get {
             key: update.key.clone(),
@@ -54,9 +54,9 @@ async fn read_document(serving: &Serving, update: &Update) -> Result<Option<Foun
             wants_context: update.context.is_empty(),
         })
     };
-    let reply = match serving.ask(get(Quorum::Default)).await {
+    let reply = match state.call(get(Quorum::Default)).await {
         Ok(reply) => reply,
-        Err(_) => serving.ask(get(Quorum::Exactly(1))).await?,
+        Err(_) => state.call(get(Quorum::Exactly(1))).await?,
     };
     Ok(if let Reply::Found(found) = reply { Some(found) } else { None })
 }

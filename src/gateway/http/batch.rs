@@ -1,18 +1,18 @@
 //! `/batch/get` and `/batch/put`: multi-key requests. Batches are not atomic; each entry has its own result.
 
 use super::batch_body::{parse_keys, parse_puts};
-use super::body::arrived;
-use super::conditional::refuse_conditions;
+use super::body::read_body;
+use super::conditional::reject_preconditions;
 use super::context::CONTEXT;
-use super::problem::{Kind, Problem, Said};
+use super::problem::{Kind, Problem, ProblemBody};
 use super::query::Query;
 use super::read::json_response;
-use super::representation::{require_type, require_whole};
-use super::routes::Answer;
-use super::state::{Serving, unexpected};
-use crate::gateway::json::{ConflictShown, KeyShown, ValueShown};
+use super::representation::{require_plain_body, require_type};
+use super::routes::HandlerResult;
+use super::state::{AppState, unexpected_reply};
+use crate::gateway::json::{ConflictJson, KeyJson, ValueJson};
 use crate::limits::{BATCH_ANSWER_BYTES_MAX, BATCH_BYTES_MAX, BATCH_IN_FLIGHT_MAX};
-use crate::message::Request as Asked;
+use crate::message::Request as PeerRequest;
 use crate::message::{Found, Get, Put, Reply, Value};
 use crate::vclock::Sealed;
 use axum::extract::{Request, State};
@@ -24,20 +24,20 @@ use tokio::task::JoinSet;
 /// The result of one entry.
 #[derive(Serialize)]
 struct Outcome {
-    key: KeyShown,
+    key: KeyJson,
     status: u16,
     #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<ValueShown>,
+    value: Option<ValueJson>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    conflicts: Vec<ConflictShown>,
+    conflicts: Vec<ConflictJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
     hidden: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    problem: Option<Said>,
+    problem: Option<ProblemBody>,
 }
 
 #[derive(Serialize)]
@@ -48,7 +48,7 @@ struct Outcomes {
 impl Outcome {
     fn new(key: &[u8], status: StatusCode) -> Outcome {
         Outcome {
-            key: KeyShown::new(key),
+            key: KeyJson::new(key),
             status: status.as_u16(),
             kind: None,
             value: None,
@@ -60,7 +60,7 @@ impl Outcome {
     }
 
     fn failed(key: &[u8], problem: &Problem) -> Outcome {
-        Outcome { problem: Some(problem.said()), ..Outcome::new(key, problem.status()) }
+        Outcome { problem: Some(problem.body()), ..Outcome::new(key, problem.status()) }
     }
 
     fn written(key: &[u8], context: &[u8]) -> Outcome {
@@ -76,8 +76,8 @@ impl Outcome {
                 Value::Counter(_) => "counter",
                 Value::Set(_) => "set",
             }),
-            value: found.value.as_ref().map(ValueShown::new),
-            conflicts: ConflictShown::all(&found.conflicts),
+            value: found.value.as_ref().map(ValueJson::new),
+            conflicts: ConflictJson::all(&found.conflicts),
             hidden: lww.then_some(found.hidden),
             context: Some(Sealed::to_text(&found.context)),
             ..Outcome::new(key, status)
@@ -85,16 +85,16 @@ impl Outcome {
     }
 }
 
-pub(super) async fn get(State(serving): State<Serving>, request: Request) -> Answer {
+pub(super) async fn get(State(state): State<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let query = Query::read(parts.uri.query(), &["r", "lww", "deadline"])?;
+    let query = Query::parse(parts.uri.query(), &["r", "lww", "deadline"])?;
     let (r, lww, deadline_ms) = (query.quorum("r")?, query.flag("lww")?, query.deadline_ms()?);
     check_headers(&parts.headers)?;
-    let arrived = arrived(&serving, &parts.headers, body, BATCH_BYTES_MAX).await?;
-    let keys = parse_keys(&arrived.bytes)?;
-    let asked = keys.iter().map(|key| {
+    let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
+    let keys = parse_keys(&buffered.bytes)?;
+    let requests = keys.iter().map(|key| {
         let key = key.clone();
-        Asked::Get(Get {
+        PeerRequest::Get(Get {
             key,
             path: String::new(),
             r,
@@ -104,83 +104,85 @@ pub(super) async fn get(State(serving): State<Serving>, request: Request) -> Ans
             wants_context: true,
         })
     });
-    let mut room = BATCH_ANSWER_BYTES_MAX;
-    let judge = |at: usize, answered: Result<Reply, Problem>| match answered {
+    let mut budget = BATCH_ANSWER_BYTES_MAX;
+    let to_outcome = |index: usize, result: Result<Reply, Problem>| match result {
         // The first value always fits, so that any key can be read in a batch of its own.
-        Ok(Reply::Found(found)) => match room.checked_sub(weight(&found).min(BATCH_ANSWER_BYTES_MAX)) {
-            Some(left) => {
-                room = left;
-                Outcome::found(&keys[at], &found, lww)
+        Ok(Reply::Found(found)) => match budget.checked_sub(response_bytes(&found).min(BATCH_ANSWER_BYTES_MAX)) {
+            Some(remaining) => {
+                budget = remaining;
+                Outcome::found(&keys[index], &found, lww)
             }
             None => {
                 let detail = format!("the other values fill the response size limit of {BATCH_ANSWER_BYTES_MAX} bytes");
-                Outcome::failed(&keys[at], &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"))
+                Outcome::failed(&keys[index], &Problem::new(Kind::TooLarge, detail).next("request this key in a separate batch"))
             }
         },
         Ok(Reply::Missing(missing)) => {
-            Outcome { context: Some(Sealed::to_text(&missing.context)), ..Outcome::new(&keys[at], StatusCode::NOT_FOUND) }
+            Outcome { context: Some(Sealed::to_text(&missing.context)), ..Outcome::new(&keys[index], StatusCode::NOT_FOUND) }
         }
-        Ok(_) => Outcome::failed(&keys[at], &unexpected()),
-        Err(problem) => Outcome::failed(&keys[at], &problem),
+        Ok(_) => Outcome::failed(&keys[index], &unexpected_reply()),
+        Err(problem) => Outcome::failed(&keys[index], &problem),
     };
-    Ok(json_response(StatusCode::OK, &Outcomes { results: all_at_once(&serving, asked, judge).await }))
+    Ok(json_response(StatusCode::OK, &Outcomes { results: run_concurrently(&state, requests, to_outcome).await }))
 }
 
-pub(super) async fn put(State(serving): State<Serving>, request: Request) -> Answer {
+pub(super) async fn put(State(state): State<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let query = Query::read(parts.uri.query(), &["w", "strict", "deadline"])?;
+    let query = Query::parse(parts.uri.query(), &["w", "strict", "deadline"])?;
     let (w, strict, deadline_ms) = (query.quorum("w")?, query.flag("strict")?, query.deadline_ms()?);
     check_headers(&parts.headers)?;
-    let arrived = arrived(&serving, &parts.headers, body, BATCH_BYTES_MAX).await?;
-    let puts = parse_puts(&arrived.bytes)?;
+    let buffered = read_body(&state, &parts.headers, body, BATCH_BYTES_MAX).await?;
+    let puts = parse_puts(&buffered.bytes)?;
     let keys: Vec<Bytes> = puts.iter().map(|put| put.key.clone()).collect();
-    let judge = |at: usize, answered: Result<Reply, Problem>| match answered {
-        Ok(Reply::Written(receipt)) => Outcome::written(&keys[at], &receipt.context),
-        Ok(_) => Outcome::failed(&keys[at], &unexpected()),
-        Err(problem) => Outcome::failed(&keys[at], &problem),
+    let to_outcome = |index: usize, result: Result<Reply, Problem>| match result {
+        Ok(Reply::Written(receipt)) => Outcome::written(&keys[index], &receipt.context),
+        Ok(_) => Outcome::failed(&keys[index], &unexpected_reply()),
+        Err(problem) => Outcome::failed(&keys[index], &problem),
     };
-    let results = all_at_once(&serving, puts.into_iter().map(|put| Asked::Put(Put { w, strict, deadline_ms, ..put })), judge).await;
+    let results =
+        run_concurrently(&state, puts.into_iter().map(|put| PeerRequest::Put(Put { w, strict, deadline_ms, ..put })), to_outcome)
+            .await;
     Ok(json_response(StatusCode::OK, &Outcomes { results }))
 }
 
-/// Runs the requests with bounded concurrency and returns the results in request order. `judge` converts each response as it
+/// Runs the requests with bounded concurrency and returns the results in request order. `to_outcome` converts each response as it
 /// arrives.
-async fn all_at_once(
-    serving: &Serving,
-    asked: impl Iterator<Item = Asked>,
-    mut judge: impl FnMut(usize, Result<Reply, Problem>) -> Outcome,
+async fn run_concurrently(
+    state: &AppState,
+    requests: impl Iterator<Item = PeerRequest>,
+    mut to_outcome: impl FnMut(usize, Result<Reply, Problem>) -> Outcome,
 ) -> Vec<Outcome> {
-    let mut asked = asked.enumerate();
-    let mut under_way = JoinSet::new();
+    let mut requests = requests.enumerate();
+    let mut in_flight = JoinSet::new();
     let mut outcomes: Vec<(usize, Outcome)> = Vec::new();
     loop {
-        while under_way.len() < BATCH_IN_FLIGHT_MAX
-            && let Some((at, request)) = asked.next()
+        while in_flight.len() < BATCH_IN_FLIGHT_MAX
+            && let Some((index, request)) = requests.next()
         {
-            let serving = serving.clone();
-            under_way.spawn(async move { (at, serving.ask(request).await) });
+            let state = state.clone();
+            in_flight.spawn(async move { (index, state.call(request).await) });
         }
-        match under_way.join_next().await {
-            Some(Ok((at, answered))) => outcomes.push((at, judge(at, answered))),
+        match in_flight.join_next().await {
+            Some(Ok((index, result))) => outcomes.push((index, to_outcome(index, result))),
             // A panic is a bug and has already been reported by the panic hook.
             Some(Err(_)) => {}
             None => break,
         }
     }
-    outcomes.sort_by_key(|(at, _)| *at);
+    outcomes.sort_by_key(|(index, _)| *index);
     outcomes.into_iter().map(|(_, outcome)| outcome).collect()
 }
 
 /// The approximate bytes that a result adds to the response.
-fn weight(found: &Found) -> usize {
-    let of = |value: &Value| match value {
+fn response_bytes(found: &Found) -> usize {
+    let value_bytes = |value: &Value| match value {
         Value::Json(bytes) | Value::Counter(bytes) => bytes.len(),
         Value::Set(members) => members.iter().map(|member| encoded_bytes(&member)).sum(),
         Value::Bytes(bytes) => encoded_bytes(bytes),
         Value::Typed(typed) => 2 * typed.content_type().len() + encoded_bytes(&typed.bytes()),
     };
-    let conflicts: usize = found.conflicts.iter().flat_map(|conflict| &conflict.values).map(of).sum();
-    found.value.as_ref().map_or(0, of) + conflicts + 2 * found.context.len()
+    let conflicts: usize = found.conflicts.iter().flat_map(|conflict| &conflict.values).map(value_bytes).sum();
+    found.value.as_ref().map_or(0, value_bytes) + conflicts + 2 * found.context.len()
 }
 
 /// The approximate size of bytes in JSON: as an escaped string if they are UTF-8, otherwise as base64.
@@ -197,10 +199,10 @@ fn encoded_bytes(bytes: &[u8]) -> usize {
 }
 
 fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
-    refuse_conditions(headers)?;
+    reject_preconditions(headers)?;
     if headers.contains_key(CONTEXT) {
         return Err(Problem::new(Kind::BadContext, "a batch cannot have a shared context").next("give each entry its own context"));
     }
     require_type(headers, &["application/json"])?;
-    require_whole(headers)
+    require_plain_body(headers)
 }

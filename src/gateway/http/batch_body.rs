@@ -1,6 +1,6 @@
 //! The JSON bodies of `/batch/get` and `/batch/put`.
 
-use super::context::context_of;
+use super::context::parse_context;
 use super::key_path::check_key;
 use super::problem::{Kind, Problem};
 use crate::limits::{BATCH_ENTRIES_MAX, TTL_MS_MAX};
@@ -16,17 +16,19 @@ use std::collections::BTreeSet;
 
 /// The keys of a `/batch/get`.
 pub(super) fn parse_keys(body: &[u8]) -> Result<Vec<Bytes>, Problem> {
-    object::<Gets>(strip_bom(body))?.keys.parse(key_of)
+    parse_object::<GetBatch>(strip_bom(body))?.keys.parse(parse_key)
 }
 
 /// The writes of a `/batch/put`, without the options that the query sets.
 pub(super) fn parse_puts(body: &[u8]) -> Result<Vec<Put>, Problem> {
     let mut keys = BTreeSet::new();
-    object::<Puts>(strip_bom(body))?.entries.parse(|entry| {
-        let put = put_of(object(entry.get().as_bytes())?)?;
+    parse_object::<PutBatch>(strip_bom(body))?.entries.parse(|entry| {
+        let put = entry_to_put(parse_object(entry.get().as_bytes())?)?;
         match keys.insert(put.key.clone()) {
             true => Ok(put),
-            false => Err(bad("an earlier entry has the same key, and entries are not written in order").next("give each key once")),
+            false => {
+                Err(bad_body("an earlier entry has the same key, and entries are not written in order").next("give each key once"))
+            }
         }
     })
 }
@@ -78,13 +80,13 @@ struct Base64 {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Gets {
+struct GetBatch {
     keys: Entries,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Puts {
+struct PutBatch {
     entries: Entries,
 }
 
@@ -92,90 +94,90 @@ struct Puts {
 /// equivalent to the header of a PUT.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PutGiven {
+struct PutEntry {
     key: Box<RawValue>,
-    #[serde(default, deserialize_with = "given")]
+    #[serde(default, deserialize_with = "present")]
     json: Option<Box<RawValue>>,
-    #[serde(default, deserialize_with = "given")]
+    #[serde(default, deserialize_with = "present")]
     text: Option<String>,
-    #[serde(default, deserialize_with = "given")]
+    #[serde(default, deserialize_with = "present")]
     base64: Option<String>,
-    #[serde(default, deserialize_with = "given")]
+    #[serde(default, deserialize_with = "present")]
     content_type: Option<String>,
-    #[serde(default, deserialize_with = "given")]
+    #[serde(default, deserialize_with = "present")]
     context: Option<String>,
-    #[serde(default, deserialize_with = "given")]
+    #[serde(default, deserialize_with = "present")]
     ttl: Option<u64>,
 }
 
 /// Treats `null` as a value, not as an absent member.
-fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
 }
 
 fn check_count(entries: usize) -> Result<(), Problem> {
     match entries {
-        0 => Err(bad("the batch is empty").next("give at least one entry")),
+        0 => Err(bad_body("the batch is empty").next("give at least one entry")),
         1..=BATCH_ENTRIES_MAX => Ok(()),
-        more => {
-            Err(Problem::new(Kind::TooLarge, format!("the batch has {more} entries, and at most {BATCH_ENTRIES_MAX} are allowed"))
+        count => {
+            Err(Problem::new(Kind::TooLarge, format!("the batch has {count} entries, and at most {BATCH_ENTRIES_MAX} are allowed"))
                 .next("split the batch"))
         }
     }
 }
 
 /// Parses a JSON object. serde alone would also fill a struct from an array, and read the key `["user"]` as base64.
-fn object<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Problem> {
+fn parse_object<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Problem> {
     let parsed = match json.trim_ascii_start().first() {
-        Some(b'{') => serde_json::from_slice(json).map_err(|error| bad(&error.to_string())),
-        _ => Err(bad("expected a JSON object")),
+        Some(b'{') => serde_json::from_slice(json).map_err(|error| bad_body(&error.to_string())),
+        _ => Err(bad_body("expected a JSON object")),
     };
     parsed.map_err(|problem| problem.next("see docs/http.md or /openapi.json for the batch format"))
 }
 
-fn bad(detail: &str) -> Problem {
+fn bad_body(detail: &str) -> Problem {
     Problem::new(Kind::BadBody, detail)
 }
 
-fn key_of(json: &RawValue) -> Result<Bytes, Problem> {
+fn parse_key(json: &RawValue) -> Result<Bytes, Problem> {
     let json = json.get().as_bytes();
     let key = match json.first() {
-        Some(b'"') => serde_json::from_slice::<String>(json).map_err(|error| bad(&error.to_string()))?.into_bytes(),
-        Some(b'{') => decoded(&object::<Base64>(json)?.base64)?,
-        _ => return Err(bad(r#"a key is a string or {"base64": "..."}"#)),
+        Some(b'"') => serde_json::from_slice::<String>(json).map_err(|error| bad_body(&error.to_string()))?.into_bytes(),
+        Some(b'{') => decode_base64(&parse_object::<Base64>(json)?.base64)?,
+        _ => return Err(bad_body(r#"a key is a string or {"base64": "..."}"#)),
     };
     check_key(&key).map_err(|detail| Problem::new(Kind::BadKey, detail).next("a key must be 1 to 4096 bytes"))?;
     Ok(key.into())
 }
 
-fn decoded(base64: &str) -> Result<Vec<u8>, Problem> {
-    STANDARD.decode(base64).map_err(|error| bad(&format!("invalid padded base64: {error}")))
+fn decode_base64(base64: &str) -> Result<Vec<u8>, Problem> {
+    STANDARD.decode(base64).map_err(|error| bad_body(&format!("invalid padded base64: {error}")))
 }
 
 /// Converts an entry to a `Put`. The caller fills in the batch-wide options.
-fn put_of(entry: PutGiven) -> Result<Put, Problem> {
+fn entry_to_put(entry: PutEntry) -> Result<Put, Problem> {
     let typed = |bytes: Bytes| {
         let content_type = entry.content_type.as_deref().unwrap_or_default();
-        Body::of_type(content_type, bytes).map_err(|error| bad(&format!("content_type: {error}")))
+        Body::of_type(content_type, bytes).map_err(|error| bad_body(&format!("content_type: {error}")))
     };
     let body = match (entry.json, entry.text, entry.base64) {
         (Some(_), ..) if entry.content_type.is_some() => {
-            return Err(bad("content_type applies only to text and base64; json is always application/json"));
+            return Err(bad_body("content_type applies only to text and base64; json is always application/json"));
         }
         (Some(json), None, None) => Body::Json(Bytes::from(json.get().to_string())),
         (None, Some(text), None) => typed(text.into())?,
-        (None, None, Some(base64)) => typed(decoded(&base64)?.into())?,
-        _ => return Err(bad("an entry must have exactly one of json, text and base64")),
+        (None, None, Some(base64)) => typed(decode_base64(&base64)?.into())?,
+        _ => return Err(bad_body("an entry must have exactly one of json, text and base64")),
     };
     let ttl_ms = match entry.ttl {
         None => 0,
         Some(seconds @ 1..) if seconds <= TTL_MS_MAX / 1_000 => seconds * 1_000,
-        Some(_) => return Err(bad(&format!("ttl must be a number of seconds from 1 to {}", TTL_MS_MAX / 1_000))),
+        Some(_) => return Err(bad_body(&format!("ttl must be a number of seconds from 1 to {}", TTL_MS_MAX / 1_000))),
     };
     Ok(Put {
-        key: key_of(&entry.key)?,
+        key: parse_key(&entry.key)?,
         body,
-        context: entry.context.as_deref().map(context_of).transpose()?.unwrap_or_default(),
+        context: entry.context.as_deref().map(parse_context).transpose()?.unwrap_or_default(),
         w: Default::default(),
         deadline_ms: 0,
         retry: None,
@@ -190,14 +192,14 @@ mod tests {
     use super::*;
 
     fn put(text: &str) -> Result<Put, Problem> {
-        put_of(object(text.as_bytes())?)
+        entry_to_put(parse_object(text.as_bytes())?)
     }
 
     #[test]
     fn entries_past_the_limit_are_counted_but_not_kept() {
         let entries: Entries = serde_json::from_str(&format!("{:?}", vec!["a"; 5_000])).unwrap();
         assert_eq!((entries.kept.len(), entries.count), (BATCH_ENTRIES_MAX, 5_000));
-        assert_eq!(entries.parse(key_of).unwrap_err().status(), 413);
+        assert_eq!(entries.parse(parse_key).unwrap_err().status(), 413);
         let full = format!(r#"{{"keys": {:?}}}"#, vec!["a"; BATCH_ENTRIES_MAX]);
         assert_eq!(parse_keys(full.as_bytes()).unwrap().len(), BATCH_ENTRIES_MAX);
     }
@@ -207,14 +209,17 @@ mod tests {
         assert_eq!(put(r#"{"key":"a","json":null}"#).unwrap().body, Body::Json("null".into()));
         assert_eq!(put(r#"{"key":"a","json":{"n": 1.0}}"#).unwrap().body, Body::Json(r#"{"n": 1.0}"#.into()));
         assert_eq!(put(r#"{"key":"a","text":"hi"}"#).unwrap().body, Body::Bytes("hi".into()));
-        let odd = put(r#"{"key":{"base64":"/w=="},"base64":"//4=","ttl":5,"context":"AAEC"}"#).unwrap();
-        assert_eq!((&odd.key[..], odd.body, odd.ttl_ms), (&b"\xff"[..], Body::Bytes(Bytes::from_static(b"\xff\xfe")), 5_000));
-        assert_eq!(odd.context, &[0, 1, 2][..]);
+        let binary = put(r#"{"key":{"base64":"/w=="},"base64":"//4=","ttl":5,"context":"AAEC"}"#).unwrap();
+        assert_eq!(
+            (&binary.key[..], binary.body, binary.ttl_ms),
+            (&b"\xff"[..], Body::Bytes(Bytes::from_static(b"\xff\xfe")), 5_000)
+        );
+        assert_eq!(binary.context, &[0, 1, 2][..]);
         let typed = Body::Typed(crate::message::Typed::new("text/css", b"a{}").unwrap());
         assert_eq!(put(r#"{"key":"a","text":"a{}","content_type":"text/css"}"#).unwrap().body, typed);
         assert_eq!(put(r#"{"key":"a","base64":"YXt9","content_type":" text/css"}"#).unwrap().body, typed);
         assert_eq!(put(r#"{"key":"a","text":"1","content_type":"application/json"}"#).unwrap().body, Body::Json("1".into()));
-        for wrong in [
+        for invalid in [
             r#"{"key":"a","json":1,"content_type":"application/json"}"#,
             r#"{"key":"a","text":"x","content_type":"image"}"#,
             r#"{"key":"a","text":"x","content_type":null}"#,
@@ -232,7 +237,7 @@ mod tests {
             r#"{"key":"a","text":"x","more":1}"#,
             r#"{"text":"x"}"#,
         ] {
-            assert!(put(wrong).is_err(), "{wrong}");
+            assert!(put(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Reads request bodies with size limits and a timeout.
 
 use super::problem::{Kind, Problem};
-use super::state::Serving;
+use super::state::AppState;
 use crate::limits::{HTTP_BODY_BYTES_STEP, HTTP_BODY_DEADLINE_MS};
 use axum::body::Body;
 use axum::http::HeaderMap;
@@ -13,17 +13,22 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 /// A complete body and its memory reservation, which is released on drop.
-pub(super) struct Arrived {
+pub(super) struct BufferedBody {
     pub(super) bytes: Bytes,
-    _room: Vec<OwnedSemaphorePermit>,
+    _permits: Vec<OwnedSemaphorePermit>,
 }
 
 /// Reads a body of at most `bytes_max` bytes.
-pub(super) async fn arrived(serving: &Serving, headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<Arrived, Problem> {
+pub(super) async fn read_body(
+    state: &AppState,
+    headers: &HeaderMap,
+    body: Body,
+    bytes_max: usize,
+) -> Result<BufferedBody, Problem> {
     match headers.get(CONTENT_LENGTH) {
         // hyper has already checked that the header is numeric.
         Some(length) => match length.to_str().ok().and_then(|length| length.parse::<u64>().ok()) {
-            Some(said) if said <= bytes_max as u64 => {}
+            Some(declared) if declared <= bytes_max as u64 => {}
             _ => return Err(too_large(&format!("has {} bytes", length.to_str().unwrap_or("too many")), bytes_max)),
         },
         None if headers.contains_key(TRANSFER_ENCODING) => {}
@@ -31,38 +36,38 @@ pub(super) async fn arrived(serving: &Serving, headers: &HeaderMap, body: Body, 
             return Err(Problem::new(Kind::LengthRequired, "the request has neither Content-Length nor Transfer-Encoding"));
         }
     }
-    let whole = timeout(Duration::from_millis(HTTP_BODY_DEADLINE_MS), whole(serving, body, bytes_max));
-    whole.await.unwrap_or_else(|_| {
+    let collecting = timeout(Duration::from_millis(HTTP_BODY_DEADLINE_MS), collect(state, body, bytes_max));
+    collecting.await.unwrap_or_else(|_| {
         let detail = format!("the body was not complete after {} s", HTTP_BODY_DEADLINE_MS / 1_000);
         Err(Problem::new(Kind::SlowBody, detail).closing())
     })
 }
 
-async fn whole(serving: &Serving, mut body: Body, bytes_max: usize) -> Result<Arrived, Problem> {
-    let (mut first, mut gathered, mut room) = (Bytes::new(), BytesMut::new(), Vec::new());
+async fn collect(state: &AppState, mut body: Body, bytes_max: usize) -> Result<BufferedBody, Problem> {
+    let (mut first, mut buffer, mut permits) = (Bytes::new(), BytesMut::new(), Vec::new());
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| Problem::new(Kind::BadBody, format!("the body is truncated: {error}")).closing())?;
-        let Ok(piece) = frame.into_data() else { continue };
-        let bytes = first.len() + gathered.len() + piece.len();
+        let Ok(chunk) = frame.into_data() else { continue };
+        let bytes = first.len() + buffer.len() + chunk.len();
         if bytes > bytes_max {
             return Err(too_large("exceeds it", bytes_max));
         }
-        while bytes > (room.len() + 1) * HTTP_BODY_BYTES_STEP {
-            room.push(serving.room_for_step().map_err(Problem::closing)?);
+        while bytes > (permits.len() + 1) * HTTP_BODY_BYTES_STEP {
+            permits.push(state.reserve_body_chunk().map_err(Problem::closing)?);
         }
         // Most bodies arrive in one chunk and need no copy.
-        if first.is_empty() && gathered.is_empty() {
-            first = piece;
+        if first.is_empty() && buffer.is_empty() {
+            first = chunk;
         } else {
-            gathered.extend_from_slice(&std::mem::take(&mut first));
-            gathered.extend_from_slice(&piece);
+            buffer.extend_from_slice(&std::mem::take(&mut first));
+            buffer.extend_from_slice(&chunk);
         }
     }
-    Ok(Arrived { bytes: if gathered.is_empty() { first } else { gathered.freeze() }, _room: room })
+    Ok(BufferedBody { bytes: if buffer.is_empty() { first } else { buffer.freeze() }, _permits: permits })
 }
 
-fn too_large(what: &str, bytes_max: usize) -> Problem {
+fn too_large(detail: &str, bytes_max: usize) -> Problem {
     let problem =
-        Problem::new(Kind::TooLarge, format!("the body size limit is {bytes_max} bytes, and this body {what}; nothing was done"));
+        Problem::new(Kind::TooLarge, format!("the body size limit is {bytes_max} bytes, and this body {detail}; nothing was done"));
     problem.closing()
 }

@@ -1,6 +1,6 @@
 //! An HTTP/1 connection: sequential requests, size limits, timeouts and graceful shutdown.
 
-use super::write_timeout::Draining;
+use super::write_timeout::WriteTimeout;
 use crate::limits::{DRAIN_DEADLINE_MS, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_DEADLINE_MS};
 use crate::server::linger;
 use axum::extract::Request;
@@ -18,56 +18,56 @@ use tokio::time::timeout;
 
 /// Connection timeouts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Patience {
+pub(super) struct Timeouts {
     /// Timeout for the next complete request head, including idle time before its first byte.
     head: Duration,
     /// Timeout for a response write that makes no progress.
     drain: Duration,
 }
 
-impl Default for Patience {
-    fn default() -> Patience {
-        Patience { head: Duration::from_millis(HTTP_HEAD_DEADLINE_MS), drain: Duration::from_millis(DRAIN_DEADLINE_MS) }
+impl Default for Timeouts {
+    fn default() -> Timeouts {
+        Timeouts { head: Duration::from_millis(HTTP_HEAD_DEADLINE_MS), drain: Duration::from_millis(DRAIN_DEADLINE_MS) }
     }
 }
 
 /// Serves a connection until it closes, or until `stopping` completes and the in-flight request has finished.
 pub(super) async fn serve_connection<S, F>(
     socket: S,
-    answer: impl Fn(Request<Incoming>) -> F,
+    handler: impl Fn(Request<Incoming>) -> F,
     stopping: impl Future<Output = ()>,
-    patience: Patience,
+    timeouts: Timeouts,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Response>,
 {
     let service = service_fn(|request| {
-        let answered = answer(request);
-        Box::pin(async move { Ok::<_, Infallible>(answered.await) })
+        let response = handler(request);
+        Box::pin(async move { Ok::<_, Infallible>(response.await) })
     });
     let mut connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(patience.head)
+        .header_read_timeout(timeouts.head)
         // Cap the read buffer at the maximum size of a request head.
         .max_buf_size(HTTP_HEAD_BYTES_MAX)
         // A client may close its sending side and still wait for the response.
         .half_close(true)
-        .serve_connection(TokioIo::new(Draining::new(socket, patience.drain)), service);
+        .serve_connection(TokioIo::new(WriteTimeout::new(socket, timeouts.drain)), service);
     let mut stopping = pin!(stopping);
     let mut is_stopping = false;
-    let served = loop {
+    let result = loop {
         tokio::select! {
-            served = poll_fn(|context| connection.poll_without_shutdown(context)) => break served,
+            result = poll_fn(|context| connection.poll_without_shutdown(context)) => break result,
             () = &mut stopping, if !is_stopping => is_stopping = true,
         }
         Pin::new(&mut connection).graceful_shutdown();
     };
-    if let Err(error) = served {
+    if let Err(error) = result {
         tracing::debug!(%error, "HTTP connection closed");
     }
     // Linger, because the body of a rejected request may still be arriving.
     let mut socket = connection.into_parts().io.into_inner();
-    if timeout(patience.drain, socket.shutdown()).await.is_ok() {
+    if timeout(timeouts.drain, socket.shutdown()).await.is_ok() {
         linger(&mut socket).await;
     }
 }
@@ -79,62 +79,62 @@ mod tests {
     use std::future::pending;
     use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 
-    const QUICK: Patience = Patience { head: Duration::from_millis(50), drain: Duration::from_millis(50) };
+    const QUICK: Timeouts = Timeouts { head: Duration::from_millis(50), drain: Duration::from_millis(50) };
 
-    /// Serves responses of `answer_bytes` over a pipe with capacity `held`, until the connection closes.
-    async fn served(held: usize, answer_bytes: usize, client: impl AsyncFnOnce(DuplexStream) -> String) -> String {
-        let (ours, theirs) = duplex(held);
-        let answer = async |_: Request<Incoming>| Response::new(Body::from("x".repeat(answer_bytes)));
-        let (_, said) = tokio::join!(serve_connection(ours, answer, pending(), QUICK), client(theirs));
-        said
+    /// Serves responses of `response_bytes` over a pipe with capacity `capacity`, until the connection closes.
+    async fn exchange(capacity: usize, response_bytes: usize, client: impl AsyncFnOnce(DuplexStream) -> String) -> String {
+        let (ours, theirs) = duplex(capacity);
+        let handler = async |_: Request<Incoming>| Response::new(Body::from("x".repeat(response_bytes)));
+        let (_, received) = tokio::join!(serve_connection(ours, handler, pending(), QUICK), client(theirs));
+        received
     }
 
-    async fn rest(mut socket: DuplexStream) -> String {
-        let mut said = Vec::new();
-        socket.read_to_end(&mut said).await.unwrap();
-        String::from_utf8(said).unwrap()
+    async fn read_all(mut socket: DuplexStream) -> String {
+        let mut received = Vec::new();
+        socket.read_to_end(&mut received).await.unwrap();
+        String::from_utf8(received).unwrap()
     }
 
     #[tokio::test]
     async fn a_request_is_answered_and_an_idle_connection_then_closed() {
-        let said = served(1 << 16, 3, async |mut socket: DuplexStream| {
+        let received = exchange(1 << 16, 3, async |mut socket: DuplexStream| {
             socket.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-            rest(socket).await
+            read_all(socket).await
         });
-        let said = said.await;
-        assert!(said.starts_with("HTTP/1.1 200 OK\r\n") && said.ends_with("\r\n\r\nxxx"), "{said}");
+        let received = received.await;
+        assert!(received.starts_with("HTTP/1.1 200 OK\r\n") && received.ends_with("\r\n\r\nxxx"), "{received}");
     }
 
     #[tokio::test]
     async fn incomplete_request_head_times_out() {
-        let said = served(1 << 16, 3, async |mut socket: DuplexStream| {
+        let received = exchange(1 << 16, 3, async |mut socket: DuplexStream| {
             for line in ["GET / HTTP/1.1\r\n", "Host: x\r\n"] {
                 socket.write_all(line.as_bytes()).await.unwrap();
             }
-            rest(socket).await
+            read_all(socket).await
         });
-        assert!(!said.await.contains("200"));
+        assert!(!received.await.contains("200"));
     }
 
     #[tokio::test]
     async fn client_that_stops_reading_is_disconnected() {
-        let said = served(1_024, 1 << 20, async |mut socket: DuplexStream| {
+        let received = exchange(1_024, 1 << 20, async |mut socket: DuplexStream| {
             socket.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
             // Let the server time out; only the bytes already buffered can then be read.
             tokio::time::sleep(Duration::from_millis(300)).await;
-            rest(socket).await
+            read_all(socket).await
         });
-        assert!(said.await.len() <= 1_024);
+        assert!(received.await.len() <= 1_024);
     }
 
     #[tokio::test]
     async fn shutdown_finishes_the_in_flight_request_and_closes() {
         let (ours, mut theirs) = duplex(1 << 16);
         theirs.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-        let (asked, wait) = tokio::sync::oneshot::channel::<()>();
-        let asked = std::cell::Cell::new(Some(asked));
-        let answer = |_: Request<Incoming>| {
-            let _ = asked.take().expect("one request").send(());
+        let (started, wait) = tokio::sync::oneshot::channel::<()>();
+        let started = std::cell::Cell::new(Some(started));
+        let handler = |_: Request<Incoming>| {
+            let _ = started.take().expect("one request").send(());
             async {
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 Response::new(Body::from("done"))
@@ -143,7 +143,7 @@ mod tests {
         let stopping = async {
             let _ = wait.await;
         };
-        let (_, said) = tokio::join!(serve_connection(ours, answer, stopping, QUICK), rest(theirs));
-        assert!(said.ends_with("done") && said.contains("connection: close"), "{said}");
+        let (_, received) = tokio::join!(serve_connection(ours, handler, stopping, QUICK), read_all(theirs));
+        assert!(received.ends_with("done") && received.contains("connection: close"), "{received}");
     }
 }

@@ -12,20 +12,20 @@ pub(super) const CONTEXT: HeaderName = HeaderName::from_static("henge-context");
 const CONTEXT_LENGTH: HeaderName = HeaderName::from_static("henge-context-length");
 
 /// The request's causal context, or empty if absent. The coordinator verifies the signature.
-pub(super) fn context_in(headers: &HeaderMap) -> Result<Bytes, Problem> {
-    let mut given = headers.get_all(CONTEXT).iter();
-    let Some(value) = given.next() else { return Ok(Bytes::new()) };
-    if given.next().is_some() {
+pub(super) fn request_context(headers: &HeaderMap) -> Result<Bytes, Problem> {
+    let mut values = headers.get_all(CONTEXT).iter();
+    let Some(value) = values.next() else { return Ok(Bytes::new()) };
+    if values.next().is_some() {
         return Err(Problem::new(Kind::BadContext, "the Henge-Context header is given more than once"));
     }
     // An empty or non-ASCII header must not be treated as an absent context.
     let text = value.to_str().ok().filter(|text| !text.is_empty());
     let text = text.ok_or_else(|| Problem::new(Kind::BadContext, "the Henge-Context header is empty or not ASCII"))?;
-    context_of(text)
+    parse_context(text)
 }
 
 /// Decodes a non-empty context from its text form.
-pub(super) fn context_of(text: &str) -> Result<Bytes, Problem> {
+pub(super) fn parse_context(text: &str) -> Result<Bytes, Problem> {
     match Sealed::from_text(text) {
         Ok(context) if !context.is_empty() => Ok(context),
         Ok(_) => Err(Problem::new(Kind::BadContext, "the context is empty")),
@@ -34,7 +34,7 @@ pub(super) fn context_of(text: &str) -> Result<Bytes, Problem> {
 }
 
 /// Adds a context to the response headers.
-pub(super) fn put_context(headers: &mut HeaderMap, context: &[u8]) {
+pub(super) fn set_context_header(headers: &mut HeaderMap, context: &[u8]) {
     let text = Sealed::to_text(context);
     if text.len() > HTTP_CONTEXT_CHARS_MAX {
         headers.insert(CONTEXT_LENGTH, text.len().into());
@@ -50,25 +50,25 @@ mod tests {
     #[test]
     fn context_round_trips_unless_too_long_for_a_header() {
         let mut headers = HeaderMap::new();
-        assert_eq!(context_in(&headers).unwrap(), Bytes::new());
-        put_context(&mut headers, b"\0\xffsome context");
-        assert_eq!(context_in(&headers).unwrap(), &b"\0\xffsome context"[..]);
+        assert_eq!(request_context(&headers).unwrap(), Bytes::new());
+        set_context_header(&mut headers, b"\0\xffsome context");
+        assert_eq!(request_context(&headers).unwrap(), &b"\0\xffsome context"[..]);
         let mut headers = HeaderMap::new();
-        put_context(&mut headers, &vec![7; HTTP_CONTEXT_CHARS_MAX]);
+        set_context_header(&mut headers, &vec![7; HTTP_CONTEXT_CHARS_MAX]);
         assert!(headers.get(CONTEXT).is_none());
         assert_eq!(headers[CONTEXT_LENGTH], "65536");
     }
 
     #[test]
     fn malformed_context_is_rejected_not_ignored() {
-        for wrong in ["", "no context", "AAEC=", "A", "é"] {
+        for invalid in ["", "no context", "AAEC=", "A", "é"] {
             let mut headers = HeaderMap::new();
-            headers.insert(CONTEXT, HeaderValue::from_bytes(wrong.as_bytes()).unwrap());
-            assert!(context_in(&headers).is_err(), "{wrong:?}");
+            headers.insert(CONTEXT, HeaderValue::from_bytes(invalid.as_bytes()).unwrap());
+            assert!(request_context(&headers).is_err(), "{invalid:?}");
         }
         let mut headers = HeaderMap::new();
         headers.append(CONTEXT, HeaderValue::from_static("AAEC"));
         headers.append(CONTEXT, HeaderValue::from_static("AAEC"));
-        assert!(context_in(&headers).is_err());
+        assert!(request_context(&headers).is_err());
     }
 }

@@ -1,13 +1,13 @@
 //! Diagnostic endpoints: `/status`, `/ring` and `/why/KEY`.
 
-use super::key_path::key_behind;
+use super::key_path::key_after_prefix;
 use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::read::json_response;
-use super::routes::Answer;
-use super::state::{Serving, unexpected};
+use super::routes::HandlerResult;
+use super::state::{AppState, unexpected_reply};
 use crate::gateway::json::{ring_json, status_json, why_json};
-use crate::message::Request as Asked;
+use crate::message::Request as PeerRequest;
 use crate::message::{Reply, RingTable, Status, Why};
 use crate::vclock::Path;
 use axum::extract::{Request, State};
@@ -16,20 +16,20 @@ use axum::http::StatusCode;
 /// Default `deadline` of `/why` in milliseconds. It is short because the request waits for all peers, and one may be down.
 const WHY_DEADLINE_MS: u32 = 2_000;
 
-pub(super) async fn status(State(serving): State<Serving>, request: Request) -> Answer {
-    Query::read(request.uri().query(), &[])?;
-    let status = ask_status(&serving).await?;
+pub(super) async fn status(State(state): State<AppState>, request: Request) -> HandlerResult {
+    Query::parse(request.uri().query(), &[])?;
+    let status = fetch_status(&state).await?;
     Ok(json_response(StatusCode::OK, &status_json(&status.member.name, &status.member.address, &status)))
 }
 
-pub(super) async fn ring(State(serving): State<Serving>, request: Request) -> Answer {
-    Query::read(request.uri().query(), &[])?;
-    Ok(json_response(StatusCode::OK, &ring_json(&ask_ring(&serving).await?)))
+pub(super) async fn ring(State(state): State<AppState>, request: Request) -> HandlerResult {
+    Query::parse(request.uri().query(), &[])?;
+    Ok(json_response(StatusCode::OK, &ring_json(&fetch_ring(&state).await?)))
 }
 
-pub(super) async fn why(State(serving): State<Serving>, request: Request) -> Answer {
-    let key = key_behind("/why/", request.uri().path())?;
-    let query = Query::read(request.uri().query(), &["path", "deadline"])?;
+pub(super) async fn why(State(state): State<AppState>, request: Request) -> HandlerResult {
+    let key = key_after_prefix("/why/", request.uri().path())?;
+    let query = Query::parse(request.uri().query(), &["path", "deadline"])?;
     let path = String::from_utf8(query.bytes("path")).map_err(|_| Problem::new(Kind::BadQuery, "path is not UTF-8"))?;
     if let Err(error) = Path::parse(&path) {
         return Err(Problem::new(Kind::BadQuery, error.to_string()).next("separate path segments with dots: address.city"));
@@ -38,22 +38,22 @@ pub(super) async fn why(State(serving): State<Serving>, request: Request) -> Ans
         0 => WHY_DEADLINE_MS,
         given => given,
     };
-    match serving.ask(Asked::Why(Why { key, path, deadline_ms })).await? {
+    match state.call(PeerRequest::Why(Why { key, path, deadline_ms })).await? {
         Reply::Explained(explained) => Ok(json_response(StatusCode::OK, &why_json(&explained))),
-        _ => Err(unexpected()),
+        _ => Err(unexpected_reply()),
     }
 }
 
-pub(super) async fn ask_status(serving: &Serving) -> Result<Box<Status>, Problem> {
-    match serving.ask(Asked::Status).await? {
+pub(super) async fn fetch_status(state: &AppState) -> Result<Box<Status>, Problem> {
+    match state.call(PeerRequest::Status).await? {
         Reply::Status(status) => Ok(status),
-        _ => Err(unexpected()),
+        _ => Err(unexpected_reply()),
     }
 }
 
-pub(super) async fn ask_ring(serving: &Serving) -> Result<RingTable, Problem> {
-    match serving.ask(Asked::Ring).await? {
+pub(super) async fn fetch_ring(state: &AppState) -> Result<RingTable, Problem> {
+    match state.call(PeerRequest::Ring).await? {
         Reply::Ring(table) => Ok(table),
-        _ => Err(unexpected()),
+        _ => Err(unexpected_reply()),
     }
 }

@@ -1,95 +1,95 @@
 //! `/doc/KEY/PATH`: documents and their paths.
 
-use super::body::arrived;
-use super::key_path::{Place, document_place};
+use super::body::read_body;
+use super::key_path::{KeyPath, parse_document_url};
 use super::problem::{Kind, Problem};
-use super::read::{Wants, read};
-use super::representation::{require_patch_type, require_type, require_whole};
-use super::routes::Answer;
-use super::state::Serving;
-use super::write::{Terms, write};
+use super::read::{ReadTarget, read};
+use super::representation::{require_patch_type, require_plain_body, require_type};
+use super::routes::HandlerResult;
+use super::state::AppState;
+use super::write::{WriteOptions, write};
 use crate::limits::DOCUMENT_BYTES_MAX;
-use crate::message::Request as Asked;
+use crate::message::Request as PeerRequest;
 use crate::message::{Body, PatchBody, Put, Remove, Update};
 use crate::vclock::{Path, leaves_from_json, strip_bom};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use bytes::Bytes;
 
-pub(super) async fn get(State(serving): State<Serving>, request: Request) -> Answer {
-    let Place { key, path } = document_place(request.uri().path())?;
-    let wants = Wants { key, path: path.to_text(), document: true };
-    read(&serving, wants, request.method(), request.uri().query(), request.headers()).await
+pub(super) async fn get(State(state): State<AppState>, request: Request) -> HandlerResult {
+    let KeyPath { key, path } = parse_document_url(request.uri().path())?;
+    let target = ReadTarget { key, path: path.to_text(), document: true };
+    read(&state, target, request.method(), request.uri().query(), request.headers()).await
 }
 
-pub(super) async fn put(State(serving): State<Serving>, request: Request) -> Answer {
+pub(super) async fn put(State(state): State<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let Place { key, path } = document_place(parts.uri.path())?;
-    let terms = Terms::of_value(parts.uri.query(), &parts.headers)?;
+    let KeyPath { key, path } = parse_document_url(parts.uri.path())?;
+    let options = WriteOptions::for_write(parts.uri.query(), &parts.headers)?;
     require_type(&parts.headers, &["application/json"])?;
-    require_whole(&parts.headers)?;
-    let arrived = arrived(&serving, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
-    let json = arrived.bytes.clone();
+    require_plain_body(&parts.headers)?;
+    let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
+    let json = buffered.bytes.clone();
     let request = match path.is_root() {
-        true => Asked::Put(Put {
+        true => PeerRequest::Put(Put {
             key: key.clone(),
             body: Body::Json(json),
-            context: terms.context.clone(),
-            w: terms.w,
-            deadline_ms: terms.deadline_ms,
+            context: options.context.clone(),
+            w: options.w,
+            deadline_ms: options.deadline_ms,
             retry: None,
-            strict: terms.strict,
-            ttl_ms: terms.ttl_ms,
+            strict: options.strict,
+            ttl_ms: options.ttl_ms,
             wants_context: true,
         }),
-        false => update(key.clone(), PatchBody::Set { path: path.to_text(), json }, &terms),
+        false => update(key.clone(), PatchBody::Set { path: path.to_text(), json }, &options),
     };
-    write(&serving, &key, &terms, request, StatusCode::CREATED).await
+    write(&state, &key, &options, request, StatusCode::CREATED).await
 }
 
-pub(super) async fn patch(State(serving): State<Serving>, request: Request) -> Answer {
+pub(super) async fn patch(State(state): State<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let Place { key, path } = document_place(parts.uri.path())?;
-    let terms = Terms::of_value(parts.uri.query(), &parts.headers)?;
+    let KeyPath { key, path } = parse_document_url(parts.uri.path())?;
+    let options = WriteOptions::for_write(parts.uri.query(), &parts.headers)?;
     require_patch_type(&parts.headers)?;
-    require_whole(&parts.headers)?;
-    let arrived = arrived(&serving, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
-    let json = below(&path, arrived.bytes.clone())?;
-    let request = update(key.clone(), PatchBody::Merge { json }, &terms);
-    let request = super::array_patch::resolve(&serving, &path, &arrived.bytes, request).await?;
-    write(&serving, &key, &terms, request, StatusCode::NO_CONTENT).await
+    require_plain_body(&parts.headers)?;
+    let buffered = read_body(&state, &parts.headers, body, DOCUMENT_BYTES_MAX).await?;
+    let json = wrap_patch(&path, buffered.bytes.clone())?;
+    let request = update(key.clone(), PatchBody::Merge { json }, &options);
+    let request = super::array_patch::resolve(&state, &path, &buffered.bytes, request).await?;
+    write(&state, &key, &options, request, StatusCode::NO_CONTENT).await
 }
 
-pub(super) async fn delete(State(serving): State<Serving>, request: Request) -> Answer {
-    let Place { key, path } = document_place(request.uri().path())?;
-    let terms = Terms::of_removal(request.uri().query(), request.headers())?;
+pub(super) async fn delete(State(state): State<AppState>, request: Request) -> HandlerResult {
+    let KeyPath { key, path } = parse_document_url(request.uri().path())?;
+    let options = WriteOptions::for_delete(request.uri().query(), request.headers())?;
     let remove = Remove {
         key: key.clone(),
         path: path.to_text(),
-        context: terms.context.clone(),
-        w: terms.w,
-        deadline_ms: terms.deadline_ms,
+        context: options.context.clone(),
+        w: options.w,
+        deadline_ms: options.deadline_ms,
         retry: None,
-        strict: terms.strict,
+        strict: options.strict,
     };
-    write(&serving, &key, &terms, Asked::Remove(remove), StatusCode::NO_CONTENT).await
+    write(&state, &key, &options, PeerRequest::Remove(remove), StatusCode::NO_CONTENT).await
 }
 
-fn update(key: Bytes, patch: PatchBody, terms: &Terms) -> Asked {
-    Asked::Update(Update {
+fn update(key: Bytes, patch: PatchBody, options: &WriteOptions) -> PeerRequest {
+    PeerRequest::Update(Update {
         key,
         patch,
-        context: terms.context.clone(),
-        w: terms.w,
-        deadline_ms: terms.deadline_ms,
+        context: options.context.clone(),
+        w: options.w,
+        deadline_ms: options.deadline_ms,
         retry: None,
-        strict: terms.strict,
-        ttl_ms: terms.ttl_ms,
+        strict: options.strict,
+        ttl_ms: options.ttl_ms,
     })
 }
 
 /// Wraps a merge patch for `path` into one for the whole document: `{"a":{"b":PATCH}}`.
-fn below(path: &Path, patch: Bytes) -> Result<Bytes, Problem> {
+fn wrap_patch(path: &Path, patch: Bytes) -> Result<Bytes, Problem> {
     if path.is_root() {
         return Ok(patch);
     }
@@ -112,12 +112,13 @@ mod tests {
 
     #[test]
     fn patch_at_a_path_is_wrapped_into_a_document_patch() {
-        let wrapped = |path: &str, patch: &'static str| below(&Path::parse(path).unwrap(), Bytes::from_static(patch.as_bytes()));
+        let wrapped =
+            |path: &str, patch: &'static str| wrap_patch(&Path::parse(path).unwrap(), Bytes::from_static(patch.as_bytes()));
         assert_eq!(wrapped("", r#"{"a":1}"#).unwrap(), r#"{"a":1}"#);
         assert_eq!(wrapped(r"a.b\.c", "null").unwrap(), r#"{"a":{"b.c":null}}"#);
         assert_eq!(wrapped(r#"a"b"#, "[1]").unwrap(), r#"{"a\"b":[1]}"#);
-        for wrong in [r#"1},"x":{"y":2"#, "", "1 2", "{"] {
-            assert!(wrapped("a", wrong).is_err(), "{wrong}");
+        for invalid in [r#"1},"x":{"y":2"#, "", "1 2", "{"] {
+            assert!(wrapped("a", invalid).is_err(), "{invalid}");
         }
     }
 }

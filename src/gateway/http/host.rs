@@ -1,5 +1,5 @@
-//! `Host` validation, which guards against DNS rebinding: a web page points its own name at this machine, and the browser then treats
-//! henge as that page's origin.
+//! `Host` validation, which guards against DNS rebinding: a web page points its own name at this machine, and the browser then
+//! treats henge as that page's origin.
 
 use super::problem::{Kind, Problem};
 use axum::http::header::HOST;
@@ -45,7 +45,7 @@ impl fmt::Display for AllowedHost {
 }
 
 /// The normalized host of a request, without its port. Empty if the request names none, as HTTP/1.0 permits.
-pub(super) fn host_of(version: Version, uri: &Uri, headers: &HeaderMap) -> Result<String, Problem> {
+pub(super) fn request_host(version: Version, uri: &Uri, headers: &HeaderMap) -> Result<String, Problem> {
     let mut lines = headers.get_all(HOST).iter();
     let (first, second) = (lines.next(), lines.next());
     if second.is_some() || (first.is_none() && version == Version::HTTP_11) {
@@ -79,7 +79,7 @@ mod tests {
 
     fn host(uri: &str, hosts: &[&'static str]) -> Option<String> {
         let headers = hosts.iter().map(|host| (HOST, HeaderValue::from_static(host))).collect();
-        host_of(Version::HTTP_11, &uri.parse().unwrap(), &headers).ok()
+        request_host(Version::HTTP_11, &uri.parse().unwrap(), &headers).ok()
     }
 
     #[test]
@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(host("/", &["Localhost.:7501"]).unwrap(), "localhost");
         assert_eq!(host("/", &["[::1]:7501"]).unwrap(), "::1");
         assert_eq!(host("http://a.example/x", &["b.example"]).unwrap(), "a.example");
-        assert_eq!(host_of(Version::HTTP_10, &"/".parse().unwrap(), &HeaderMap::new()).unwrap(), "");
+        assert_eq!(request_host(Version::HTTP_10, &"/".parse().unwrap(), &HeaderMap::new()).unwrap(), "");
         for invalid in [&[][..], &["a", "a"], &["localhost:1@a.example"], &["a.example/.localhost"], &["[::1"]] {
             assert_eq!(host("/", invalid), None, "{invalid:?}");
         }

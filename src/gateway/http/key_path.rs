@@ -8,28 +8,28 @@ use bytes::Bytes;
 
 /// A key and a document path.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Place {
+pub(super) struct KeyPath {
     pub(super) key: Bytes,
     /// Empty for the whole key.
     pub(super) path: Path,
 }
 
-/// Parses everything after the prefix `beginning`, including slashes, as a key.
-pub(super) fn key_behind(beginning: &str, url_path: &str) -> Result<Bytes, Problem> {
-    key(url_path.strip_prefix(beginning).unwrap_or_default())
+/// Parses everything after `prefix`, including slashes, as a key.
+pub(super) fn key_after_prefix(prefix: &str, url_path: &str) -> Result<Bytes, Problem> {
+    key(url_path.strip_prefix(prefix).unwrap_or_default())
 }
 
 /// The key and the path of `/doc/KEY/NAME/NAME`.
-pub(super) fn document_place(url_path: &str) -> Result<Place, Problem> {
+pub(super) fn parse_document_url(url_path: &str) -> Result<KeyPath, Problem> {
     let mut segments = url_path.strip_prefix("/doc/").unwrap_or_default().split('/');
     let key = key(segments.next().unwrap_or_default())?;
     let names = segments.map(name).collect::<Result<Vec<String>, Problem>>()?;
     let path = Path::from_segments(names).map_err(|error| Problem::new(Kind::BadPath, error.to_string()))?;
-    Ok(Place { key, path })
+    Ok(KeyPath { key, path })
 }
 
 fn key(text: &str) -> Result<Bytes, Problem> {
-    let key = percent_decoded(text).map_err(|detail| Problem::new(Kind::BadKey, detail))?;
+    let key = percent_decode(text).map_err(|detail| Problem::new(Kind::BadKey, detail))?;
     check_key(&key).map_err(|detail| Problem::new(Kind::BadKey, detail))?;
     Ok(key.into())
 }
@@ -48,17 +48,17 @@ fn name(text: &str) -> Result<String, Problem> {
         let problem = Problem::new(Kind::BadPath, "a path segment is empty");
         return Err(problem.next("remove the extra slash; access a member with an empty name through its parent object"));
     }
-    let name = percent_decoded(text).map_err(|detail| Problem::new(Kind::BadPath, detail))?;
+    let name = percent_decode(text).map_err(|detail| Problem::new(Kind::BadPath, detail))?;
     String::from_utf8(name).map_err(|_| Problem::new(Kind::BadPath, format!("the name {text:?} is not UTF-8")))
 }
 
 /// Percent-decodes a URL component. The error names the invalid escape.
-pub(super) fn percent_decoded(text: &str) -> Result<Vec<u8>, String> {
-    for (at, _) in text.match_indices('%') {
-        let digits = text.as_bytes().get(at + 1..at + 3);
+pub(super) fn percent_decode(text: &str) -> Result<Vec<u8>, String> {
+    for (index, _) in text.match_indices('%') {
+        let digits = text.as_bytes().get(index + 1..index + 3);
         if !digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)) {
-            let shown: String = text[at..].chars().take(3).collect();
-            return Err(format!("{shown:?} is not valid percent-encoding: write a literal percent sign as %25"));
+            let escape: String = text[index..].chars().take(3).collect();
+            return Err(format!("{escape:?} is not valid percent-encoding: write a literal percent sign as %25"));
         }
     }
     Ok(percent_encoding::percent_decode_str(text).collect())
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn key_is_the_percent_decoded_remainder_of_the_path() {
-        for (url, wanted) in [
+        for (url, expected) in [
             ("/kv/a", &b"a"[..]),
             ("/kv/a/b//c/", b"a/b//c/"),
             ("/kv//", b"/"),
@@ -79,24 +79,25 @@ mod tests {
             ("/kv/a+b", b"a+b"),
             ("/kv/%25", b"%"),
         ] {
-            assert_eq!(key_behind("/kv/", url).unwrap(), wanted, "{url}");
+            assert_eq!(key_after_prefix("/kv/", url).unwrap(), expected, "{url}");
         }
         let longest = "x".repeat(KEY_BYTES_MAX);
-        assert!(key_behind("/kv/", &format!("/kv/{longest}")).is_ok());
-        for wrong in ["/kv/", "/kv/%", "/kv/%4", "/kv/%zz", "/kv/a%4", "/kv/%+1", "/kv/%é", &format!("/kv/{longest}x")] {
-            assert!(key_behind("/kv/", wrong).is_err(), "{wrong}");
+        assert!(key_after_prefix("/kv/", &format!("/kv/{longest}")).is_ok());
+        for invalid in ["/kv/", "/kv/%", "/kv/%4", "/kv/%zz", "/kv/a%4", "/kv/%+1", "/kv/%é", &format!("/kv/{longest}x")] {
+            assert!(key_after_prefix("/kv/", invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
     fn segments_after_the_key_are_member_names() {
-        let place = |url: &str| document_place(url).map(|place| (place.key, place.path.to_text())).ok();
-        let is = |key: &'static str, path: &str| Some((Bytes::from(key), path.to_string()));
-        assert_eq!(place("/doc/ada"), is("ada", ""));
-        assert_eq!(place("/doc/a%2Fb/c.d/e%2Ff"), is("a/b", r"c\.d.e/f"));
-        assert_eq!(place("/doc/ada/%5Ce"), is("ada", r"\\e"));
-        for wrong in ["/doc/", "/doc//a", "/doc/a/", "/doc/a//b", "/doc/a/%ff", "/doc/a/%", &format!("/doc/a{}", "/b".repeat(65))] {
-            assert_eq!(place(wrong), None, "{wrong}");
+        let parsed = |url: &str| parse_document_url(url).map(|parsed| (parsed.key, parsed.path.to_text())).ok();
+        let expected = |key: &'static str, path: &str| Some((Bytes::from(key), path.to_string()));
+        assert_eq!(parsed("/doc/ada"), expected("ada", ""));
+        assert_eq!(parsed("/doc/a%2Fb/c.d/e%2Ff"), expected("a/b", r"c\.d.e/f"));
+        assert_eq!(parsed("/doc/ada/%5Ce"), expected("ada", r"\\e"));
+        for invalid in ["/doc/", "/doc//a", "/doc/a/", "/doc/a//b", "/doc/a/%ff", "/doc/a/%", &format!("/doc/a{}", "/b".repeat(65))]
+        {
+            assert_eq!(parsed(invalid), None, "{invalid}");
         }
     }
 }

@@ -4,11 +4,11 @@ use super::context::CONTEXT;
 use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::read::json_response;
-use super::routes::Answer;
-use super::state::{Serving, unexpected};
-use crate::gateway::json::KeyShown;
+use super::routes::HandlerResult;
+use super::state::{AppState, unexpected_reply};
+use crate::gateway::json::KeyJson;
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_KEYS_MAX};
-use crate::message::Request as Asked;
+use crate::message::Request as PeerRequest;
 use crate::message::{List, Reply};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -21,23 +21,23 @@ const LIMIT_DEFAULT: u64 = 100;
 
 #[derive(Serialize)]
 struct Page {
-    keys: Vec<KeyShown>,
+    keys: Vec<KeyJson>,
     more: bool,
     /// URL of the next page, if any.
     next: Option<String>,
 }
 
-pub(super) async fn keys(State(serving): State<Serving>, request: Request) -> Answer {
-    let query = Query::read(request.uri().query(), &["prefix", "after", "limit", "r", "deadline"])?;
+pub(super) async fn keys(State(state): State<AppState>, request: Request) -> HandlerResult {
+    let query = Query::parse(request.uri().query(), &["prefix", "after", "limit", "r", "deadline"])?;
     if request.headers().contains_key(CONTEXT) {
         return Err(Problem::new(Kind::BadContext, "key listings do not accept a context").next("omit Henge-Context"));
     }
-    let [prefix, after] = ["prefix", "after"].map(|name| bounded(&query, name));
+    let [prefix, after] = ["prefix", "after"].map(|name| key_parameter(&query, name));
     let limit = query.number("limit", 1, SCAN_PAGE_KEYS_MAX as u64, "a number of keys")?.unwrap_or(LIMIT_DEFAULT);
     let list =
         List { prefix: prefix?, after: after?, limit: limit as u32, r: query.quorum("r")?, deadline_ms: query.deadline_ms()? };
     let prefix = list.prefix.clone();
-    let Reply::Listed(listed) = serving.ask(Asked::List(list)).await? else { return Err(unexpected()) };
+    let Reply::Listed(listed) = state.call(PeerRequest::List(list)).await? else { return Err(unexpected_reply()) };
     let next = listed.more.then(|| {
         let mut next = format!("/keys?after={}&limit={limit}", percent_encode(&listed.resume_after, NON_ALPHANUMERIC));
         for (name, value) in [("prefix", prefix.to_vec()), ("r", query.bytes("r")), ("deadline", query.bytes("deadline"))] {
@@ -47,15 +47,17 @@ pub(super) async fn keys(State(serving): State<Serving>, request: Request) -> An
         }
         next
     });
-    let keys = listed.keys.iter().map(|key| KeyShown::new(key)).collect();
+    let keys = listed.keys.iter().map(|key| KeyJson::new(key)).collect();
     Ok(json_response(StatusCode::OK, &Page { keys, more: listed.more, next }))
 }
 
-fn bounded(query: &Query, name: &str) -> Result<Bytes, Problem> {
+fn key_parameter(query: &Query, name: &str) -> Result<Bytes, Problem> {
     let bytes = query.bytes(name);
     match bytes.len() {
         ..=KEY_BYTES_MAX => Ok(bytes.into()),
-        long => Err(Problem::new(Kind::BadQuery, format!("{name} is {long} bytes, over the key size limit of {KEY_BYTES_MAX}"))
-            .next(format!("give a shorter {name}"))),
+        length => {
+            Err(Problem::new(Kind::BadQuery, format!("{name} is {length} bytes, over the key size limit of {KEY_BYTES_MAX}"))
+                .next(format!("give a shorter {name}")))
+        }
     }
 }

@@ -1,57 +1,57 @@
 //! `/kv/KEY`: whole values, of bytes or JSON.
 
-use super::body::arrived;
-use super::key_path::key_behind;
-use super::read::{Wants, read};
-use super::representation::{body_of, require_whole};
-use super::routes::Answer;
-use super::state::Serving;
-use super::write::{Terms, write};
+use super::body::read_body;
+use super::key_path::key_after_prefix;
+use super::read::{ReadTarget, read};
+use super::representation::{require_plain_body, value_from_body};
+use super::routes::HandlerResult;
+use super::state::AppState;
+use super::write::{WriteOptions, write};
 use crate::limits::VALUE_BYTES_MAX;
-use crate::message::Request as Asked;
+use crate::message::Request as PeerRequest;
 use crate::message::{Put, Remove};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 
-const BEGINNING: &str = "/kv/";
+const PREFIX: &str = "/kv/";
 
-pub(super) async fn get(State(serving): State<Serving>, request: Request) -> Answer {
-    let key = key_behind(BEGINNING, request.uri().path())?;
-    let wants = Wants { key, path: String::new(), document: false };
-    read(&serving, wants, request.method(), request.uri().query(), request.headers()).await
+pub(super) async fn get(State(state): State<AppState>, request: Request) -> HandlerResult {
+    let key = key_after_prefix(PREFIX, request.uri().path())?;
+    let target = ReadTarget { key, path: String::new(), document: false };
+    read(&state, target, request.method(), request.uri().query(), request.headers()).await
 }
 
-pub(super) async fn put(State(serving): State<Serving>, request: Request) -> Answer {
+pub(super) async fn put(State(state): State<AppState>, request: Request) -> HandlerResult {
     let (parts, body) = request.into_parts();
-    let key = key_behind(BEGINNING, parts.uri.path())?;
-    let terms = Terms::of_value(parts.uri.query(), &parts.headers)?;
-    require_whole(&parts.headers)?;
-    let arrived = arrived(&serving, &parts.headers, body, VALUE_BYTES_MAX).await?;
+    let key = key_after_prefix(PREFIX, parts.uri.path())?;
+    let options = WriteOptions::for_write(parts.uri.query(), &parts.headers)?;
+    require_plain_body(&parts.headers)?;
+    let buffered = read_body(&state, &parts.headers, body, VALUE_BYTES_MAX).await?;
     let put = Put {
         key: key.clone(),
-        body: body_of(&parts.headers, arrived.bytes.clone())?,
-        context: terms.context.clone(),
-        w: terms.w,
-        deadline_ms: terms.deadline_ms,
+        body: value_from_body(&parts.headers, buffered.bytes.clone())?,
+        context: options.context.clone(),
+        w: options.w,
+        deadline_ms: options.deadline_ms,
         retry: None,
-        strict: terms.strict,
-        ttl_ms: terms.ttl_ms,
+        strict: options.strict,
+        ttl_ms: options.ttl_ms,
         wants_context: true,
     };
-    write(&serving, &key, &terms, Asked::Put(put), StatusCode::CREATED).await
+    write(&state, &key, &options, PeerRequest::Put(put), StatusCode::CREATED).await
 }
 
-pub(super) async fn delete(State(serving): State<Serving>, request: Request) -> Answer {
-    let key = key_behind(BEGINNING, request.uri().path())?;
-    let terms = Terms::of_removal(request.uri().query(), request.headers())?;
+pub(super) async fn delete(State(state): State<AppState>, request: Request) -> HandlerResult {
+    let key = key_after_prefix(PREFIX, request.uri().path())?;
+    let options = WriteOptions::for_delete(request.uri().query(), request.headers())?;
     let remove = Remove {
         key: key.clone(),
         path: String::new(),
-        context: terms.context.clone(),
-        w: terms.w,
-        deadline_ms: terms.deadline_ms,
+        context: options.context.clone(),
+        w: options.w,
+        deadline_ms: options.deadline_ms,
         retry: None,
-        strict: terms.strict,
+        strict: options.strict,
     };
-    write(&serving, &key, &terms, Asked::Remove(remove), StatusCode::NO_CONTENT).await
+    write(&state, &key, &options, PeerRequest::Remove(remove), StatusCode::NO_CONTENT).await
 }

@@ -32,11 +32,11 @@ mod write_timeout;
 pub use host::{AllowedHost, AllowedHostError};
 
 use super::Token;
-use super::accept::accept_all;
-use crate::server::{Door, Gateway};
-use connection::{Patience, serve_connection};
-use routes::Site;
-use state::Serving;
+use super::accept::accept_loop;
+use crate::server::{Gateway, LocalClient};
+use connection::{Timeouts, serve_connection};
+use routes::App;
+use state::AppState;
 use std::rc::Rc;
 
 /// Options of the HTTP frontend.
@@ -56,20 +56,20 @@ pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
 /// A non-empty list is always enforced. With an empty one, names are checked only on a loopback address without a token.
 pub fn gateway_with_hosts(listen: String, insecure: bool, options: Options, allowed_hosts: Vec<AllowedHost>) -> Gateway {
     const BUSY: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
-    let serve = move |listener, door: Door, connections_max| {
-        let site = Rc::new(Site::new(Serving::new(door.clone(), options.token), allowed_hosts));
-        let each = door.clone();
-        let serving = accept_all(listener, door, connections_max, BUSY, move |stream, _| {
-            let (site, door) = (site.clone(), each.clone());
+    let serve = move |listener, client: LocalClient, connections_max| {
+        let app = Rc::new(App::new(AppState::new(client.clone(), options.token), allowed_hosts));
+        let shared_client = client.clone();
+        let acceptor = accept_loop(listener, client, connections_max, BUSY, move |stream, _| {
+            let (app, client) = (app.clone(), shared_client.clone());
             async move {
                 // Responses are written whole, so Nagle's algorithm would only add latency.
                 let _ = stream.set_nodelay(true);
                 let is_loopback = stream.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
-                let answer = move |request| site.answer(request, is_loopback);
-                serve_connection(stream, answer, async move { door.stopping().await }, Patience::default()).await;
+                let handler = move |request| app.handle(request, is_loopback);
+                serve_connection(stream, handler, async move { client.stopping().await }, Timeouts::default()).await;
             }
         });
-        Box::pin(serving) as _
+        Box::pin(acceptor) as _
     };
     Gateway { name: "http", listen, insecure, serve: Box::new(serve) }
 }

@@ -1,8 +1,8 @@
 //! `/`: a static status page that fetches all its data from `/status`.
 
 use super::query::Query;
-use super::read::text_value;
-use super::routes::Answer;
+use super::read::header_value;
+use super::routes::HandlerResult;
 use axum::extract::Request;
 use axum::http::HeaderValue;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY};
@@ -12,8 +12,8 @@ use base64::engine::general_purpose::STANDARD;
 
 const PAGE: &str = include_str!("page.html");
 
-pub(super) async fn page(request: Request) -> Answer {
-    Query::read(request.uri().query(), &[])?;
+pub(super) async fn page(request: Request) -> HandlerResult {
+    Query::parse(request.uri().query(), &[])?;
     // The nonce allows only this response's own scripts and styles.
     let nonce = STANDARD.encode(rand::random::<[u8; 16]>());
     let policy = format!(
@@ -22,7 +22,7 @@ pub(super) async fn page(request: Request) -> Answer {
     );
     let headers = [
         (CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8")),
-        (CONTENT_SECURITY_POLICY, text_value(&policy)),
+        (CONTENT_SECURITY_POLICY, header_value(&policy)),
         (REFERRER_POLICY, HeaderValue::from_static("no-referrer")),
         (CACHE_CONTROL, HeaderValue::from_static("no-store")),
     ];

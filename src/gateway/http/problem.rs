@@ -19,7 +19,7 @@ pub(super) enum Kind {
     BadRequest,
     Unauthorized,
     Misdirected,
-    NoSuchPlace,
+    UnknownRoute,
     NotFound,
     MethodNotAllowed,
     NotADocument,
@@ -44,7 +44,7 @@ pub(super) enum Kind {
 
 impl Kind {
     /// The status, type name, title and default next step.
-    fn facts(self) -> (StatusCode, &'static str, &'static str, &'static str) {
+    fn metadata(self) -> (StatusCode, &'static str, &'static str, &'static str) {
         use Kind::*;
         match self {
             BadKey => (
@@ -81,7 +81,7 @@ impl Kind {
                 "Host not allowed",
                 "use localhost or an IP address, or add the name to the peer's --http-allowed-hosts",
             ),
-            NoSuchPlace => (
+            UnknownRoute => (
                 StatusCode::NOT_FOUND,
                 "no-such-place",
                 "Unknown route",
@@ -234,13 +234,13 @@ impl Problem {
     }
 
     pub(super) fn status(&self) -> StatusCode {
-        self.kind.facts().0
+        self.kind.metadata().0
     }
 
     /// The response body.
-    pub(super) fn said(&self) -> Said {
-        let (status, name, title, next) = self.kind.facts();
-        Said {
+    pub(super) fn body(&self) -> ProblemBody {
+        let (status, name, title, next) = self.kind.metadata();
+        ProblemBody {
             kind: format!("urn:henge:problem:{name}"),
             title,
             status: status.as_u16(),
@@ -252,7 +252,7 @@ impl Problem {
 
 /// A problem body: the RFC 9457 members, followed by the `next` extension.
 #[derive(Serialize, Debug)]
-pub(super) struct Said {
+pub(super) struct ProblemBody {
     #[serde(rename = "type")]
     kind: String,
     title: &'static str,
@@ -263,7 +263,7 @@ pub(super) struct Said {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let mut response = json_response(self.status(), &self.said());
+        let mut response = json_response(self.status(), &self.body());
         response.headers_mut().extend(self.headers);
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));

@@ -1,6 +1,6 @@
 //! Query string parsing.
 
-use super::key_path::percent_decoded;
+use super::key_path::percent_decode;
 use super::problem::{Kind, Problem};
 use crate::limits::{REPLICAS_MAX, REQUEST_DEADLINE_MS_MAX, TTL_MS_MAX};
 use crate::message::Quorum;
@@ -13,22 +13,22 @@ pub(super) struct Query {
 
 impl Query {
     /// Parses a query string, accepting only the `known` parameters.
-    pub(super) fn read(text: Option<&str>, known: &[&str]) -> Result<Query, Problem> {
+    pub(super) fn parse(text: Option<&str>, known: &[&str]) -> Result<Query, Problem> {
         let mut pairs: Vec<(String, Option<Vec<u8>>)> = Vec::new();
         for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').map_or((pair, None), |(name, value)| (name, Some(value)));
-            let name = decoded(name).map(|name| String::from_utf8_lossy(&name).into_owned())?;
+            let name = decode(name).map(|name| String::from_utf8_lossy(&name).into_owned())?;
             if !known.contains(&name.as_str()) {
                 let next = match known {
                     [] => "omit the query string".to_string(),
                     known => format!("supported parameters: {}", known.join(", ")),
                 };
-                return Err(wrong(format!("unknown query parameter {name:?}")).next(next));
+                return Err(bad_query(format!("unknown query parameter {name:?}")).next(next));
             }
             if pairs.iter().any(|(other, _)| *other == name) {
-                return Err(wrong(format!("{name} is given twice")).next("give it once"));
+                return Err(bad_query(format!("{name} is given twice")).next("give it once"));
             }
-            pairs.push((name, value.map(decoded).transpose()?));
+            pairs.push((name, value.map(decode).transpose()?));
         }
         Ok(Query { pairs })
     }
@@ -46,7 +46,7 @@ impl Query {
             ("quorum", _) => Ok(Quorum::Default),
             ("all", _) => Ok(Quorum::All),
             (_, Some(count @ 1..)) if count <= u64::from(REPLICAS_MAX) => Ok(Quorum::Exactly(count as u8)),
-            _ => Err(self.refused(name, &text, &format!("one, quorum, all, or a number from 1 to {REPLICAS_MAX}"))),
+            _ => Err(self.invalid_value(name, &text, &format!("one, quorum, all, or a number from 1 to {REPLICAS_MAX}"))),
         }
     }
 
@@ -58,7 +58,9 @@ impl Query {
             Some(Some(value)) => match value.as_slice() {
                 b"" | b"1" | b"true" => Ok(true),
                 b"0" | b"false" => Ok(false),
-                other => Err(self.refused(name, &String::from_utf8_lossy(other), "true or false, or give it without a value")),
+                other => {
+                    Err(self.invalid_value(name, &String::from_utf8_lossy(other), "true or false, or give it without a value"))
+                }
             },
         }
     }
@@ -73,12 +75,12 @@ impl Query {
         Ok(self.number("deadline", 1, REQUEST_DEADLINE_MS_MAX, "a number of milliseconds")?.unwrap_or(0) as u32)
     }
 
-    /// Parses an integer in `least..=most`.
-    pub(super) fn number(&self, name: &str, least: u64, most: u64, what: &str) -> Result<Option<u64>, Problem> {
+    /// Parses an integer in `min..=max`.
+    pub(super) fn number(&self, name: &str, min: u64, max: u64, description: &str) -> Result<Option<u64>, Problem> {
         let Some(text) = self.text(name) else { return Ok(None) };
         match digits(&text) {
-            Some(number) if (least..=most).contains(&number) => Ok(Some(number)),
-            _ => Err(self.refused(name, &text, &format!("{what} from {least} to {most}"))),
+            Some(number) if (min..=max).contains(&number) => Ok(Some(number)),
+            _ => Err(self.invalid_value(name, &text, &format!("{description} from {min} to {max}"))),
         }
     }
 
@@ -90,8 +92,8 @@ impl Query {
         self.find(name).map(|value| String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned())
     }
 
-    fn refused(&self, name: &str, text: &str, wanted: &str) -> Problem {
-        wrong(format!("{name} cannot be {text:?}")).next(format!("{name} must be {wanted}"))
+    fn invalid_value(&self, name: &str, text: &str, expected: &str) -> Problem {
+        bad_query(format!("{name} cannot be {text:?}")).next(format!("{name} must be {expected}"))
     }
 }
 
@@ -101,11 +103,11 @@ fn digits(text: &str) -> Option<u64> {
 }
 
 /// Percent-decodes with `+` as a space, as in form encoding.
-fn decoded(text: &str) -> Result<Vec<u8>, Problem> {
-    percent_decoded(&text.replace('+', " ")).map_err(wrong)
+fn decode(text: &str) -> Result<Vec<u8>, Problem> {
+    percent_decode(&text.replace('+', " ")).map_err(bad_query)
 }
 
-fn wrong(detail: impl Into<String>) -> Problem {
+fn bad_query(detail: impl Into<String>) -> Problem {
     Problem::new(Kind::BadQuery, detail)
 }
 
@@ -114,7 +116,7 @@ mod tests {
     use super::*;
 
     fn query(text: &str) -> Result<Query, Problem> {
-        Query::read(Some(text), &["r", "lww", "ttl", "deadline", "prefix"])
+        Query::parse(Some(text), &["r", "lww", "ttl", "deadline", "prefix"])
     }
 
     #[test]
@@ -124,18 +126,18 @@ mod tests {
         assert!(read.flag("lww").unwrap());
         assert_eq!((read.ttl_ms().unwrap(), read.deadline_ms().unwrap()), (60_000, 500));
         assert_eq!(read.bytes("prefix"), b"a/b \xff");
-        let none = Query::read(None, &[]).unwrap();
+        let none = Query::parse(None, &[]).unwrap();
         assert_eq!(none.quorum("r").unwrap(), Quorum::Default);
         assert!(!none.flag("lww").unwrap() && none.ttl_ms().unwrap() == 0 && none.bytes("prefix").is_empty());
-        for (r, wanted) in [("one", Quorum::Exactly(1)), ("quorum", Quorum::Default), ("3", Quorum::Exactly(3))] {
-            assert_eq!(query(&format!("r={r}")).unwrap().quorum("r").unwrap(), wanted);
+        for (r, expected) in [("one", Quorum::Exactly(1)), ("quorum", Quorum::Default), ("3", Quorum::Exactly(3))] {
+            assert_eq!(query(&format!("r={r}")).unwrap().quorum("r").unwrap(), expected);
         }
     }
 
     #[test]
     fn unknown_duplicate_and_malformed_parameters_are_rejected() {
-        for wrong in ["x=1", "w=2", "r=1&r=2", "prefix=%", "%zz=1", "R=1"] {
-            assert!(query(wrong).is_err(), "{wrong}");
+        for invalid in ["x=1", "w=2", "r=1&r=2", "prefix=%", "%zz=1", "R=1"] {
+            assert!(query(invalid).is_err(), "{invalid}");
         }
         assert!(query("&&r=1&").is_ok());
     }

@@ -1,14 +1,14 @@
 //! Read handling shared by `/kv` and `/doc`.
 
-use super::conditional::{Verdict, Wanted, etag, judge, unsatisfied, wanted_part};
-use super::context::{context_in, put_context};
+use super::conditional::{Precondition, RangeSelection, etag, evaluate_preconditions, range_not_satisfiable, select_range};
+use super::context::{request_context, set_context_header};
 use super::problem::{Kind, Problem};
 use super::query::Query;
 use super::representation::represent;
-use super::routes::Answer;
-use super::state::{Serving, unexpected};
-use crate::gateway::json::{ConflictShown, ValueShown};
-use crate::message::Request as Asked;
+use super::routes::HandlerResult;
+use super::state::{AppState, unexpected_reply};
+use crate::gateway::json::{ConflictJson, ValueJson};
+use crate::message::Request as PeerRequest;
 use crate::message::{Found, Get, Reply, Value};
 use axum::body::Body;
 use axum::http::header::{ACCEPT_RANGES, CACHE_CONTROL, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderName};
@@ -20,10 +20,10 @@ use serde::Serialize;
 /// Number of siblings hidden by last-writer-wins.
 const HIDDEN: HeaderName = HeaderName::from_static("henge-hidden");
 /// Number of fallback nodes among the responders. If present, newer versions may exist.
-const STOOD_IN: HeaderName = HeaderName::from_static("henge-stood-in");
+const FALLBACK_COUNT: HeaderName = HeaderName::from_static("henge-stood-in");
 
 /// The target of a read.
-pub(super) struct Wants {
+pub(super) struct ReadTarget {
     pub(super) key: Bytes,
     /// The path in the client's syntax; empty for the whole key.
     pub(super) path: String,
@@ -32,30 +32,36 @@ pub(super) struct Wants {
 }
 
 /// Performs a read and builds the response.
-pub(super) async fn read(serving: &Serving, wants: Wants, method: &Method, query: Option<&str>, headers: &HeaderMap) -> Answer {
-    let query = Query::read(query, &["r", "lww", "deadline"])?;
+pub(super) async fn read(
+    state: &AppState,
+    target: ReadTarget,
+    method: &Method,
+    query: Option<&str>,
+    headers: &HeaderMap,
+) -> HandlerResult {
+    let query = Query::parse(query, &["r", "lww", "deadline"])?;
     let lww = query.flag("lww")?;
     let get = Get {
-        key: wants.key,
-        path: wants.path,
+        key: target.key,
+        path: target.path,
         r: query.quorum("r")?,
-        session: context_in(headers)?,
+        session: request_context(headers)?,
         last_writer_wins: lww,
         deadline_ms: query.deadline_ms()?,
         wants_context: true,
     };
-    let what = if get.path.is_empty() { "the key does not exist" } else { "the key has nothing at this path" };
-    match serving.ask(Asked::Get(get)).await? {
-        Reply::Found(found) if wants.document && is_bytes(&found) => {
+    let detail = if get.path.is_empty() { "the key does not exist" } else { "the key has nothing at this path" };
+    match state.call(PeerRequest::Get(get)).await? {
+        Reply::Found(found) if target.document && is_bytes(&found) => {
             Err(Problem::new(Kind::NotADocument, "the value was stored as bytes, without Content-Type: application/json"))
         }
-        Reply::Found(found) => answer_found(found, lww, method, headers),
+        Reply::Found(found) => found_response(found, lww, method, headers),
         Reply::Missing(missing) => {
-            let mut response = axum::response::IntoResponse::into_response(Problem::new(Kind::NotFound, what));
-            put_context(response.headers_mut(), &missing.context);
+            let mut response = axum::response::IntoResponse::into_response(Problem::new(Kind::NotFound, detail));
+            set_context_header(response.headers_mut(), &missing.context);
             Ok(response)
         }
-        _ => Err(unexpected()),
+        _ => Err(unexpected_reply()),
     }
 }
 
@@ -63,50 +69,50 @@ fn is_bytes(found: &Found) -> bool {
     matches!(found.value, Some(Value::Bytes(_) | Value::Typed(_)))
 }
 
-fn answer_found(found: Found, lww: bool, method: &Method, headers: &HeaderMap) -> Answer {
+fn found_response(found: Found, lww: bool, method: &Method, headers: &HeaderMap) -> HandlerResult {
     let mut response = match (found.value, found.conflicts.as_slice()) {
-        (Some(value), []) => answer_value(value, &etag(&found.dots, lww), method, headers)?,
-        (value, conflicts) => answer_siblings(value.as_ref(), ConflictShown::all(conflicts)),
+        (Some(value), []) => value_response(value, &etag(&found.dots, lww), method, headers)?,
+        (value, conflicts) => siblings_response(value.as_ref(), ConflictJson::all(conflicts)),
     };
     let out = response.headers_mut();
-    put_context(out, &found.context);
+    set_context_header(out, &found.context);
     out.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     if lww {
         out.insert(HIDDEN, found.hidden.into());
     }
     if found.stood_in > 0 {
-        out.insert(STOOD_IN, u16::from(found.stood_in).into());
+        out.insert(FALLBACK_COUNT, u16::from(found.stood_in).into());
     }
     Ok(response)
 }
 
-fn answer_value(value: Value, etag: &str, method: &Method, headers: &HeaderMap) -> Answer {
+fn value_response(value: Value, etag: &str, method: &Method, headers: &HeaderMap) -> HandlerResult {
     let (content_type, bytes) = represent(value);
     let length = bytes.len();
-    let verdict = judge(headers, Some(etag));
+    let precondition = evaluate_preconditions(headers, Some(etag));
     // `Range` applies only to GET; HEAD describes the whole value.
-    let wanted = if *method == Method::GET { wanted_part(headers, etag, length) } else { Wanted::Whole };
-    let (status, body) = match (verdict, &wanted) {
-        (Verdict::Failed, _) => {
+    let range = if *method == Method::GET { select_range(headers, etag, length) } else { RangeSelection::Whole };
+    let (status, body) = match (precondition, &range) {
+        (Precondition::Failed, _) => {
             return Err(Problem::new(Kind::PreconditionFailed, format!("the current ETag is {etag}")));
         }
-        (Verdict::NotModified, _) => (StatusCode::NOT_MODIFIED, Body::empty()),
-        (Verdict::Whole, Wanted::Whole) => (StatusCode::OK, bytes.into()),
-        (Verdict::Whole, Wanted::Part(part)) => (StatusCode::PARTIAL_CONTENT, bytes.slice(part.clone()).into()),
-        (Verdict::Whole, Wanted::Nothing) => return Err(unsatisfied(length)),
+        (Precondition::NotModified, _) => (StatusCode::NOT_MODIFIED, Body::empty()),
+        (Precondition::Passed, RangeSelection::Whole) => (StatusCode::OK, bytes.into()),
+        (Precondition::Passed, RangeSelection::Part(part)) => (StatusCode::PARTIAL_CONTENT, bytes.slice(part.clone()).into()),
+        (Precondition::Passed, RangeSelection::Unsatisfiable) => return Err(range_not_satisfiable(length)),
     };
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let out = response.headers_mut();
-    out.insert(ETAG, text_value(etag));
+    out.insert(ETAG, header_value(etag));
     if status != StatusCode::NOT_MODIFIED {
         out.insert(CONTENT_TYPE, content_type);
         out.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         // Stored content is untrusted: browsers must not execute it in this peer's origin.
         out.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("default-src 'none'; sandbox"));
     }
-    if let (Verdict::Whole, Wanted::Part(part)) = (verdict, wanted) {
-        out.insert(CONTENT_RANGE, text_value(&format!("bytes {}-{}/{length}", part.start, part.end - 1)));
+    if let (Precondition::Passed, RangeSelection::Part(part)) = (precondition, range) {
+        out.insert(CONTENT_RANGE, header_value(&format!("bytes {}-{}/{length}", part.start, part.end - 1)));
     }
     Ok(response)
 }
@@ -114,20 +120,20 @@ fn answer_value(value: Value, etag: &str, method: &Method, headers: &HeaderMap) 
 /// The response body for unresolved siblings.
 #[derive(Serialize)]
 struct Siblings {
-    value: Option<ValueShown>,
-    conflicts: Vec<ConflictShown>,
+    value: Option<ValueJson>,
+    conflicts: Vec<ConflictJson>,
     next: &'static str,
 }
 
-fn answer_siblings(value: Option<&Value>, conflicts: Vec<ConflictShown>) -> Response {
+fn siblings_response(value: Option<&Value>, conflicts: Vec<ConflictJson>) -> Response {
     const NEXT: &str = "to resolve, PUT one value with the Henge-Context of this response (below a path of a document: PATCH or \
          DELETE, too); to read the newest only, add ?lww";
-    let siblings = Siblings { value: value.map(ValueShown::new), conflicts, next: NEXT };
+    let siblings = Siblings { value: value.map(ValueJson::new), conflicts, next: NEXT };
     json_response(StatusCode::MULTIPLE_CHOICES, &siblings)
 }
 
 /// Converts server-generated text, which has no line breaks, to a header value.
-pub(super) fn text_value(text: &str) -> HeaderValue {
+pub(super) fn header_value(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static("?"))
 }
 

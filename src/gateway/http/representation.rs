@@ -1,8 +1,8 @@
 //! Content types and conversion between HTTP bodies and stored values.
 
 use super::problem::{Kind, Problem};
-use super::read::text_value;
-use crate::gateway::json::ValueShown;
+use super::read::header_value;
+use crate::gateway::json::ValueJson;
 use crate::message::{Body, Value};
 use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, HeaderName, TRANSFER_ENCODING};
 use axum::http::{HeaderMap, HeaderValue};
@@ -11,7 +11,7 @@ use bytes::Bytes;
 const PATCH_TYPES: [&str; 2] = ["application/merge-patch+json", "application/json"];
 
 /// The value that a PUT stores: a document if the content type is JSON, otherwise bytes with their declared type.
-pub(super) fn body_of(headers: &HeaderMap, bytes: Bytes) -> Result<Body, Problem> {
+pub(super) fn value_from_body(headers: &HeaderMap, bytes: Bytes) -> Result<Body, Problem> {
     Body::of_type(content_type(headers)?, bytes).map_err(|error| bad_type(format!("Content-Type: {error}")))
 }
 
@@ -34,7 +34,7 @@ pub(super) fn represent(value: Value) -> (HeaderValue, Bytes) {
     let json = HeaderValue::from_static("application/json");
     match value {
         Value::Json(text) | Value::Counter(text) => (json, text),
-        Value::Set(_) => (json, serde_json::to_vec(&ValueShown::new(&value)).expect("names are JSON").into()),
+        Value::Set(_) => (json, serde_json::to_vec(&ValueJson::new(&value)).expect("names are JSON").into()),
         Value::Bytes(bytes) => (opaque(), bytes),
         // Stored content types are always valid header values.
         Value::Typed(typed) => (HeaderValue::from_str(typed.content_type()).unwrap_or(opaque()), typed.bytes()),
@@ -52,8 +52,9 @@ pub(super) fn require_type(headers: &HeaderMap, types: &[&str]) -> Result<(), Pr
     if types.iter().any(|accepted| media_type.eq_ignore_ascii_case(accepted)) {
         return Ok(());
     }
-    let said = headers.get(CONTENT_TYPE).map_or("nothing".into(), |said| format!("{:?}", String::from_utf8_lossy(said.as_bytes())));
-    let problem = Problem::new(Kind::UnsupportedType, format!("the Content-Type is {said}"));
+    let actual =
+        headers.get(CONTENT_TYPE).map_or("nothing".into(), |actual| format!("{:?}", String::from_utf8_lossy(actual.as_bytes())));
+    let problem = Problem::new(Kind::UnsupportedType, format!("the Content-Type is {actual}"));
     Err(problem.next(format!("send Content-Type: {}", types.join(" or "))))
 }
 
@@ -67,11 +68,11 @@ pub(super) fn require_patch_type(headers: &HeaderMap) -> Result<(), Problem> {
 
 /// The header that lists the supported patch formats (RFC 5789, section 3.1).
 pub(super) fn accept_patch() -> (HeaderName, HeaderValue) {
-    (HeaderName::from_static("accept-patch"), text_value(&PATCH_TYPES.join(", ")))
+    (HeaderName::from_static("accept-patch"), header_value(&PATCH_TYPES.join(", ")))
 }
 
 /// Rejects partial and encoded bodies: values are written whole, and content codings are not stored.
-pub(super) fn require_whole(headers: &HeaderMap) -> Result<(), Problem> {
+pub(super) fn require_plain_body(headers: &HeaderMap) -> Result<(), Problem> {
     if headers.contains_key(CONTENT_RANGE) {
         return Err(Problem::new(Kind::BadHeader, "Content-Range: partial writes are not supported").next("send the whole value"));
     }

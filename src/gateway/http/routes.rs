@@ -1,10 +1,10 @@
 //! Routing and access control.
 
-use super::conditional::{apply_if_untagged, judge};
-use super::host::{AllowedHost, check_host, host_of};
+use super::conditional::{apply_if_untagged, evaluate_preconditions};
+use super::host::{AllowedHost, check_host, request_host};
 use super::problem::{Kind, Problem};
 use super::representation::accept_patch;
-use super::state::Serving;
+use super::state::AppState;
 use super::{batch, diagnostics, doc, health, keys, kv, metrics, openapi, page};
 use axum::Router;
 use axum::extract::Request;
@@ -16,22 +16,22 @@ use hyper::body::Incoming;
 use tower_service::Service;
 
 /// The result of a handler.
-pub(super) type Answer = Result<Response, Problem>;
+pub(super) type HandlerResult = Result<Response, Problem>;
 
 /// Paths that need no token, because they expose no stored data.
-const OPEN: [&str; 3] = ["/healthz", "/readyz", "/"];
+const PUBLIC_PATHS: [&str; 3] = ["/healthz", "/readyz", "/"];
 
 /// The router and its access checks.
-pub(super) struct Site {
+pub(super) struct App {
     router: Router,
-    serving: Serving,
+    state: AppState,
     allowed_hosts: Vec<AllowedHost>,
 }
 
-impl Site {
-    pub(super) fn new(serving: Serving, allowed_hosts: Vec<AllowedHost>) -> Site {
+impl App {
+    pub(super) fn new(state: AppState, allowed_hosts: Vec<AllowedHost>) -> App {
         let kv = || get(kv::get).put(kv::put).delete(kv::delete);
-        let doc: fn() -> MethodRouter<Serving> = || get(doc::get).put(doc::put).patch(doc::patch).delete(doc::delete);
+        let doc: fn() -> MethodRouter<AppState> = || get(doc::get).put(doc::put).patch(doc::patch).delete(doc::delete);
         let router = Router::new()
             .route("/kv/", kv())
             .route("/kv/{*key}", kv())
@@ -49,28 +49,28 @@ impl Site {
             .route("/readyz", get(health::ready))
             .route("/openapi.json", get(openapi::document))
             .route("/", get(page::page))
-            .fallback(no_such_place)
+            .fallback(unknown_route)
             .method_not_allowed_fallback(method_not_allowed)
-            .with_state(serving.clone());
-        Site { router, serving, allowed_hosts }
+            .with_state(state.clone());
+        App { router, state, allowed_hosts }
     }
 
     /// Handles a request. `is_loopback` is true if it arrived on a loopback address.
-    pub(super) fn answer(&self, request: Request<Incoming>, is_loopback: bool) -> impl Future<Output = Response> + use<> {
+    pub(super) fn handle(&self, request: Request<Incoming>, is_loopback: bool) -> impl Future<Output = Response> + use<> {
         let admitted = self.admit(&request, is_loopback);
         let mut router = self.router.clone();
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        let verdict = is_read.then(|| judge(request.headers(), None));
+        let precondition = is_read.then(|| evaluate_preconditions(request.headers(), None));
         async move {
             let mut response = match admitted {
                 // A router is always ready, and never fails.
                 Ok(()) => router.call(request).await.unwrap_or_else(|never| match never {}),
                 Err(problem) => problem.into_response(),
             };
-            if let Some(verdict) = verdict {
+            if let Some(precondition) = precondition {
                 // Without this header, caches may reuse a response heuristically.
                 response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-                response = apply_if_untagged(verdict, response);
+                response = apply_if_untagged(precondition, response);
             }
             finish_headers(&mut response);
             response
@@ -78,19 +78,19 @@ impl Site {
     }
 
     fn admit(&self, request: &Request<Incoming>, is_loopback: bool) -> Result<(), Problem> {
-        let host = host_of(request.version(), request.uri(), request.headers())?;
+        let host = request_host(request.version(), request.uri(), request.headers())?;
         // Without a list, names are checked only where nothing else protects the data: on loopback without a token.
-        if !self.allowed_hosts.is_empty() || (is_loopback && self.serving.token().is_none()) {
+        if !self.allowed_hosts.is_empty() || (is_loopback && self.state.token().is_none()) {
             check_host(&host, &self.allowed_hosts)?;
         }
-        let Some(token) = self.serving.token() else { return Ok(()) };
-        if OPEN.contains(&request.uri().path()) {
+        let Some(token) = self.state.token() else { return Ok(()) };
+        if PUBLIC_PATHS.contains(&request.uri().path()) {
             return Ok(());
         }
         match bearer(request.headers()) {
-            Some(shown) if token.is(shown) => Ok(()),
-            shown => {
-                let detail = if shown.is_some() { "the token is invalid" } else { "no token was sent" };
+            Some(presented) if token.matches(presented) => Ok(()),
+            presented => {
+                let detail = if presented.is_some() { "the token is invalid" } else { "no token was sent" };
                 let challenge = HeaderValue::from_static("Bearer realm=\"henge\"");
                 Err(Problem::new(Kind::Unauthorized, detail).with(WWW_AUTHENTICATE, challenge))
             }
@@ -114,11 +114,11 @@ fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
 }
 
-async fn no_such_place(request: Request) -> Response {
+async fn unknown_route(request: Request) -> Response {
     if request.method() == Method::OPTIONS && request.uri().path() == "*" {
         return StatusCode::NO_CONTENT.into_response();
     }
-    Problem::new(Kind::NoSuchPlace, format!("no route matches {}", request.uri().path())).into_response()
+    Problem::new(Kind::UnknownRoute, format!("no route matches {}", request.uri().path())).into_response()
 }
 
 /// The router adds the `Allow` header.
@@ -138,15 +138,15 @@ mod tests {
 
     #[test]
     fn a_bearer_token_is_found_whatever_the_case_of_its_scheme() {
-        let shown = |value: &'static str| {
+        let presented = |value: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(AUTHORIZATION, HeaderValue::from_static(value));
             bearer(&headers).map(<[u8]>::to_vec)
         };
-        assert_eq!(shown("Bearer abc").as_deref(), Some(&b"abc"[..]));
-        assert_eq!(shown("bEARER  abc ").as_deref(), Some(&b"abc"[..]));
+        assert_eq!(presented("Bearer abc").as_deref(), Some(&b"abc"[..]));
+        assert_eq!(presented("bEARER  abc ").as_deref(), Some(&b"abc"[..]));
         for other in ["Basic abc", "Bearer", "abc", ""] {
-            assert_eq!(shown(other), None, "{other}");
+            assert_eq!(presented(other), None, "{other}");
         }
     }
 }

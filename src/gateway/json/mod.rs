@@ -6,8 +6,10 @@ mod status;
 mod value;
 mod why;
 
+#[allow(deprecated)]
+pub use super::compat::{ConflictShown, KeyShown, ValueShown};
 pub use receipt::{Names, receipt_json};
 pub use ring::{founder_json, member_lines, ring_json, shares};
 pub use status::{state_text, status_json, sync_text};
-pub use value::{ConflictShown, KeyShown, ValueShown};
+pub use value::{ConflictJson, KeyJson, ValueJson};
 pub use why::{dot_text, kind_text, name_text, why_json};

@@ -1,6 +1,6 @@
 //! Write receipts as JSON.
 
-use super::{KeyShown, sync_text};
+use super::{KeyJson, sync_text};
 use crate::message::{Ack, Receipt, RingTable, StoodIn};
 use crate::ring::MemberId;
 use crate::vclock::Sealed;
@@ -13,7 +13,7 @@ pub struct Names(BTreeMap<MemberId, String>);
 
 impl Names {
     /// Collects the names of a ring's members.
-    pub fn of(table: &RingTable) -> Names {
+    pub fn from_ring(table: &RingTable) -> Names {
         Names(table.members.iter().map(|founder| (founder.member, founder.name.clone())).collect())
     }
 
@@ -26,14 +26,14 @@ impl Names {
 /// Renders the receipt for a write to `key`.
 pub fn receipt_json(key: &[u8], receipt: &Receipt, names: &Names) -> serde_json::Value {
     let ack = |ack: &Ack| json!({ "name": names.get(ack.member), "member": ack.member.to_string(), "sync": sync_text(ack.sync) });
-    let stood_in = |stood_in: &StoodIn| {
-        let owed: Vec<String> = stood_in.owed.iter().map(|owner| names.get(*owner)).collect();
-        json!({ "name": names.get(stood_in.member), "for": owed })
+    let fallback = |fallback: &StoodIn| {
+        let targets: Vec<String> = fallback.owed.iter().map(|owner| names.get(*owner)).collect();
+        json!({ "name": names.get(fallback.member), "for": targets })
     };
     json!({
-        "key": KeyShown::new(key),
+        "key": KeyJson::new(key),
         "acks": receipt.acks.iter().map(ack).collect::<Vec<_>>(),
-        "stood_in": receipt.stood_in.iter().map(stood_in).collect::<Vec<_>>(),
+        "stood_in": receipt.stood_in.iter().map(fallback).collect::<Vec<_>>(),
         "coordinator": names.get(receipt.coordinator.member),
         "written": receipt.dots.len(),
         "replaced": receipt.covered.len(),

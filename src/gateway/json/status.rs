@@ -42,7 +42,7 @@ pub fn status_json(name: &str, address: &str, status: &Status) -> serde_json::Va
         }),
     };
     let links: Vec<_> = links.iter().map(link).collect();
-    let comparisons: Vec<_> = comparisons.iter().map(|comparison| comparison_json(comparison, status)).collect();
+    let comparisons: Vec<_> = comparisons.iter().map(|exchange| exchange_json(exchange, status)).collect();
     json!({
         "name": name,
         "address": address,
@@ -64,7 +64,7 @@ pub fn status_json(name: &str, address: &str, status: &Status) -> serde_json::Va
         "in_flight": member.in_flight,
         "requests": member.requests,
         "repairs": member.repairs,
-        "debts": member.debts.iter().map(debt_json).collect::<Vec<_>>(),
+        "debts": member.debts.iter().map(hint_backlog_json).collect::<Vec<_>>(),
         "hints_full": member.hints_full,
         "shared": member.shared,
         "in_step": member.in_step,
@@ -86,27 +86,27 @@ pub fn status_json(name: &str, address: &str, status: &Status) -> serde_json::Va
     })
 }
 
-fn debt_json(debt: &DebtStatus) -> serde_json::Value {
+fn hint_backlog_json(backlog: &DebtStatus) -> serde_json::Value {
     json!({
-        "name": debt.name,
-        "hints": debt.hints,
-        "bytes": debt.bytes,
-        "oldest_ms": debt.oldest_ms,
-        "paid": debt.paid,
-        "in_flight": debt.in_flight,
+        "name": backlog.name,
+        "hints": backlog.hints,
+        "bytes": backlog.bytes,
+        "oldest_ms": backlog.oldest_ms,
+        "paid": backlog.paid,
+        "in_flight": backlog.in_flight,
     })
 }
 
-fn comparison_json(comparison: &ComparisonStatus, status: &Status) -> serde_json::Value {
-    let name = status.links.iter().find(|link| link.member == comparison.member).map(|link| link.name.as_str());
+fn exchange_json(exchange: &ComparisonStatus, status: &Status) -> serde_json::Value {
+    let name = status.links.iter().find(|link| link.member == exchange.member).map(|link| link.name.as_str());
     json!({
         "name": name,
-        "partitions": comparison.partitions,
-        "in_step": comparison.in_step,
-        "all_within_ms": comparison.all_within_ms,
-        "pulls": comparison.pulls,
-        "keys": comparison.keys,
-        "sent_bytes": comparison.sent_bytes,
-        "received_bytes": comparison.received_bytes,
+        "partitions": exchange.partitions,
+        "in_step": exchange.in_step,
+        "all_within_ms": exchange.all_within_ms,
+        "pulls": exchange.pulls,
+        "keys": exchange.keys,
+        "sent_bytes": exchange.sent_bytes,
+        "received_bytes": exchange.received_bytes,
     })
 }

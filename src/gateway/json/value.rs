@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 /// A key: its text if it is UTF-8, else `{"base64": …}`.
 #[derive(Serialize, Clone, PartialEq, Eq, Debug)]
 #[serde(untagged)]
-pub enum KeyShown {
+pub enum KeyJson {
     /// A UTF-8 key.
     Text(String),
     /// A binary key.
@@ -19,12 +19,12 @@ pub enum KeyShown {
     },
 }
 
-impl KeyShown {
+impl KeyJson {
     /// Chooses the JSON representation of a key.
-    pub fn new(key: &[u8]) -> KeyShown {
+    pub fn new(key: &[u8]) -> KeyJson {
         match std::str::from_utf8(key) {
-            Ok(text) => KeyShown::Text(text.to_string()),
-            Err(_) => KeyShown::Bytes { base64: STANDARD.encode(key) },
+            Ok(text) => KeyJson::Text(text.to_string()),
+            Err(_) => KeyJson::Bytes { base64: STANDARD.encode(key) },
         }
     }
 }
@@ -33,11 +33,11 @@ impl KeyShown {
 /// `{"base64": …}` otherwise, plus any `content_type`.
 #[derive(Serialize, Clone, Debug)]
 #[serde(untagged)]
-pub enum ValueShown {
+pub enum ValueJson {
     /// A document or counter.
     Json(Box<RawValue>),
     /// The members of a set.
-    Set(Vec<KeyShown>),
+    Set(Vec<KeyJson>),
     /// UTF-8 data.
     Text {
         /// The stored content type, if any.
@@ -56,45 +56,45 @@ pub enum ValueShown {
     },
 }
 
-impl ValueShown {
+impl ValueJson {
     /// Chooses the JSON representation of a value.
-    pub fn new(value: &Value) -> ValueShown {
+    pub fn new(value: &Value) -> ValueJson {
         match value {
-            Value::Set(members) => ValueShown::Set(members.iter().map(|member| KeyShown::new(&member)).collect()),
+            Value::Set(members) => ValueJson::Set(members.iter().map(|member| KeyJson::new(&member)).collect()),
             Value::Json(json) | Value::Counter(json) => match serde_json::from_slice(json) {
-                Ok(raw) => ValueShown::Json(raw),
-                Err(_) => ValueShown::Text { content_type: None, text: String::from_utf8_lossy(json).into_owned() },
+                Ok(raw) => ValueJson::Json(raw),
+                Err(_) => ValueJson::Text { content_type: None, text: String::from_utf8_lossy(json).into_owned() },
             },
-            Value::Bytes(bytes) => ValueShown::bytes(None, bytes),
-            Value::Typed(typed) => ValueShown::bytes(Some(typed.content_type().to_string()), &typed.bytes()),
+            Value::Bytes(bytes) => ValueJson::bytes(None, bytes),
+            Value::Typed(typed) => ValueJson::bytes(Some(typed.content_type().to_string()), &typed.bytes()),
         }
     }
 
-    fn bytes(content_type: Option<String>, bytes: &[u8]) -> ValueShown {
+    fn bytes(content_type: Option<String>, bytes: &[u8]) -> ValueJson {
         match std::str::from_utf8(bytes) {
-            Ok(text) => ValueShown::Text { content_type, text: text.to_string() },
-            Err(_) => ValueShown::Bytes { content_type, base64: STANDARD.encode(bytes) },
+            Ok(text) => ValueJson::Text { content_type, text: text.to_string() },
+            Err(_) => ValueJson::Bytes { content_type, base64: STANDARD.encode(bytes) },
         }
     }
 }
 
 /// The siblings at one path.
 #[derive(Serialize, Clone, Debug)]
-pub struct ConflictShown {
+pub struct ConflictJson {
     /// The path in the client's syntax; empty for the whole value.
     path: String,
     /// The siblings.
-    values: Vec<ValueShown>,
+    values: Vec<ValueJson>,
 }
 
-impl ConflictShown {
+impl ConflictJson {
     /// Converts a list of conflicts.
-    pub fn all(conflicts: &[Conflict]) -> Vec<ConflictShown> {
-        let shown = |conflict: &Conflict| ConflictShown {
+    pub fn all(conflicts: &[Conflict]) -> Vec<ConflictJson> {
+        let render = |conflict: &Conflict| ConflictJson {
             path: conflict.path.clone(),
-            values: conflict.values.iter().map(ValueShown::new).collect(),
+            values: conflict.values.iter().map(ValueJson::new).collect(),
         };
-        conflicts.iter().map(shown).collect()
+        conflicts.iter().map(render).collect()
     }
 }
 
@@ -105,20 +105,20 @@ mod tests {
 
     #[test]
     fn documents_are_verbatim_and_bytes_are_wrapped() {
-        let shown = |value: Value| serde_json::to_string(&ValueShown::new(&value)).unwrap();
+        let render = |value: Value| serde_json::to_string(&ValueJson::new(&value)).unwrap();
         let json = r#"{"$serde_json::private::Number":"1","n":1.0,"e":1e400}"#;
-        assert_eq!(shown(Value::Json(Bytes::from_static(json.as_bytes()))), json);
-        assert_eq!(shown(Value::Bytes(Bytes::from_static(b"hi"))), r#"{"text":"hi"}"#);
-        assert_eq!(shown(Value::Bytes(Bytes::from_static(b"\xff\xfe"))), r#"{"base64":"//4="}"#);
+        assert_eq!(render(Value::Json(Bytes::from_static(json.as_bytes()))), json);
+        assert_eq!(render(Value::Bytes(Bytes::from_static(b"hi"))), r#"{"text":"hi"}"#);
+        assert_eq!(render(Value::Bytes(Bytes::from_static(b"\xff\xfe"))), r#"{"base64":"//4="}"#);
         let typed = |bytes| Value::Typed(crate::message::Typed::new("text/css", bytes).unwrap());
-        assert_eq!(shown(typed(b"a{}")), r#"{"content_type":"text/css","text":"a{}"}"#);
-        assert_eq!(shown(typed(b"\xff\xfe")), r#"{"content_type":"text/css","base64":"//4="}"#);
+        assert_eq!(render(typed(b"a{}")), r#"{"content_type":"text/css","text":"a{}"}"#);
+        assert_eq!(render(typed(b"\xff\xfe")), r#"{"content_type":"text/css","base64":"//4="}"#);
     }
 
     #[test]
     fn keys_are_text_if_utf8_and_base64_otherwise() {
-        let shown = |key: &[u8]| serde_json::to_string(&KeyShown::new(key)).unwrap();
-        assert_eq!(shown("käse".as_bytes()), r#""käse""#);
-        assert_eq!(shown(b"\xff"), r#"{"base64":"/w=="}"#);
+        let render = |key: &[u8]| serde_json::to_string(&KeyJson::new(key)).unwrap();
+        assert_eq!(render("käse".as_bytes()), r#""käse""#);
+        assert_eq!(render(b"\xff"), r#"{"base64":"/w=="}"#);
     }
 }

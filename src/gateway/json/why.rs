@@ -1,6 +1,6 @@
 //! Read explanations (`henge why`, `/why`) as JSON.
 
-use super::KeyShown;
+use super::KeyJson;
 use crate::message::{Explained, Fate, Says};
 use crate::ring::MemberId;
 use crate::vclock::Dot;
@@ -8,14 +8,14 @@ use serde_json::json;
 
 /// Renders a key's replicas and versions, and the result for each read quorum.
 pub fn why_json(explained: &Explained) -> serde_json::Value {
-    let all = |members: &[MemberId]| members.iter().map(|member| name_text(explained, *member)).collect::<Vec<_>>();
+    let names = |members: &[MemberId]| members.iter().map(|member| name_text(explained, *member)).collect::<Vec<_>>();
     let replicas = explained.replicas.iter().map(|replica| {
         json!({
             "name": replica.name, "address": replica.address, "member": replica.member.to_string(), "zone": replica.zone,
             "owner": replica.is_owner, "live": replica.is_live,
             "held": replica.held.as_ref().map(|held| json!({
                 "readable": held.is_readable, "complete": held.complete, "versions": held.versions,
-                "context_intervals": held.context_intervals, "owed_to": all(&held.owed),
+                "context_intervals": held.context_intervals, "owed_to": names(&held.owed),
             })),
         })
     });
@@ -25,28 +25,28 @@ pub fn why_json(explained: &Explained) -> serde_json::Value {
             "actor": format!("{:016x}", version.dot.actor.0), "counter": version.dot.counter,
             "author": version.author.map(|author| name_text(explained, author)), "start": version.dot.start().0,
             "path": version.path, "kind": kind_text(version.kind), "bytes": version.bytes, "wall_ms": version.wall_ms,
-            "expiry_ms": version.expiry_ms, "held_by": all(&version.held_by),
+            "expiry_ms": version.expiry_ms, "held_by": names(&version.held_by),
             "fate": match version.fate {
                 Fate::Shown => "shown", Fate::SiblingNewest => "sibling_newest", Fate::SiblingOlder => "sibling_older",
                 Fate::Expired => "expired", Fate::Replaced => "replaced",
             },
-            "gone_at": all(&version.gone_at),
+            "gone_at": names(&version.gone_at),
             "beside": version.beside.iter().map(|dot| dot_text(explained, *dot)).collect::<Vec<_>>(),
         })
     });
-    let quorums = explained.quorums.iter().map(|would| {
-        let choices = would.choices.iter().map(|choice| {
-            let says = match choice.says {
+    let quorums = explained.quorums.iter().map(|quorum| {
+        let choices = quorum.choices.iter().map(|choice| {
+            let outcome = match choice.says {
                 Says::Unreachable => "unreachable",
                 Says::Missing => "not_found",
                 Says::Found => "found",
             };
-            json!({ "peers": all(&choice.members), "says": says, "same": choice.same })
+            json!({ "peers": names(&choice.members), "says": outcome, "same": choice.same })
         });
-        json!({ "r": would.r, "choices": choices.collect::<Vec<_>>() })
+        json!({ "r": quorum.r, "choices": choices.collect::<Vec<_>>() })
     });
     json!({
-        "key": KeyShown::new(&explained.key), "path": explained.path, "group": KeyShown::new(&explained.group),
+        "key": KeyJson::new(&explained.key), "path": explained.path, "group": KeyJson::new(&explained.group),
         "hash": format!("{:016x}", explained.hash), "partition": explained.partition, "partitions": explained.partitions,
         "replicas": replicas.collect::<Vec<_>>(), "versions": versions.collect::<Vec<_>>(), "more": explained.more,
         "quorums": quorums.collect::<Vec<_>>(),

@@ -1,11 +1,11 @@
 //! Command metadata, lookup and dispatch.
 
-use super::framing::Words;
-use super::frontend::Gate;
-use super::queue::{Touches, Work};
-use super::request::Begin;
-use super::response::{Answer, Protocol};
-use super::session::{Outcome, Session};
+use super::framing::Args;
+use super::frontend::Frontend;
+use super::queue::{CommandFuture, KeyAccess};
+use super::request::AsyncHandler;
+use super::response::{Protocol, Response};
+use super::session::{CommandResult, Session};
 use super::table::COMMANDS;
 use std::rc::Rc;
 
@@ -20,7 +20,7 @@ pub(super) struct Command {
     /// Key positions.
     pub(super) keys: Keys,
     /// The handler.
-    pub(super) does: Does,
+    pub(super) handler: Handler,
 }
 
 /// The arguments of a command that are keys.
@@ -33,99 +33,99 @@ pub(super) enum Keys {
     /// All arguments after the name.
     All,
     /// Alternating keys and values.
-    EverySecond,
+    Pairs,
 }
 
 /// A command's category and handler.
-pub(super) enum Does {
+pub(super) enum Handler {
     /// Runs synchronously on connection state.
-    Here(fn(&mut Session, &Words) -> Outcome),
-    /// Like `Here`, but also allowed before authentication.
-    Stranger(fn(&mut Session, &Words) -> Outcome),
+    Local(fn(&mut Session, &Args) -> CommandResult),
+    /// Like `Local`, but also allowed before authentication.
+    NoAuth(fn(&mut Session, &Args) -> CommandResult),
     /// Closes the connection.
     Quit,
     /// Queries the peer's status.
-    Peer(Begin),
+    Peer(AsyncHandler),
     /// Reads its keys.
-    Read(Begin),
+    Read(AsyncHandler),
     /// Writes its keys.
-    Write(Begin),
+    Write(AsyncHandler),
     /// Scans the key space.
-    Look(Begin),
+    Scan(AsyncHandler),
     /// Unsupported; holds the error message.
-    Refused(&'static str),
+    Unsupported(&'static str),
 }
 
 /// The result of dispatching a command.
 pub(super) enum Step {
     /// An immediate response.
-    Answer(Answer, Protocol),
+    Response(Response, Protocol),
     /// Asynchronous work to queue.
-    Work(Work, Touches),
+    Async(CommandFuture, KeyAccess),
     /// A final response, after which the connection closes.
-    Close(Answer, Protocol),
+    Close(Response, Protocol),
 }
 
-/// Dispatches a command. `words` must not be empty.
-pub(super) fn begin(gate: &Rc<Gate>, session: &mut Session, words: Words) -> Step {
-    let found = find(&words[0]);
-    let answer = |answer: Outcome, session: &Session| Step::Answer(answer.unwrap_or_else(|error| error), session.protocol);
-    if !session.is_welcome() && !found.is_some_and(|command| matches!(command.does, Does::Stranger(_) | Does::Quit)) {
-        return answer(Err(Answer::error("NOAUTH Authentication required.")), session);
+/// Dispatches a command. `args` must not be empty.
+pub(super) fn dispatch(frontend: &Rc<Frontend>, session: &mut Session, args: Args) -> Step {
+    let found = find(&args[0]);
+    let respond = |result: CommandResult, session: &Session| Step::Response(result.unwrap_or_else(|error| error), session.protocol);
+    if !session.is_authenticated() && !found.is_some_and(|command| matches!(command.handler, Handler::NoAuth(_) | Handler::Quit)) {
+        return respond(Err(Response::error("NOAUTH Authentication required.")), session);
     }
-    let Some(command) = found else { return answer(Err(unknown(&words)), session) };
-    session.note(command.name);
+    let Some(command) = found else { return respond(Err(unknown(&args)), session) };
+    session.record_command(command.name);
     if session.is_in_refused_transaction(command.name) {
-        return answer(Err(Answer::error(BEHIND_MULTI)), session);
+        return respond(Err(Response::error(AFTER_REJECTED_MULTI)), session);
     }
-    let count = i64::try_from(words.len()).unwrap_or(i64::MAX);
+    let count = i64::try_from(args.len()).unwrap_or(i64::MAX);
     if (command.arity >= 0 && count != command.arity) || count < -command.arity {
-        return answer(Err(Answer::error(format!("ERR wrong number of arguments for '{}' command", command.name))), session);
+        return respond(Err(Response::error(format!("ERR wrong number of arguments for '{}' command", command.name))), session);
     }
-    match &command.does {
-        Does::Here(act) | Does::Stranger(act) => {
-            let outcome = act(session, &words);
-            answer(outcome, session)
+    match &command.handler {
+        Handler::Local(run) | Handler::NoAuth(run) => {
+            let outcome = run(session, &args);
+            respond(outcome, session)
         }
-        Does::Quit => Step::Close(Answer::OK, session.protocol),
-        Does::Peer(begin) => Step::Work(begin(gate.clone(), words), Touches::Nothing),
-        Does::Look(begin) => Step::Work(begin(gate.clone(), words), Touches::All),
-        Does::Read(begin) | Does::Write(begin) => {
-            let writes = matches!(command.does, Does::Write(_));
-            let touches = command.touches(gate, &words, writes);
-            Step::Work(begin(gate.clone(), words), touches)
+        Handler::Quit => Step::Close(Response::OK, session.protocol),
+        Handler::Peer(start) => Step::Async(start(frontend.clone(), args), KeyAccess::Nothing),
+        Handler::Scan(start) => Step::Async(start(frontend.clone(), args), KeyAccess::All),
+        Handler::Read(start) | Handler::Write(start) => {
+            let writes = matches!(command.handler, Handler::Write(_));
+            let access = command.access(frontend, &args, writes);
+            Step::Async(start(frontend.clone(), args), access)
         }
-        Does::Refused(reason) => Step::Answer(session.refuse(command.name, reason), session.protocol),
+        Handler::Unsupported(reason) => Step::Response(session.refuse(command.name, reason), session.protocol),
     }
 }
 
 /// True for a line of an HTTP request. A web page can make a browser send one here, with commands in its body.
-pub(super) fn is_http(words: &Words) -> bool {
-    words[0].eq_ignore_ascii_case(b"POST") || words[0].get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"Host:"))
+pub(super) fn is_http(args: &Args) -> bool {
+    args[0].eq_ignore_ascii_case(b"POST") || args[0].get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"Host:"))
 }
 
-const BEHIND_MULTI: &str = "ERR not executed: the preceding MULTI was rejected; send EXEC or DISCARD to continue";
+const AFTER_REJECTED_MULTI: &str = "ERR not executed: the preceding MULTI was rejected; send EXEC or DISCARD to continue";
 
-fn unknown(words: &Words) -> Answer {
+fn unknown(args: &Args) -> Response {
     /// Maximum bytes echoed per argument.
-    const SHOWN: usize = 64;
-    let shown = |word: &bytes::Bytes| word[..word.len().min(SHOWN)].escape_ascii().to_string();
+    const ECHO_BYTES_MAX: usize = 64;
+    let escape = |arg: &bytes::Bytes| arg[..arg.len().min(ECHO_BYTES_MAX)].escape_ascii().to_string();
     let mut arguments = String::new();
-    for word in words[1..].iter().take(3) {
-        arguments.push_str(&format!("'{}' ", shown(word)));
+    for arg in args[1..].iter().take(3) {
+        arguments.push_str(&format!("'{}' ", escape(arg)));
     }
-    Answer::error(format!("ERR unknown command '{}', with args beginning with: {arguments}", shown(&words[0])))
+    Response::error(format!("ERR unknown command '{}', with args beginning with: {arguments}", escape(&args[0])))
 }
 
 /// Looks up a command by name, ignoring case.
 pub(super) fn find(name: &[u8]) -> Option<&'static Command> {
     /// Longer than any name.
     const BYTES_MAX: usize = 32;
-    let mut small = [0; BYTES_MAX];
-    let small = small.get_mut(..name.len())?;
-    small.copy_from_slice(name);
-    small.make_ascii_lowercase();
-    COMMANDS.binary_search_by(|command| command.name.as_bytes().cmp(small)).ok().map(|index| &COMMANDS[index])
+    let mut lowercase = [0; BYTES_MAX];
+    let lowercase = lowercase.get_mut(..name.len())?;
+    lowercase.copy_from_slice(name);
+    lowercase.make_ascii_lowercase();
+    COMMANDS.binary_search_by(|command| command.name.as_bytes().cmp(lowercase)).ok().map(|index| &COMMANDS[index])
 }
 
 pub(super) fn supported() -> impl Iterator<Item = &'static Command> {
@@ -134,35 +134,35 @@ pub(super) fn supported() -> impl Iterator<Item = &'static Command> {
 
 impl Command {
     pub(super) fn is_supported(&self) -> bool {
-        !matches!(self.does, Does::Refused(_))
+        !matches!(self.handler, Handler::Unsupported(_))
     }
 
     /// Key positions as `(first, last, step)`. A negative `last` counts from the end.
-    pub(super) fn key_places(&self) -> (i64, i64, i64) {
+    pub(super) fn key_positions(&self) -> (i64, i64, i64) {
         match self.keys {
             Keys::None => (0, 0, 0),
             Keys::First => (1, 1, 1),
             Keys::All => (1, -1, 1),
-            Keys::EverySecond => (1, -1, 2),
+            Keys::Pairs => (1, -1, 2),
         }
     }
 
     /// The flags reported by `COMMAND INFO`.
     pub(super) fn flags(&self) -> &'static [&'static str] {
-        match self.does {
-            Does::Write(_) => &["write"],
-            Does::Read(_) | Does::Look(_) => &["readonly"],
-            Does::Stranger(_) | Does::Quit => &["fast", "no_auth"],
+        match self.handler {
+            Handler::Write(_) => &["write"],
+            Handler::Read(_) | Handler::Scan(_) => &["readonly"],
+            Handler::NoAuth(_) | Handler::Quit => &["fast", "no_auth"],
             _ => &["fast"],
         }
     }
 
     /// The group reported by `COMMAND DOCS`.
     pub(super) fn group(&self) -> &'static str {
-        match (&self.does, self.keys) {
-            (Does::Stranger(_) | Does::Quit, _) => "connection",
-            (Does::Here(_) | Does::Peer(_), _) => "server",
-            (Does::Look(_), _) => "generic",
+        match (&self.handler, self.keys) {
+            (Handler::NoAuth(_) | Handler::Quit, _) => "connection",
+            (Handler::Local(_) | Handler::Peer(_), _) => "server",
+            (Handler::Scan(_), _) => "generic",
             _ if ["sadd", "srem", "smembers", "sismember", "smismember", "scard", "sscan"].contains(&self.name) => "set",
             _ if ["del", "unlink", "exists", "touch", "type", "persist"].contains(&self.name) => "generic",
             _ if self.name.contains("expire") || self.name.ends_with("ttl") => "generic",
@@ -170,14 +170,14 @@ impl Command {
         }
     }
 
-    fn touches(&self, gate: &Gate, words: &Words, writes: bool) -> Touches {
+    fn access(&self, frontend: &Frontend, args: &Args, writes: bool) -> KeyAccess {
         let keys = match self.keys {
-            Keys::None => &words[..0],
-            Keys::First => &words[1..2],
-            Keys::All | Keys::EverySecond => &words[1..],
+            Keys::None => &args[..0],
+            Keys::First => &args[1..2],
+            Keys::All | Keys::Pairs => &args[1..],
         };
-        let step = if matches!(self.keys, Keys::EverySecond) { 2 } else { 1 };
-        Touches::keys(keys.iter().step_by(step).map(|key| &key[..]), writes, &gate.hasher)
+        let step = if matches!(self.keys, Keys::Pairs) { 2 } else { 1 };
+        KeyAccess::keys(keys.iter().step_by(step).map(|key| &key[..]), writes, &frontend.hasher)
     }
 }
 
@@ -197,10 +197,10 @@ mod tests {
 
     #[test]
     fn unsupported_commands_have_explanatory_errors() {
-        let refused: Vec<&Command> = COMMANDS.iter().filter(|command| !command.is_supported()).collect();
-        assert!(refused.len() > 50);
-        for command in refused {
-            let Does::Refused(reason) = command.does else { unreachable!("it is refused") };
+        let unsupported: Vec<&Command> = COMMANDS.iter().filter(|command| !command.is_supported()).collect();
+        assert!(unsupported.len() > 50);
+        for command in unsupported {
+            let Handler::Unsupported(reason) = command.handler else { unreachable!("it is refused") };
             assert!(reason.starts_with("ERR ") && reason.len() > 40, "{}: {reason}", command.name);
         }
     }

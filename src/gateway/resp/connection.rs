@@ -7,10 +7,10 @@
 use super::buffer::ChunkedBuffer;
 use super::command::{self, Step};
 use super::framing::{Bounds, Frame};
-use super::frontend::{Gate, add};
+use super::frontend::{Frontend, add};
 use super::input::Input;
 use super::queue::Queue;
-use super::response::{Answer, Protocol};
+use super::response::{Protocol, Response};
 use super::session::Session;
 use crate::limits;
 use crate::server::linger;
@@ -28,10 +28,10 @@ use tokio::time::{Instant, sleep_until};
 const REJECTED: &str =
     "ERR not executed: the pipeline exceeds this peer's client buffers; send smaller pipelines or raise --memory";
 /// Polling interval while waiting for the shared buffer budget.
-const MEMORY_PAUSE: Duration = Duration::from_millis(20);
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct Connection {
-    gate: Rc<Gate>,
+    frontend: Rc<Frontend>,
     stream: TcpStream,
     session: Session,
     input: Input,
@@ -40,43 +40,43 @@ struct Connection {
     /// Set while commands are rejected: the number of [`REJECTED`] replies that follow those in `queue`.
     rejected: Option<u64>,
     /// Bytes that this connection has charged to the shared buffer budget.
-    held: usize,
+    buffered_bytes: usize,
     /// Accept no more commands, and close once all responses are sent.
     closing: bool,
-    /// Timer starts: `unfinished` for a partial command, `stuck` for blocked responses.
-    unfinished: Option<Instant>,
-    stuck: Option<Instant>,
+    /// Timer starts: `partial_since` for a partial command, `blocked_since` for blocked responses.
+    partial_since: Option<Instant>,
+    blocked_since: Option<Instant>,
 }
 
 /// An event that wakes the connection loop.
 enum Event {
     /// The oldest command has completed.
-    Answered,
+    Completed,
     Readable,
     Writable,
     /// Shutdown has begun.
     Stopping,
     /// A timer has expired.
-    Late,
+    Timeout,
 }
 
 /// Serves one client until either side closes the connection.
-pub(super) async fn serve(gate: Rc<Gate>, stream: TcpStream, address: SocketAddr) {
+pub(super) async fn serve(frontend: Rc<Frontend>, stream: TcpStream, address: SocketAddr) {
     // Best-effort: Nagle's algorithm would delay responses until earlier ones are acknowledged.
     let _ = stream.set_nodelay(true);
-    add(&gate.counts.connections, 1);
+    add(&frontend.stats.connections, 1);
     let connection = Connection {
-        session: Session::new(&gate, address, &stream),
-        gate,
+        session: Session::new(&frontend, address, &stream),
+        frontend,
         stream,
         input: Input::default(),
         queue: Queue::default(),
         out: ChunkedBuffer::default(),
         rejected: None,
-        held: 0,
+        buffered_bytes: 0,
         closing: false,
-        unfinished: None,
-        stuck: None,
+        partial_since: None,
+        blocked_since: None,
     };
     if let Err(error) = connection.run().await {
         tracing::debug!(%address, %error, "RESP connection ended");
@@ -85,63 +85,67 @@ pub(super) async fn serve(gate: Rc<Gate>, stream: TcpStream, address: SocketAddr
 
 impl Connection {
     async fn run(mut self) -> Result<()> {
-        let gate = self.gate.clone();
-        let stopping = gate.door.stopping();
+        let frontend = self.frontend.clone();
+        let stopping = frontend.client.stopping();
         tokio::pin!(stopping);
         loop {
-            let starved = self.take_commands();
-            self.collect();
+            let needs_input = self.dispatch_buffered();
+            self.encode_responses();
             self.write()?;
-            self.count();
+            self.update_budget();
             let is_drained = self.queue.is_empty() && self.out.is_empty();
-            if is_drained && self.rejected == Some(0) && starved {
+            if is_drained && self.rejected == Some(0) && needs_input {
                 self.rejected = None;
             }
             if is_drained && self.closing && self.rejected.is_none() {
-                return self.part().await;
+                return self.close().await;
             }
-            let room = self.has_room();
-            if (!starved && room) || (is_drained && self.rejected.is_some()) {
+            let has_capacity = self.has_capacity();
+            if (!needs_input && has_capacity) || (is_drained && self.rejected.is_some()) {
                 // Let other tasks run between batches.
                 tokio::task::yield_now().await;
                 continue;
             }
-            if !room {
+            if !has_capacity {
                 // Do not time out a partial command while our own backpressure pauses reading.
-                self.unfinished = None;
+                self.partial_since = None;
             }
-            let takes = self.takes_answers();
-            let wants_input = room || (!takes && !self.closing && !self.input.at_eof() && self.session.is_welcome());
-            let reads = wants_input && if room { self.may_read() } else { self.may_read_ahead() };
+            let can_buffer = self.can_buffer_response();
+            let wants_input =
+                has_capacity || (!can_buffer && !self.closing && !self.input.at_eof() && self.session.is_authenticated());
+            let reads = wants_input && if has_capacity { self.may_read() } else { self.may_read_ahead() };
             let lacks_memory = wants_input && !reads;
             let deadline = self.deadline(lacks_memory);
             let event = tokio::select! {
                 biased;
-                () = poll_fn(|context| answered(&mut self.queue, takes, context)), if !self.queue.is_empty() => Event::Answered,
+                () = poll_fn(|context| poll_response(&mut self.queue, can_buffer, context)), if !self.queue.is_empty() => Event::Completed,
                 ready = self.stream.readable(), if reads => ready.map(|()| Event::Readable)?,
                 ready = self.stream.writable(), if !self.out.is_empty() => ready.map(|()| Event::Writable)?,
                 () = &mut stopping, if !self.closing => Event::Stopping,
-                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => Event::Late,
+                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => Event::Timeout,
             };
             match event {
-                Event::Answered | Event::Writable => {}
+                Event::Completed | Event::Writable => {}
                 Event::Readable => {
-                    let received = if room { self.input.read(&self.stream)? } else { self.input.read_ahead(&self.stream)? };
+                    let received =
+                        if has_capacity { self.input.read(&self.stream)? } else { self.input.read_ahead(&self.stream)? };
                     if received {
-                        self.stuck = None;
+                        self.blocked_since = None;
                     }
-                    if !room || self.rejected.is_some() || self.input.is_discarding() {
+                    if !has_capacity || self.rejected.is_some() || self.input.is_discarding() {
                         // This input starts no command, so nothing else would make a fast sender share the thread.
                         tokio::task::yield_now().await;
                     }
                 }
                 Event::Stopping => self.closing = true,
-                Event::Late if lacks_memory && self.rejected.is_none() && is_over(self.stuck, limits::DRAIN_DEADLINE_MS) => {
-                    (self.rejected, self.stuck) = (Some(0), None);
+                Event::Timeout
+                    if lacks_memory && self.rejected.is_none() && has_expired(self.blocked_since, limits::DRAIN_DEADLINE_MS) =>
+                {
+                    (self.rejected, self.blocked_since) = (Some(0), None);
                 }
-                Event::Late => {
-                    if let Some(reason) = self.overdue() {
-                        tracing::debug!(address = %self.session.visitor.address, reason, "closed a Redis connection");
+                Event::Timeout => {
+                    if let Some(reason) = self.timeout_reason() {
+                        tracing::debug!(address = %self.session.info.address, reason, "closed a Redis connection");
                         return Ok(());
                     }
                 }
@@ -150,40 +154,40 @@ impl Connection {
     }
 
     /// Closes with a linger, so that a client that is still sending can read the last response.
-    async fn part(mut self) -> Result<()> {
+    async fn close(mut self) -> Result<()> {
         self.input = Input::default();
-        self.count();
+        self.update_budget();
         self.stream.shutdown().await?;
         linger(&mut self.stream).await;
         Ok(())
     }
 
     /// Dispatches buffered commands while there is capacity. Returns true if more input is needed or the connection is closing.
-    fn take_commands(&mut self) -> bool {
-        let mut taken = 0;
+    fn dispatch_buffered(&mut self) -> bool {
+        let mut dispatched = 0;
         while !self.closing {
-            if !self.has_room() || taken > limits::RESP_IN_FLIGHT_MAX {
+            if !self.has_capacity() || dispatched > limits::RESP_IN_FLIGHT_MAX {
                 return false;
             }
-            let bounds = if self.session.is_welcome() { Bounds::CLIENT } else { Bounds::STRANGER };
+            let bounds = if self.session.is_authenticated() { Bounds::CLIENT } else { Bounds::UNAUTHENTICATED };
             match self.input.next_frame(bounds) {
                 Ok(Some(frame)) => {
-                    taken += 1;
-                    self.unfinished = None;
-                    self.gate.release_overdraft(self.session.visitor.id);
+                    dispatched += 1;
+                    self.partial_since = None;
+                    self.frontend.release_overdraft(self.session.info.id);
                     self.dispatch(frame);
                 }
                 // After its last command the client may still want its replies.
                 Ok(None) if self.input.at_eof() => self.closing = true,
                 Ok(None) => {
                     let is_partial = self.input.len() > 0 || self.input.is_discarding();
-                    self.unfinished = is_partial.then(|| self.unfinished.unwrap_or_else(Instant::now));
+                    self.partial_since = is_partial.then(|| self.partial_since.unwrap_or_else(Instant::now));
                     return true;
                 }
                 // A queued reply would overtake those of the rejected commands.
                 Err(_) if self.rejected.is_some() => self.closing = true,
                 Err(error) => {
-                    self.queue.answer(Answer::error(format!("ERR Protocol error: {error}")), self.session.protocol);
+                    self.queue.push_response(Response::error(format!("ERR Protocol error: {error}")), self.session.protocol);
                     self.closing = true;
                 }
             }
@@ -192,27 +196,29 @@ impl Connection {
     }
 
     fn dispatch(&mut self, frame: Frame) {
-        add(&self.gate.counts.commands, 1);
+        add(&self.frontend.stats.commands, 1);
         match (frame, &mut self.rejected) {
-            (Frame::Command(words, _), _) if command::is_http(&words) => {
-                self.gate.warn_of_http(&self.session.visitor.address);
+            (Frame::Command(args, _), _) if command::is_http(&args) => {
+                self.frontend.warn_of_http(&self.session.info.address);
                 self.closing = true;
             }
             (frame, Some(rejected)) => {
                 *rejected += 1;
                 // The session must still see where a transaction starts and ends.
-                if let Frame::Command(words, _) = frame
-                    && let Some(command) = command::find(&words[0])
+                if let Frame::Command(args, _) = frame
+                    && let Some(command) = command::find(&args[0])
                 {
                     self.session.refuse(command.name, REJECTED);
                 }
             }
-            (Frame::Oversized(limit), None) => self.queue.answer(Answer::error(format!("ERR {limit}")), self.session.protocol),
-            (Frame::Command(words, bytes), None) => match command::begin(&self.gate, &mut self.session, words) {
-                Step::Answer(answer, protocol) => self.queue.answer(answer, protocol),
-                Step::Work(work, touches) => self.queue.push(work, touches, self.session.protocol, bytes),
-                Step::Close(answer, protocol) => {
-                    self.queue.answer(answer, protocol);
+            (Frame::Oversized(limit), None) => {
+                self.queue.push_response(Response::error(format!("ERR {limit}")), self.session.protocol)
+            }
+            (Frame::Command(args, bytes), None) => match command::dispatch(&self.frontend, &mut self.session, args) {
+                Step::Response(response, protocol) => self.queue.push_response(response, protocol),
+                Step::Async(future, access) => self.queue.push(future, access, self.session.protocol, bytes),
+                Step::Close(response, protocol) => {
+                    self.queue.push_response(response, protocol);
                     self.closing = true;
                 }
             },
@@ -220,61 +226,61 @@ impl Connection {
     }
 
     /// True if one more command may begin, or be rejected.
-    fn has_room(&self) -> bool {
-        let own = self.queue.foreseen_bytes() + self.out.len();
+    fn has_capacity(&self) -> bool {
+        let projected = self.queue.projected_bytes() + self.out.len();
         let fits = self.queue.weight() < limits::RESP_IN_FLIGHT_MAX
-            && (self.queue.is_empty() || own < limits::RESP_IN_FLIGHT_BYTES_MAX)
-            && self.takes_answers();
+            && (self.queue.is_empty() || projected < limits::RESP_IN_FLIGHT_BYTES_MAX)
+            && self.can_buffer_response();
         !self.closing && (fits || self.rejected.is_some())
     }
 
     /// True if the budget allows reading the next command. Commands already received run regardless, or no memory would be freed.
     fn may_read(&self) -> bool {
-        let id = self.session.visitor.id;
+        let id = self.session.info.id;
         // Rejected commands add nothing to the pending replies.
-        let held = if self.rejected.is_some() { self.input.len() } else { self.held };
-        if self.gate.held() <= self.gate.budget() || held <= limits::UNFINISHED_BYTES_SMALL {
-            self.gate.release_overdraft(id);
+        let buffered_bytes = if self.rejected.is_some() { self.input.len() } else { self.buffered_bytes };
+        if self.frontend.buffered_bytes() <= self.frontend.budget() || buffered_bytes <= limits::UNFINISHED_BYTES_SMALL {
+            self.frontend.release_overdraft(id);
             return true;
         }
-        held == self.input.len() && self.gate.claim_overdraft(id)
+        buffered_bytes == self.input.len() && self.frontend.claim_overdraft(id)
     }
 
     /// True if the budget allows buffering more of a blocked pipeline. An eighth stays free for clients that read their replies.
     fn may_read_ahead(&self) -> bool {
-        self.gate.held() < self.gate.budget() / 8 * 7
+        self.frontend.buffered_bytes() < self.frontend.budget() / 8 * 7
     }
 
     /// True while the output buffer can take another response.
     ///
     /// A blocked pipeline must be buffered as commands or as replies, and either may be far smaller. Letting the replies grow with
     /// the backlog takes at most twice the smaller size.
-    fn takes_answers(&self) -> bool {
+    fn can_buffer_response(&self) -> bool {
         self.out.len() < limits::CLIENT_PAUSE_BYTES || (self.out.len() < self.input.backlog_len() && self.may_read_ahead())
     }
 
     /// The next reply in command order, if it is ready.
-    fn next_answer(&mut self) -> Option<(Answer, Protocol)> {
+    fn next_response(&mut self) -> Option<(Response, Protocol)> {
         match &mut self.rejected {
             Some(count @ 1..) if self.queue.is_empty() => {
                 *count -= 1;
-                Some((Answer::error(REJECTED), self.session.protocol))
+                Some((Response::error(REJECTED), self.session.protocol))
             }
             _ => self.queue.take(),
         }
     }
 
     /// Encodes ready responses into the output buffer, in command order.
-    fn collect(&mut self) {
-        while self.takes_answers()
-            && let Some((answer, protocol)) = self.next_answer()
+    fn encode_responses(&mut self) {
+        while self.can_buffer_response()
+            && let Some((response, protocol)) = self.next_response()
         {
-            if matches!(answer, Answer::Error(_)) {
-                add(&self.gate.counts.errors, 1);
+            if matches!(response, Response::Error(_)) {
+                add(&self.frontend.stats.errors, 1);
             }
-            self.out.append(|chunk| answer.write(protocol, chunk));
+            self.out.append(|chunk| response.write(protocol, chunk));
             // The client may be blocked in a write until its earlier commands have run.
-            self.stuck = None;
+            self.blocked_since = None;
         }
     }
 
@@ -284,10 +290,10 @@ impl Connection {
             match self.stream.try_write(self.out.front()) {
                 Ok(written) => {
                     self.out.consume(written);
-                    self.stuck = None;
+                    self.blocked_since = None;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    self.stuck.get_or_insert_with(Instant::now);
+                    self.blocked_since.get_or_insert_with(Instant::now);
                     return Ok(());
                 }
                 Err(error) => return Err(error),
@@ -297,49 +303,49 @@ impl Connection {
     }
 
     /// Updates this connection's charge against the shared buffer budget.
-    fn count(&mut self) {
+    fn update_budget(&mut self) {
         let now = self.input.len() + self.queue.bytes() + self.out.len();
-        self.gate.hold(self.held, now);
-        self.held = now;
+        self.frontend.update_buffered(self.buffered_bytes, now);
+        self.buffered_bytes = now;
     }
 
     /// The connection's timers as `(start, timeout in milliseconds, close reason)`.
-    fn patience(&self) -> [(Option<Instant>, u64, &'static str); 3] {
+    fn timers(&self) -> [(Option<Instant>, u64, &'static str); 3] {
         [
-            (self.unfinished, limits::FRAME_DEADLINE_MS, "timed out reading a command"),
-            (self.stuck, limits::DRAIN_DEADLINE_MS, "the client is not reading its responses"),
-            (self.session.stranger_since(), limits::RESP_AUTH_DEADLINE_MS, "the client did not authenticate in time"),
+            (self.partial_since, limits::FRAME_DEADLINE_MS, "timed out reading a command"),
+            (self.blocked_since, limits::DRAIN_DEADLINE_MS, "the client is not reading its responses"),
+            (self.session.unauthenticated_since(), limits::RESP_AUTH_DEADLINE_MS, "the client did not authenticate in time"),
         ]
     }
 
     /// The time of the next timeout or memory budget poll.
     fn deadline(&self, lacks_memory: bool) -> Option<Instant> {
-        let ends = self.patience().into_iter().filter_map(|(since, ms, _)| Some(since? + Duration::from_millis(ms)));
-        ends.chain(lacks_memory.then(|| Instant::now() + MEMORY_PAUSE)).min()
+        let deadlines = self.timers().into_iter().filter_map(|(since, ms, _)| Some(since? + Duration::from_millis(ms)));
+        deadlines.chain(lacks_memory.then(|| Instant::now() + MEMORY_POLL_INTERVAL)).min()
     }
 
     /// The close reason, if a timeout has expired.
-    fn overdue(&self) -> Option<&'static str> {
-        self.patience().into_iter().find_map(|(since, ms, what)| is_over(since, ms).then_some(what))
+    fn timeout_reason(&self) -> Option<&'static str> {
+        self.timers().into_iter().find_map(|(since, ms, reason)| has_expired(since, ms).then_some(reason))
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.gate.hold(self.held, 0);
-        self.gate.release_overdraft(self.session.visitor.id);
+        self.frontend.update_buffered(self.buffered_bytes, 0);
+        self.frontend.release_overdraft(self.session.info.id);
     }
 }
 
-fn is_over(since: Option<Instant>, ms: u64) -> bool {
+fn has_expired(since: Option<Instant>, ms: u64) -> bool {
     since.is_some_and(|since| since.elapsed() >= Duration::from_millis(ms))
 }
 
 /// Polls the queued commands. Ready only if a response is available and the output buffer can take it; otherwise the connection
 /// loop would spin and starve every other task on this thread.
-fn answered(queue: &mut Queue, takes: bool, context: &mut Context<'_>) -> Poll<()> {
+fn poll_response(queue: &mut Queue, can_buffer: bool, context: &mut Context<'_>) -> Poll<()> {
     match queue.poll(context) {
-        Poll::Ready(()) if takes => Poll::Ready(()),
+        Poll::Ready(()) if can_buffer => Poll::Ready(()),
         _ => Poll::Pending,
     }
 }

@@ -14,10 +14,10 @@ const CURSOR_MAX: Cursor = (1 << 53) - 1;
 pub(super) struct Cursors {
     /// The last cursor issued. It starts at random, so cursors of other peers and earlier runs are almost surely unknown here.
     last: Cursor,
-    places: LruCache<Cursor, Place>,
+    positions: LruCache<Cursor, ScanPosition>,
 }
 
-struct Place {
+struct ScanPosition {
     after: Bytes,
     previous: Option<Cursor>,
 }
@@ -25,40 +25,40 @@ struct Place {
 impl Cursors {
     /// Creates an empty table. `random` makes its cursors distinct from those of other peers.
     pub(super) fn new(random: u64) -> Cursors {
-        let most = NonZeroUsize::new(limits::RESP_CURSORS_MAX).unwrap_or(NonZeroUsize::MIN);
-        Cursors { last: random, places: LruCache::new(most) }
+        let capacity = NonZeroUsize::new(limits::RESP_CURSORS_MAX).unwrap_or(NonZeroUsize::MIN);
+        Cursors { last: random, positions: LruCache::new(capacity) }
     }
 
     /// The key to resume after. `None` if this peer never issued the cursor or has evicted it.
-    pub(super) fn place(&mut self, cursor: Cursor) -> Option<Bytes> {
-        self.places.get(&cursor).map(|place| place.after.clone())
+    pub(super) fn resume_key(&mut self, cursor: Cursor) -> Option<Bytes> {
+        self.positions.get(&cursor).map(|position| position.after.clone())
     }
 
     /// Issues the successor of cursor `from` (0 for a new scan), which resumes after the key `after`.
     pub(super) fn advance(&mut self, from: Cursor, after: Bytes) -> Cursor {
-        let previous = self.places.get_mut(&from).map(|place| (from, place.previous.take()));
-        if let Some((_, Some(last_but_one))) = previous {
-            self.places.pop(&last_but_one);
+        let previous = self.positions.get_mut(&from).map(|position| (from, position.previous.take()));
+        if let Some((_, Some(oldest))) = previous {
+            self.positions.pop(&oldest);
         }
         // Cursor 0 is reserved for starting a scan.
         let cursor = self.last % CURSOR_MAX + 1;
         self.last = cursor;
         // Copy the key, so that it does not keep a large page buffer alive.
         let after = Bytes::copy_from_slice(&after);
-        self.places.put(cursor, Place { after, previous: previous.map(|(from, _)| from) });
+        self.positions.put(cursor, ScanPosition { after, previous: previous.map(|(from, _)| from) });
         cursor
     }
 
     /// Marks the scan at `cursor` as complete: its cursors are evicted before those of any scan in progress.
     pub(super) fn finish(&mut self, cursor: Cursor) {
-        if let Some(previous) = self.places.peek(&cursor).and_then(|place| place.previous) {
-            self.places.pop(&previous);
+        if let Some(previous) = self.positions.peek(&cursor).and_then(|position| position.previous) {
+            self.positions.pop(&previous);
         }
-        self.places.demote(&cursor);
+        self.positions.demote(&cursor);
     }
 
     pub(super) fn len(&self) -> usize {
-        self.places.len()
+        self.positions.len()
     }
 }
 
@@ -77,12 +77,12 @@ mod tests {
             })
             .collect();
         assert_eq!(cursors.len(), 2);
-        assert_eq!(cursors.place(all[99]), Some("99".into()));
-        assert_eq!(cursors.place(all[98]), Some("98".into()));
-        assert_eq!(cursors.place(all[97]), None);
+        assert_eq!(cursors.resume_key(all[99]), Some("99".into()));
+        assert_eq!(cursors.resume_key(all[98]), Some("98".into()));
+        assert_eq!(cursors.resume_key(all[97]), None);
         // Retrying a page leaves the newer cursor valid.
-        let again = cursors.advance(all[98], "99".into());
-        assert_eq!((cursors.place(again), cursors.place(all[99])), (Some("99".into()), Some("99".into())));
+        let retried = cursors.advance(all[98], "99".into());
+        assert_eq!((cursors.resume_key(retried), cursors.resume_key(all[99])), (Some("99".into()), Some("99".into())));
     }
 
     #[test]
@@ -93,9 +93,9 @@ mod tests {
         for _ in 0..limits::RESP_CURSORS_MAX - 2 {
             cursors.advance(0, "other".into());
         }
-        assert!(cursors.place(first).is_some());
+        assert!(cursors.resume_key(first).is_some());
         cursors.advance(0, "one more".into());
-        assert_eq!((cursors.place(first).is_some(), cursors.place(second)), (true, None));
+        assert_eq!((cursors.resume_key(first).is_some(), cursors.resume_key(second)), (true, None));
     }
 
     #[test]
@@ -106,9 +106,9 @@ mod tests {
             let first = cursors.advance(0, "a".into());
             let second = cursors.advance(first, "b".into());
             cursors.finish(second);
-            assert!(cursors.places.contains(&second), "the last page can be requested again");
+            assert!(cursors.positions.contains(&second), "the last page can be requested again");
         }
-        assert_eq!(cursors.place(slow), Some("slow".into()));
+        assert_eq!(cursors.resume_key(slow), Some("slow".into()));
     }
 
     #[test]
@@ -128,6 +128,6 @@ mod tests {
         let foreign = Cursors::new(1).advance(0, "key".into());
         let mut own = Cursors::new(2);
         own.advance(0, "key".into());
-        assert_eq!(own.place(foreign), None);
+        assert_eq!(own.resume_key(foreign), None);
     }
 }

@@ -9,14 +9,17 @@ use bytes::{Buf, Bytes, BytesMut};
 use smallvec::SmallVec;
 use std::ops::Range;
 
+#[allow(deprecated)]
+pub use crate::gateway::compat::Words;
+
 /// A command's arguments, starting with its name.
-pub type Words = SmallVec<[Bytes; 4]>;
+pub type Args = SmallVec<[Bytes; 4]>;
 
 /// Size limits for one command.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    words: usize,
-    word_bytes: usize,
+    args: usize,
+    arg_bytes: usize,
     command_bytes: usize,
     /// True if a command past these bounds is skipped rather than fatal.
     discards: bool,
@@ -25,15 +28,15 @@ pub struct Bounds {
 impl Bounds {
     /// Limits for a client that has authenticated or needs no token.
     pub const CLIENT: Bounds = Bounds {
-        words: limits::RESP_WORDS_MAX,
-        word_bytes: limits::VALUE_BYTES_MAX,
+        args: limits::RESP_WORDS_MAX,
+        arg_bytes: limits::VALUE_BYTES_MAX,
         command_bytes: limits::RESP_COMMAND_BYTES_MAX,
         discards: true,
     };
     /// Limits before authentication.
-    pub const STRANGER: Bounds = Bounds {
-        words: limits::RESP_WORDS_BEFORE_AUTH_MAX,
-        word_bytes: limits::RESP_WORD_BYTES_BEFORE_AUTH_MAX,
+    pub const UNAUTHENTICATED: Bounds = Bounds {
+        args: limits::RESP_WORDS_BEFORE_AUTH_MAX,
+        arg_bytes: limits::RESP_WORD_BYTES_BEFORE_AUTH_MAX,
         command_bytes: limits::RESP_LINE_BYTES_MAX,
         discards: false,
     };
@@ -81,7 +84,7 @@ pub enum FramingError {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Frame {
     /// A command and its encoded size in bytes.
-    Command(Words, usize),
+    Command(Args, usize),
     /// A well-formed command that exceeded this limit and was skipped. The stream remains usable.
     Oversized(FramingError),
 }
@@ -90,12 +93,12 @@ pub enum Frame {
 #[derive(Default, Debug)]
 pub struct Framing {
     /// Bytes of the input buffer parsed so far.
-    at: usize,
+    offset: usize,
     /// Arguments remaining; 0 outside an array.
-    left: usize,
+    args_left: usize,
     /// The current argument's length, once its header is parsed.
-    word: Option<usize>,
-    words: SmallVec<[Range<usize>; 4]>,
+    arg: Option<usize>,
+    args: SmallVec<[Range<usize>; 4]>,
     /// The limit that the command being skipped has exceeded.
     exceeded: Option<FramingError>,
 }
@@ -110,13 +113,13 @@ impl Framing {
     pub fn next_frame(&mut self, inbox: &mut BytesMut, bounds: Bounds) -> Result<Option<Frame>, FramingError> {
         if !self.is_discarding() {
             match self.take(inbox, bounds) {
-                Ok(command) => return Ok(command.map(|(words, bytes)| Frame::Command(words, bytes))),
+                Ok(command) => return Ok(command.map(|(args, bytes)| Frame::Command(args, bytes))),
                 Err(error) if bounds.discards => self.start_discarding(inbox, error)?,
                 Err(error) => return Err(error),
             }
         }
-        while self.left > 0 {
-            if !self.discard_word(inbox, bounds)? {
+        while self.args_left > 0 {
+            if !self.discard_arg(inbox, bounds)? {
                 return Ok(None);
             }
         }
@@ -133,127 +136,127 @@ impl Framing {
         match error {
             FramingError::Words { .. } => {
                 let count = length(inbox, &error)?.and_then(|(count, _)| usize::try_from(count).ok());
-                self.left = count.filter(|count| *count <= limits::RESP_DISCARD_WORDS_MAX).ok_or_else(|| error.clone())?;
+                self.args_left = count.filter(|count| *count <= limits::RESP_DISCARD_WORDS_MAX).ok_or_else(|| error.clone())?;
             }
-            // `discard_word` parses the offending length again, and fails if it is malformed.
+            // `discard_arg` parses the offending length again, and fails if it is malformed.
             FramingError::WordBytes { .. } | FramingError::CommandBytes { .. } => {}
             _ => return Err(error),
         }
-        inbox.advance(std::mem::take(&mut self.at));
-        self.words.clear();
+        inbox.advance(std::mem::take(&mut self.offset));
+        self.args.clear();
         self.exceeded = Some(error);
         Ok(())
     }
 
     /// Discards one argument as it arrives. Returns false until it is complete.
-    fn discard_word(&mut self, inbox: &mut BytesMut, bounds: Bounds) -> Result<bool, FramingError> {
-        let Some(remaining) = self.word else {
-            let Some((bytes, next)) = word_header(inbox, limits::RESP_DISCARD_WORD_BYTES_MAX, bounds)? else { return Ok(false) };
+    fn discard_arg(&mut self, inbox: &mut BytesMut, bounds: Bounds) -> Result<bool, FramingError> {
+        let Some(remaining) = self.arg else {
+            let Some((bytes, next)) = arg_header(inbox, limits::RESP_DISCARD_WORD_BYTES_MAX, bounds)? else { return Ok(false) };
             inbox.advance(next);
-            self.word = Some(bytes);
-            return self.discard_word(inbox, bounds);
+            self.arg = Some(bytes);
+            return self.discard_arg(inbox, bounds);
         };
         let dropped = remaining.min(inbox.len());
         inbox.advance(dropped);
-        self.word = Some(remaining - dropped);
+        self.arg = Some(remaining - dropped);
         match inbox.get(..2) {
             None => return Ok(false),
             Some(b"\r\n") => inbox.advance(2),
             Some(_) => return Err(FramingError::NoEnd),
         }
-        self.left -= 1;
-        self.word = None;
+        self.args_left -= 1;
+        self.arg = None;
         Ok(true)
     }
 
     /// The next command and its encoded size in bytes, or `None` if more input is needed. Skips empty commands.
-    pub fn take(&mut self, inbox: &mut BytesMut, bounds: Bounds) -> Result<Option<(Words, usize)>, FramingError> {
+    pub fn take(&mut self, inbox: &mut BytesMut, bounds: Bounds) -> Result<Option<(Args, usize)>, FramingError> {
         loop {
-            if self.left == 0 && !self.begin(inbox, bounds)? {
+            if self.args_left == 0 && !self.parse_first_line(inbox, bounds)? {
                 return Ok(None);
             }
-            if self.left == 0 {
+            if self.args_left == 0 {
                 // An inline command or an empty array.
-                let line = inbox.split_to(std::mem::take(&mut self.at)).freeze();
-                let words = if line.starts_with(b"*") { Words::new() } else { inline::words(&line)? };
-                if words.is_empty() {
+                let line = inbox.split_to(std::mem::take(&mut self.offset)).freeze();
+                let args = if line.starts_with(b"*") { Args::new() } else { inline::args(&line)? };
+                if args.is_empty() {
                     continue;
                 }
-                return Ok(Some((words, line.len())));
+                return Ok(Some((args, line.len())));
             }
-            while self.left > 0 {
-                if !self.next_word(inbox, bounds)? {
+            while self.args_left > 0 {
+                if !self.next_arg(inbox, bounds)? {
                     return Ok(None);
                 }
             }
-            let whole = inbox.split_to(std::mem::take(&mut self.at)).freeze();
-            let words = self.words.drain(..).map(|word| whole.slice(word)).collect();
-            return Ok(Some((words, whole.len())));
+            let command = inbox.split_to(std::mem::take(&mut self.offset)).freeze();
+            let args = self.args.drain(..).map(|arg| command.slice(arg)).collect();
+            return Ok(Some((args, command.len())));
         }
     }
 
     /// Parses a command's first line. Returns false until it is complete.
-    fn begin(&mut self, inbox: &[u8], bounds: Bounds) -> Result<bool, FramingError> {
+    fn parse_first_line(&mut self, inbox: &[u8], bounds: Bounds) -> Result<bool, FramingError> {
         let Some(first) = inbox.first() else { return Ok(false) };
         if *first != b'*' {
-            // The bytes before `at` are known to contain no newline.
-            let most = limits::RESP_LINE_BYTES_MAX.min(bounds.command_bytes);
-            return match inbox.iter().take(most).skip(self.at).position(|byte| *byte == b'\n') {
+            // The bytes before `offset` are known to contain no newline.
+            let line_max = limits::RESP_LINE_BYTES_MAX.min(bounds.command_bytes);
+            return match inbox.iter().take(line_max).skip(self.offset).position(|byte| *byte == b'\n') {
                 Some(end) => {
-                    self.at += end + 1;
+                    self.offset += end + 1;
                     Ok(true)
                 }
-                None if inbox.len() >= most => Err(FramingError::Line),
+                None if inbox.len() >= line_max => Err(FramingError::Line),
                 None => {
-                    self.at = inbox.len();
+                    self.offset = inbox.len();
                     Ok(false)
                 }
             };
         }
-        let wrong = FramingError::Words { most: bounds.words };
-        let Some((length, next)) = length(inbox, &wrong)? else { return Ok(false) };
-        self.at = next;
+        let error = FramingError::Words { most: bounds.args };
+        let Some((length, next)) = length(inbox, &error)? else { return Ok(false) };
+        self.offset = next;
         // Empty and null arrays are skipped.
-        self.left = usize::try_from(length.max(0)).ok().filter(|left| *left <= bounds.words).ok_or(wrong)?;
+        self.args_left = usize::try_from(length.max(0)).ok().filter(|args_left| *args_left <= bounds.args).ok_or(error)?;
         Ok(true)
     }
 
     /// Parses one argument. Returns false until it is complete.
-    fn next_word(&mut self, inbox: &[u8], bounds: Bounds) -> Result<bool, FramingError> {
-        let Some(bytes) = self.word else {
-            let Some((bytes, next)) = word_header(&inbox[self.at..], bounds.word_bytes, bounds)? else { return Ok(false) };
-            if self.at + next + bytes > bounds.command_bytes {
+    fn next_arg(&mut self, inbox: &[u8], bounds: Bounds) -> Result<bool, FramingError> {
+        let Some(bytes) = self.arg else {
+            let Some((bytes, next)) = arg_header(&inbox[self.offset..], bounds.arg_bytes, bounds)? else { return Ok(false) };
+            if self.offset + next + bytes > bounds.command_bytes {
                 return Err(FramingError::CommandBytes { most: bounds.command_bytes });
             }
-            self.at += next;
-            self.word = Some(bytes);
-            return self.next_word(inbox, bounds);
+            self.offset += next;
+            self.arg = Some(bytes);
+            return self.next_arg(inbox, bounds);
         };
-        let end = self.at + bytes;
+        let end = self.offset + bytes;
         if inbox.len() < end + 2 {
             return Ok(false);
         }
         if &inbox[end..end + 2] != b"\r\n" {
             return Err(FramingError::NoEnd);
         }
-        self.words.push(self.at..end);
-        self.at = end + 2;
-        self.left -= 1;
-        self.word = None;
+        self.args.push(self.offset..end);
+        self.offset = end + 2;
+        self.args_left -= 1;
+        self.arg = None;
         Ok(true)
     }
 }
 
 /// Parses `$LENGTH`: the length, at most `length_max`, and the header's own size. `None` until the line is complete.
-fn word_header(bytes: &[u8], length_max: usize, bounds: Bounds) -> Result<Option<(usize, usize)>, FramingError> {
+fn arg_header(bytes: &[u8], length_max: usize, bounds: Bounds) -> Result<Option<(usize, usize)>, FramingError> {
     match bytes.first() {
         None => return Ok(None),
         Some(b'$') => {}
         Some(found) => return Err(FramingError::NoWord { found: *found }),
     }
-    let wrong = FramingError::WordBytes { most: bounds.word_bytes };
-    let Some((length, next)) = length(bytes, &wrong)? else { return Ok(None) };
-    Ok(Some((usize::try_from(length).ok().filter(|length| *length <= length_max).ok_or(wrong)?, next)))
+    let error = FramingError::WordBytes { most: bounds.arg_bytes };
+    let Some((length, next)) = length(bytes, &error)? else { return Ok(None) };
+    Ok(Some((usize::try_from(length).ok().filter(|length| *length <= length_max).ok_or(error)?, next)))
 }
 
 enum Line {
@@ -274,13 +277,13 @@ fn find_line(bytes: &[u8], bytes_max: usize) -> Line {
 }
 
 /// Parses the number after the type byte and returns it with the next line's offset. `None` until the line is complete.
-fn length(bytes: &[u8], wrong: &FramingError) -> Result<Option<(i64, usize)>, FramingError> {
+fn length(bytes: &[u8], error: &FramingError) -> Result<Option<(i64, usize)>, FramingError> {
     match find_line(bytes, LENGTH_LINE_BYTES_MAX) {
         Line::Unfinished => Ok(None),
-        Line::TooLong => Err(wrong.clone()),
+        Line::TooLong => Err(error.clone()),
         Line::Ends(end, next) => {
             let number = std::str::from_utf8(&bytes[1..end]).ok().and_then(|text| text.parse().ok());
-            number.map(|number| Some((number, next))).ok_or_else(|| wrong.clone())
+            number.map(|number| Some((number, next))).ok_or_else(|| error.clone())
         }
     }
 }
@@ -292,22 +295,22 @@ mod tests {
     use proptest::test_runner::{Config, TestRng, TestRunner};
 
     fn take_all(inbox: &mut BytesMut, framing: &mut Framing) -> Result<Vec<Vec<Vec<u8>>>, FramingError> {
-        let mut taken = Vec::new();
-        while let Some((words, _)) = framing.take(inbox, Bounds::CLIENT)? {
-            taken.push(words.iter().map(|word| word.to_vec()).collect());
+        let mut parsed = Vec::new();
+        while let Some((args, _)) = framing.take(inbox, Bounds::CLIENT)? {
+            parsed.push(args.iter().map(|arg| arg.to_vec()).collect());
         }
-        Ok(taken)
+        Ok(parsed)
     }
 
-    fn taken(bytes: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, FramingError> {
+    fn parse(bytes: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, FramingError> {
         take_all(&mut bytes.into(), &mut Framing::default())
     }
 
     fn encoded(command: &[Vec<u8>]) -> Vec<u8> {
         let mut out = format!("*{}\r\n", command.len()).into_bytes();
-        for word in command {
-            out.extend(format!("${}\r\n", word.len()).bytes());
-            out.extend(word);
+        for arg in command {
+            out.extend(format!("${}\r\n", arg.len()).bytes());
+            out.extend(arg);
             out.extend(b"\r\n");
         }
         out
@@ -317,8 +320,8 @@ mod tests {
     fn commands_round_trip_under_any_fragmentation() {
         let config = Config { cases: 300, failure_persistence: None, ..Config::default() };
         let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(Default::default()));
-        let word = proptest::collection::vec(any::<u8>(), 0..40);
-        let commands = proptest::collection::vec(proptest::collection::vec(word, 1..6), 0..6);
+        let arg = proptest::collection::vec(any::<u8>(), 0..40);
+        let commands = proptest::collection::vec(proptest::collection::vec(arg, 1..6), 0..6);
         runner
             .run(&(commands, proptest::collection::vec(1_usize..50, 1..20)), |(commands, cuts)| {
                 let bytes: Vec<u8> = commands.iter().flat_map(|command| encoded(command)).collect();
@@ -341,12 +344,12 @@ mod tests {
 
     #[test]
     fn oversized_command_is_skipped_under_any_fragmentation() {
-        let bounds = Bounds { words: 3, word_bytes: 20, command_bytes: 60, discards: true };
-        let word = |lines| b"DEL k\r\n".repeat(lines);
+        let bounds = Bounds { args: 3, arg_bytes: 20, command_bytes: 60, discards: true };
+        let arg = |lines| b"DEL k\r\n".repeat(lines);
         for (command, limit) in [
-            (vec![word(1); 4], FramingError::Words { most: 3 }),
-            (vec![word(1), word(30), word(0)], FramingError::WordBytes { most: 20 }),
-            (vec![word(2); 3], FramingError::CommandBytes { most: 60 }),
+            (vec![arg(1); 4], FramingError::Words { most: 3 }),
+            (vec![arg(1), arg(30), arg(0)], FramingError::WordBytes { most: 20 }),
+            (vec![arg(2); 3], FramingError::CommandBytes { most: 60 }),
         ] {
             let bytes = [encoded(&command), b"PING\r\n".to_vec()].concat();
             for size in 1..=bytes.len() {
@@ -384,7 +387,7 @@ mod tests {
         ]);
         runner
             .run(&proptest::collection::vec(pieces, 0..12), |pieces| {
-                let _ = taken(&pieces.concat());
+                let _ = parse(&pieces.concat());
                 Ok(())
             })
             .unwrap();
@@ -392,40 +395,41 @@ mod tests {
 
     #[test]
     fn inline_commands_parse_and_empty_commands_are_skipped() {
-        let words = |texts: &[&str]| texts.iter().map(|text| text.as_bytes().to_vec()).collect::<Vec<_>>();
-        assert_eq!(taken(b"PING\r\n\r\n*0\r\n*-1\r\nset a \"b c\"\n"), Ok(vec![words(&["PING"]), words(&["set", "a", "b c"])]));
-        assert_eq!(taken(b"PIN"), Ok(vec![]));
-        assert_eq!(taken(b"PING \"x\n"), Err(FramingError::Quotes));
-        assert_eq!(taken(&vec![b'x'; limits::RESP_LINE_BYTES_MAX]), Err(FramingError::Line));
+        let args = |texts: &[&str]| texts.iter().map(|text| text.as_bytes().to_vec()).collect::<Vec<_>>();
+        assert_eq!(parse(b"PING\r\n\r\n*0\r\n*-1\r\nset a \"b c\"\n"), Ok(vec![args(&["PING"]), args(&["set", "a", "b c"])]));
+        assert_eq!(parse(b"PIN"), Ok(vec![]));
+        assert_eq!(parse(b"PING \"x\n"), Err(FramingError::Quotes));
+        assert_eq!(parse(&vec![b'x'; limits::RESP_LINE_BYTES_MAX]), Err(FramingError::Line));
     }
 
     #[test]
     fn declared_lengths_are_validated_without_allocating() {
         let most = limits::RESP_WORDS_MAX;
-        for lie in ["*2147483647\r\n", "*131073\r\n", "*x\r\n", "*9999999999999999999999999999999\r\n", "*\r\n"] {
-            assert_eq!(taken(lie.as_bytes()), Err(FramingError::Words { most }), "{lie}");
+        for header in ["*2147483647\r\n", "*131073\r\n", "*x\r\n", "*9999999999999999999999999999999\r\n", "*\r\n"] {
+            assert_eq!(parse(header.as_bytes()), Err(FramingError::Words { most }), "{header}");
         }
         let most = limits::VALUE_BYTES_MAX;
-        for lie in ["$1048577\r\n", "$-1\r\n", "$x\r\n", "$9223372036854775807\r\n", "$111111111111111111111111111111111111"] {
-            assert_eq!(taken(format!("*1\r\n{lie}").as_bytes()), Err(FramingError::WordBytes { most }), "{lie}");
+        for header in ["$1048577\r\n", "$-1\r\n", "$x\r\n", "$9223372036854775807\r\n", "$111111111111111111111111111111111111"] {
+            assert_eq!(parse(format!("*1\r\n{header}").as_bytes()), Err(FramingError::WordBytes { most }), "{header}");
         }
-        assert_eq!(taken(b"*1\r\n*1\r\n"), Err(FramingError::NoWord { found: b'*' }));
-        assert_eq!(taken(b"*1\r\n$1\r\nabc"), Err(FramingError::NoEnd));
+        assert_eq!(parse(b"*1\r\n*1\r\n"), Err(FramingError::NoWord { found: b'*' }));
+        assert_eq!(parse(b"*1\r\n$1\r\nabc"), Err(FramingError::NoEnd));
         // Maximum declared lengths without any payload.
         let (mut inbox, mut framing) = (BytesMut::from(&b"*131072\r\n$1048576\r\n"[..]), Framing::default());
         assert_eq!(framing.take(&mut inbox, Bounds::CLIENT), Ok(None));
-        assert!(inbox.capacity() < 64 && !framing.words.spilled());
+        assert!(inbox.capacity() < 64 && !framing.args.spilled());
     }
 
     #[test]
     fn command_size_is_limited_more_strictly_before_authentication() {
-        let word = encoded(&[vec![b'x'; limits::VALUE_BYTES_MAX]]).split_off(4);
+        let arg = encoded(&[vec![b'x'; limits::VALUE_BYTES_MAX]]).split_off(4);
         let mut bytes = b"*17\r\n".to_vec();
-        (0..17).for_each(|_| bytes.extend(&word));
-        assert_eq!(taken(&bytes), Err(FramingError::CommandBytes { most: limits::RESP_COMMAND_BYTES_MAX }));
-        let stranger = |bytes: &[u8]| Framing::default().take(&mut bytes.into(), Bounds::STRANGER).map(|taken| taken.is_some());
-        assert_eq!(stranger(b"*11\r\n"), Err(FramingError::Words { most: 10 }));
-        assert_eq!(stranger(b"*1\r\n$16385\r\n"), Err(FramingError::WordBytes { most: 16_384 }));
-        assert_eq!(stranger(b"*1\r\n$4\r\nPING\r\n"), Ok(true));
+        (0..17).for_each(|_| bytes.extend(&arg));
+        assert_eq!(parse(&bytes), Err(FramingError::CommandBytes { most: limits::RESP_COMMAND_BYTES_MAX }));
+        let unauthenticated =
+            |bytes: &[u8]| Framing::default().take(&mut bytes.into(), Bounds::UNAUTHENTICATED).map(|parsed| parsed.is_some());
+        assert_eq!(unauthenticated(b"*11\r\n"), Err(FramingError::Words { most: 10 }));
+        assert_eq!(unauthenticated(b"*1\r\n$16385\r\n"), Err(FramingError::WordBytes { most: 16_384 }));
+        assert_eq!(unauthenticated(b"*1\r\n$4\r\nPING\r\n"), Ok(true));
     }
 }

@@ -2,10 +2,10 @@
 
 use super::Options;
 use super::cursors::Cursors;
-use super::session::Visitor;
+use super::session::ClientInfo;
 use crate::limits;
 use crate::message::{Reply, Request};
-use crate::server::Door;
+use crate::server::LocalClient;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::hash::RandomState;
@@ -14,30 +14,30 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
 
 /// The frontend's shared state, owned by one thread.
-pub(super) struct Gate {
-    pub(super) door: Door,
+pub(super) struct Frontend {
+    pub(super) client: LocalClient,
     pub(super) options: Options,
     pub(super) cursors: RefCell<Cursors>,
     /// Connected clients by id.
-    pub(super) visitors: RefCell<BTreeMap<i64, Rc<Visitor>>>,
-    pub(super) counts: Counts,
+    pub(super) clients: RefCell<BTreeMap<i64, Rc<ClientInfo>>>,
+    pub(super) stats: Stats,
     pub(super) connections_max: usize,
     /// The listener's `HOST:PORT`.
     pub(super) address: String,
     /// Randomly seeded, so that clients cannot construct colliding keys.
     pub(super) hasher: RandomState,
     /// Bytes buffered by all connections: partial and in-flight commands, and unsent responses.
-    held: Cell<usize>,
+    buffered_bytes: Cell<usize>,
     /// The one connection that may exceed the buffer budget to complete its current command.
     overdraft: Cell<Option<i64>>,
     last_http_warning: Cell<Option<Instant>>,
-    last_visitor: Cell<i64>,
-    room: Semaphore,
+    last_client_id: Cell<i64>,
+    permits: Semaphore,
 }
 
 /// Counters since the frontend started.
 #[derive(Default)]
-pub(super) struct Counts {
+pub(super) struct Stats {
     pub(super) connections: Cell<u64>,
     pub(super) commands: Cell<u64>,
     pub(super) errors: Cell<u64>,
@@ -47,58 +47,59 @@ pub(super) struct Counts {
     pub(super) hidden: Cell<u64>,
 }
 
-pub(super) fn add(count: &Cell<u64>, more: u64) {
-    count.set(count.get().saturating_add(more));
+pub(super) fn add(count: &Cell<u64>, amount: u64) {
+    count.set(count.get().saturating_add(amount));
 }
 
-impl Gate {
-    pub(super) fn new(door: Door, options: Options, address: String, connections_max: usize) -> Rc<Gate> {
-        Rc::new(Gate {
-            door,
+impl Frontend {
+    pub(super) fn new(client: LocalClient, options: Options, address: String, connections_max: usize) -> Rc<Frontend> {
+        Rc::new(Frontend {
+            client,
             options,
             cursors: RefCell::new(Cursors::new(rand::random())),
-            visitors: RefCell::default(),
-            counts: Counts::default(),
+            clients: RefCell::default(),
+            stats: Stats::default(),
             connections_max,
             address,
             hasher: RandomState::new(),
-            held: Cell::new(0),
+            buffered_bytes: Cell::new(0),
             overdraft: Cell::new(None),
             last_http_warning: Cell::new(None),
-            last_visitor: Cell::new(0),
-            room: Semaphore::new(limits::RESP_REQUESTS_MAX),
+            last_client_id: Cell::new(0),
+            permits: Semaphore::new(limits::RESP_REQUESTS_MAX),
         })
     }
 
     /// Sends a request to the coordinator, waiting while `RESP_REQUESTS_MAX` are in flight.
-    pub(super) async fn ask(&self, request: Request) -> Reply {
+    pub(super) async fn call(&self, request: Request) -> Reply {
         // The semaphore is never closed, and proceeding without a permit would be harmless.
-        let _place = self.room.acquire().await;
-        self.door.ask(request).await
+        let _permit = self.permits.acquire().await;
+        self.client.call(request).await
     }
 
     /// Allocates a client id.
-    pub(super) fn next_visitor(&self) -> i64 {
-        self.last_visitor.set(self.last_visitor.get() + 1);
-        self.last_visitor.get()
+    pub(super) fn next_client_id(&self) -> i64 {
+        self.last_client_id.set(self.last_client_id.get() + 1);
+        self.last_client_id.get()
     }
 
     /// Bytes buffered by all connections.
-    pub(super) fn held(&self) -> usize {
-        self.held.get()
+    pub(super) fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes.get()
     }
 
     /// Records that a connection's buffers changed from `before` to `now` bytes.
-    pub(super) fn hold(&self, before: usize, now: usize) {
-        self.held.set(self.held.get() - before + now);
+    pub(super) fn update_buffered(&self, before: usize, now: usize) {
+        self.buffered_bytes.set(self.buffered_bytes.get() - before + now);
     }
 
     /// The buffer budget of all connections together (bytes).
     pub(super) fn budget(&self) -> usize {
-        limits::UNSENT_BYTES_MAX.min(self.door.bytes_max())
+        limits::UNSENT_BYTES_MAX.min(self.client.bytes_max())
     }
 
-    /// Lets this connection exceed the budget unless another does. Otherwise partial commands could fill the budget and wait for each other.
+    /// Lets this connection exceed the budget unless another does. Otherwise partial commands could fill the budget and wait for
+    /// each other.
     pub(super) fn claim_overdraft(&self, connection: i64) -> bool {
         self.overdraft.set(self.overdraft.get().or(Some(connection)));
         self.overdraft.get() == Some(connection)
@@ -118,10 +119,10 @@ impl Gate {
     }
 
     /// Records the siblings hidden by one read.
-    pub(super) fn hide(&self, hidden: u32) {
+    pub(super) fn record_hidden(&self, hidden: u32) {
         if hidden > 0 {
-            add(&self.counts.resolved, 1);
-            add(&self.counts.hidden, hidden.into());
+            add(&self.stats.resolved, 1);
+            add(&self.stats.hidden, hidden.into());
         }
     }
 }

@@ -16,7 +16,7 @@ pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
         }
         if t < text.len()
             && p < pattern.len()
-            && let Some(next) = one(&pattern[p..], text[t])
+            && let Some(next) = match_element(&pattern[p..], text[t])
         {
             p += next;
             t += 1;
@@ -39,38 +39,38 @@ pub(super) fn literal_prefix(pattern: &[u8]) -> &[u8] {
 }
 
 /// The length of the pattern's first element, if it matches `byte`.
-fn one(pattern: &[u8], byte: u8) -> Option<usize> {
+fn match_element(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [b'?', ..] => Some(1),
-        [b'\\', meant, ..] => (*meant == byte).then_some(2),
-        [b'[', class @ ..] => class_takes(class, byte).map(|length| length + 1),
-        [plain, ..] => (*plain == byte).then_some(1),
+        [b'\\', escaped, ..] => (*escaped == byte).then_some(2),
+        [b'[', class @ ..] => match_class(class, byte).map(|length| length + 1),
+        [literal, ..] => (*literal == byte).then_some(1),
         [] => None,
     }
 }
 
-/// Like `one`, for the character class after a `[`. An unclosed class extends to the end of the pattern.
-fn class_takes(class: &[u8], byte: u8) -> Option<usize> {
+/// Like `match_element`, for the character class after a `[`. An unclosed class extends to the end of the pattern.
+fn match_class(class: &[u8], byte: u8) -> Option<usize> {
     let negated = class.first() == Some(&b'^');
     let mut at = usize::from(negated);
-    let mut taken = false;
+    let mut matched = false;
     while at < class.len() && class[at] != b']' {
         match &class[at..] {
-            [b'\\', meant, ..] => {
-                taken |= *meant == byte;
+            [b'\\', escaped, ..] => {
+                matched |= *escaped == byte;
                 at += 2;
             }
             [from, b'-', to, ..] => {
-                taken |= (*from.min(to)..=*from.max(to)).contains(&byte);
+                matched |= (*from.min(to)..=*from.max(to)).contains(&byte);
                 at += 3;
             }
             _ => {
-                taken |= class[at] == byte;
+                matched |= class[at] == byte;
                 at += 1;
             }
         }
     }
-    (taken != negated).then_some(class.len().min(at + 1))
+    (matched != negated).then_some(class.len().min(at + 1))
 }
 
 #[cfg(test)]

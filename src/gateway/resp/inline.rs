@@ -1,57 +1,57 @@
 //! Inline commands, such as `SET name "Ada Lovelace"`.
 
-use super::framing::{FramingError, Words};
+use super::framing::{Args, FramingError};
 use bytes::Bytes;
 
 /// Splits a line at unquoted whitespace. Double quotes support `\n \r \t \b \a \xHH`, and any other escaped byte is literal; single
 /// quotes support only `\'`. A closing quote must end its argument.
-pub(super) fn words(line: &[u8]) -> Result<Words, FramingError> {
-    let mut words = Words::new();
+pub(super) fn args(line: &[u8]) -> Result<Args, FramingError> {
+    let mut args = Args::new();
     let mut rest = line.trim_ascii();
     while !rest.is_empty() {
-        let (word, next) = word(rest)?;
-        words.push(word);
+        let (arg, next) = arg(rest)?;
+        args.push(arg);
         rest = next.trim_ascii_start();
     }
-    Ok(words)
+    Ok(args)
 }
 
 /// Returns the first argument and the remaining input.
-fn word(mut rest: &[u8]) -> Result<(Bytes, &[u8]), FramingError> {
-    let mut word = Vec::new();
-    while let Some((first, behind)) = rest.split_first() {
+fn arg(mut rest: &[u8]) -> Result<(Bytes, &[u8]), FramingError> {
+    let mut arg = Vec::new();
+    while let Some((first, tail)) = rest.split_first() {
         match first {
             b'"' | b'\'' => {
-                rest = quoted(*first, behind, &mut word)?;
+                rest = quoted(*first, tail, &mut arg)?;
                 return if rest.first().is_none_or(u8::is_ascii_whitespace) {
-                    Ok((word.into(), rest))
+                    Ok((arg.into(), rest))
                 } else {
                     Err(FramingError::Quotes)
                 };
             }
             byte if byte.is_ascii_whitespace() => break,
             byte => {
-                word.push(*byte);
-                rest = behind;
+                arg.push(*byte);
+                rest = tail;
             }
         }
     }
-    Ok((word.into(), rest))
+    Ok((arg.into(), rest))
 }
 
-/// Appends the unescaped text to `word` and returns the input after the closing quote.
-fn quoted<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], FramingError> {
+/// Appends the unescaped text to `arg` and returns the input after the closing quote.
+fn quoted<'a>(quote: u8, mut rest: &'a [u8], arg: &mut Vec<u8>) -> Result<&'a [u8], FramingError> {
     loop {
-        let (byte, behind) = rest.split_first().ok_or(FramingError::Quotes)?;
-        rest = behind;
+        let (byte, tail) = rest.split_first().ok_or(FramingError::Quotes)?;
+        rest = tail;
         match (*byte, rest.first()) {
             (byte, _) if byte == quote => return Ok(rest),
             (b'\\', Some(b'x')) if quote == b'"' && hex(&rest[1..]).is_some() => {
-                word.extend(hex(&rest[1..]));
+                arg.extend(hex(&rest[1..]));
                 rest = &rest[3..];
             }
             (b'\\', Some(escaped)) if quote == b'"' || *escaped == quote => {
-                word.push(match escaped {
+                arg.push(match escaped {
                     b'n' => b'\n',
                     b'r' => b'\r',
                     b't' => b'\t',
@@ -61,7 +61,7 @@ fn quoted<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [
                 });
                 rest = &rest[1..];
             }
-            (byte, _) => word.push(byte),
+            (byte, _) => arg.push(byte),
         }
     }
 }
@@ -84,15 +84,15 @@ mod tests {
             (br#"set "" ''"#, &[b"set", b"", b""]),
             (b"   ", &[]),
         ] {
-            let words = words(line).unwrap();
-            assert_eq!(words.iter().map(|word| &word[..]).collect::<Vec<_>>(), expected, "{}", line.escape_ascii());
+            let args = args(line).unwrap();
+            assert_eq!(args.iter().map(|arg| &arg[..]).collect::<Vec<_>>(), expected, "{}", line.escape_ascii());
         }
     }
 
     #[test]
     fn quotes_must_close_and_end_their_word() {
         for line in [&b"set \"a"[..], b"set 'a", b"set \"a\"b", b"set 'a'b", b"set \"a\\"] {
-            assert_eq!(words(line), Err(FramingError::Quotes), "{}", line.escape_ascii());
+            assert_eq!(args(line), Err(FramingError::Quotes), "{}", line.escape_ascii());
         }
     }
 }

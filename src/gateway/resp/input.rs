@@ -47,10 +47,10 @@ impl Input {
     pub(super) fn read(&mut self, stream: &TcpStream) -> io::Result<bool> {
         let wanted = self.read_bytes.max(READ_BYTES_MIN);
         self.inbox.reserve(wanted);
-        let room = self.inbox.capacity() - self.inbox.len();
+        let capacity = self.inbox.capacity() - self.inbox.len();
         let result = stream.try_read_buf(&mut self.inbox);
         if let Ok(read) = result {
-            self.read_bytes = next_read_bytes(wanted, read, room);
+            self.read_bytes = next_read_bytes(wanted, read, capacity);
         }
         self.after_read(result)
     }
@@ -105,7 +105,7 @@ mod tests {
         let bytes = format!("*2\r\n$4\r\nECHO\r\n$1000000\r\n{}\r\nPING\r\n", "x".repeat(1_000_000));
         bytes.as_bytes().chunks(10_000).for_each(|piece| input.backlog.append(|chunk| chunk.extend_from_slice(piece)));
         for name in ["ECHO", "PING"] {
-            assert!(matches!(input.next_frame(Bounds::CLIENT), Ok(Some(Frame::Command(words, _))) if words[0] == name));
+            assert!(matches!(input.next_frame(Bounds::CLIENT), Ok(Some(Frame::Command(args, _))) if args[0] == name));
         }
         assert_eq!(input.len(), 0);
         assert!(!input.inbox.try_reclaim(RETAINED_BYTES_MAX));

@@ -1,11 +1,11 @@
 //! Commands for keys of any type, such as DEL, EXISTS and TYPE.
 
-use super::framing::Words;
-use super::frontend::Gate;
-use super::queue::Work;
-use super::request::{each, get, read_request, work, written};
-use super::response::Answer;
-use super::strings::Failed;
+use super::framing::Args;
+use super::frontend::Frontend;
+use super::queue::CommandFuture;
+use super::request::{boxed, for_each_concurrent, get, read_request, write};
+use super::response::Response;
+use super::strings::Failures;
 use crate::limits::KEY_BYTES_MAX;
 use crate::message::{Quorum, Remove, Reply, Request, Value};
 use bytes::Bytes;
@@ -13,30 +13,32 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// Refuses an invalid key, so that a write of several keys can fail before it has changed any.
-pub(super) fn check_key(key: &[u8]) -> Result<(), Answer> {
+pub(super) fn check_key(key: &[u8]) -> Result<(), Response> {
     match key.len() {
         1..=KEY_BYTES_MAX => Ok(()),
-        length => Err(Answer::error(format!("ERR a key must be 1 to {KEY_BYTES_MAX} bytes, got {length}"))),
+        length => Err(Response::error(format!("ERR a key must be 1 to {KEY_BYTES_MAX} bytes, got {length}"))),
     }
 }
 
 /// `DEL key …` and `UNLINK key …`: returns the number of keys that existed.
-pub(super) fn del(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move {
-        words[1..].iter().try_for_each(|key| check_key(key))?;
-        let keys: BTreeSet<&Bytes> = words[1..].iter().collect();
-        let (count, mut removed, mut failed) = (keys.len(), 0, Failed::default());
-        each(keys.into_iter().map(|key| remove(&gate, key)), |_, done| failed.note(done.map(|held| removed += usize::from(held))))
-            .await;
-        failed.outcome(count, Answer::count(removed))
+pub(super) fn del(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move {
+        args[1..].iter().try_for_each(|key| check_key(key))?;
+        let keys: BTreeSet<&Bytes> = args[1..].iter().collect();
+        let (count, mut removed, mut failures) = (keys.len(), 0, Failures::default());
+        for_each_concurrent(keys.into_iter().map(|key| remove(&frontend, key)), |_, done| {
+            failures.record(done.map(|existed| removed += usize::from(existed)))
+        })
+        .await;
+        failures.outcome(count, Response::count(removed))
     })
 }
 
 /// Deletes a key. Returns true if it existed.
-pub(super) async fn remove(gate: &Gate, key: &Bytes) -> Result<bool, Answer> {
+pub(super) async fn remove(frontend: &Frontend, key: &Bytes) -> Result<bool, Response> {
     // Read first, because the receipt also lists expired versions that are not yet reclaimed. A failed read must not prevent the
     // delete.
-    let was_missing = matches!(gate.ask(read_request(key)).await, Reply::Missing(_));
+    let was_missing = matches!(frontend.call(read_request(key)).await, Reply::Missing(_));
     let remove = Remove {
         key: key.clone(),
         path: String::new(),
@@ -46,29 +48,29 @@ pub(super) async fn remove(gate: &Gate, key: &Bytes) -> Result<bool, Answer> {
         retry: None,
         strict: false,
     };
-    Ok(!written(gate, Request::Remove(remove)).await?.covered.is_empty() && !was_missing)
+    Ok(!write(frontend, Request::Remove(remove)).await?.covered.is_empty() && !was_missing)
 }
 
 /// `EXISTS key …` and `TOUCH key …`: counts the existing keys, including duplicates.
-pub(super) fn exists(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move {
-        let (mut there, mut failed) = (0, Failed::default());
-        each(words[1..].iter().map(|key| get(&gate, key)), |_, found| {
-            failed.note(found.map(|found| there += usize::from(found.is_some())))
+pub(super) fn exists(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move {
+        let (mut existing, mut failures) = (0, Failures::default());
+        for_each_concurrent(args[1..].iter().map(|key| get(&frontend, key)), |_, found| {
+            failures.record(found.map(|found| existing += usize::from(found.is_some())))
         })
         .await;
-        failed.outcome(1, Answer::count(there))
+        failures.outcome(1, Response::count(existing))
     })
 }
 
 /// `TYPE key`.
-pub(super) fn kind(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move { Ok(Answer::Simple(kind_of(&gate, &words[1]).await?)) })
+pub(super) fn kind(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move { Ok(Response::Simple(type_name(&frontend, &args[1]).await?)) })
 }
 
 /// The Redis type name of a key's value.
-pub(super) async fn kind_of(gate: &Gate, key: &Bytes) -> Result<&'static str, Answer> {
-    Ok(match get(gate, key).await?.map(|found| found.value) {
+pub(super) async fn type_name(frontend: &Frontend, key: &Bytes) -> Result<&'static str, Response> {
+    Ok(match get(frontend, key).await?.map(|found| found.value) {
         None => "none",
         Some(Some(Value::Set(_))) => "set",
         Some(_) => "string",

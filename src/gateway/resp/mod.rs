@@ -30,9 +30,9 @@ mod table;
 mod unsupported;
 
 use super::Token;
-use super::accept::accept_all;
-use crate::server::{Door, Gateway};
-use frontend::Gate;
+use super::accept::accept_loop;
+use crate::server::{Gateway, LocalClient};
+use frontend::Frontend;
 use tokio::net::TcpListener;
 
 /// Options of the RESP frontend.
@@ -45,11 +45,11 @@ pub struct Options {
 /// Creates a RESP frontend for the address `listen`.
 pub fn gateway(listen: String, insecure: bool, options: Options) -> Gateway {
     const BUSY: &[u8] = b"-ERR max number of clients reached\r\n";
-    let serve = move |listener: TcpListener, door: Door, connections_max| {
+    let serve = move |listener: TcpListener, client: LocalClient, connections_max| {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
-        let gate = Gate::new(door.clone(), options, address, connections_max);
-        let each = move |stream, address| connection::serve(gate.clone(), stream, address);
-        Box::pin(accept_all(listener, door, connections_max, BUSY, each)) as _
+        let frontend = Frontend::new(client.clone(), options, address, connections_max);
+        let serve_connection = move |stream, address| connection::serve(frontend.clone(), stream, address);
+        Box::pin(accept_loop(listener, client, connections_max, BUSY, serve_connection)) as _
     };
     Gateway { name: "resp", listen, insecure, serve: Box::new(serve) }
 }

@@ -1,10 +1,10 @@
 //! Sends requests to the coordinator and translates its responses to RESP.
 
-use super::framing::Words;
-use super::frontend::Gate;
-use super::queue::Work;
-use super::response::Answer;
-use super::session::Outcome;
+use super::framing::Args;
+use super::frontend::Frontend;
+use super::queue::CommandFuture;
+use super::response::Response;
+use super::session::CommandResult;
 use crate::limits;
 use crate::message::{Failure, FailureKind, Found, Get, Quorum, Receipt, Reply, Request, Value};
 use bytes::Bytes;
@@ -14,10 +14,10 @@ use std::rc::Rc;
 use std::task::Poll;
 
 /// The handler of an asynchronous command.
-pub(super) type Begin = fn(Rc<Gate>, Words) -> Work;
+pub(super) type AsyncHandler = fn(Rc<Frontend>, Args) -> CommandFuture;
 
 /// Boxes a command's future, turning its error into the response.
-pub(super) fn work(outcome: impl Future<Output = Outcome> + 'static) -> Work {
+pub(super) fn boxed(outcome: impl Future<Output = CommandResult> + 'static) -> CommandFuture {
     Box::pin(async move { outcome.await.unwrap_or_else(|error| error) })
 }
 
@@ -35,10 +35,10 @@ pub(super) fn read_request(key: &Bytes) -> Request {
 }
 
 /// Reads a key; `None` if it is missing. Returns the newest sibling and counts the others as hidden.
-pub(super) async fn get(gate: &Gate, key: &Bytes) -> Result<Option<Found>, Answer> {
-    match gate.ask(read_request(key)).await {
+pub(super) async fn get(frontend: &Frontend, key: &Bytes) -> Result<Option<Found>, Response> {
+    match frontend.call(read_request(key)).await {
         Reply::Found(found) => {
-            gate.hide(found.hidden);
+            frontend.record_hidden(found.hidden);
             Ok(Some(found))
         }
         Reply::Missing(_) => Ok(None),
@@ -47,43 +47,43 @@ pub(super) async fn get(gate: &Gate, key: &Bytes) -> Result<Option<Found>, Answe
 }
 
 /// Performs a write and waits for its receipt.
-pub(super) async fn written(gate: &Gate, request: Request) -> Result<Receipt, Answer> {
-    match gate.ask(request).await {
+pub(super) async fn write(frontend: &Frontend, request: Request) -> Result<Receipt, Response> {
+    match frontend.call(request).await {
         Reply::Written(receipt) => Ok(receipt),
         other => Err(error(other)),
     }
 }
 
 /// Converts a value to a Redis string: bytes verbatim regardless of content type, a document as JSON, a counter in decimal.
-pub(super) fn text(found: Found) -> Result<Bytes, Answer> {
+pub(super) fn text(found: Found) -> Result<Bytes, Response> {
     match found.value {
         Some(Value::Bytes(bytes) | Value::Json(bytes) | Value::Counter(bytes)) => Ok(bytes),
         Some(Value::Typed(typed)) => Ok(typed.bytes()),
         Some(Value::Set(_)) => Err(wrong_type()),
-        None => Err(Answer::error("ERR the key has siblings that cannot be resolved automatically: read it with `henge get`")),
+        None => Err(Response::error("ERR the key has siblings that cannot be resolved automatically: read it with `henge get`")),
     }
 }
 
-pub(super) fn wrong_type() -> Answer {
-    Answer::error("WRONGTYPE Operation against a key holding the wrong kind of value")
+pub(super) fn wrong_type() -> Response {
+    Response::error("WRONGTYPE Operation against a key holding the wrong kind of value")
 }
 
 /// Reads a key as a string; `None` if it is missing.
-pub(super) async fn get_text(gate: &Gate, key: &Bytes) -> Result<Option<Bytes>, Answer> {
-    get(gate, key).await?.map(text).transpose()
+pub(super) async fn get_text(frontend: &Frontend, key: &Bytes) -> Result<Option<Bytes>, Response> {
+    get(frontend, key).await?.map(text).transpose()
 }
 
 /// Converts a failure or unexpected response to a RESP error.
-pub(super) fn error(reply: Reply) -> Answer {
+pub(super) fn error(reply: Reply) -> Response {
     match reply {
-        Reply::Failed(failure) => failed(&failure),
+        Reply::Failed(failure) => failure_response(&failure),
         // For a forwarded request, the remote peer may return any response type.
-        _ => Answer::error("UNKNOWN unexpected response type from the coordinator; check that all peers run the same version"),
+        _ => Response::error("UNKNOWN unexpected response type from the coordinator; check that all peers run the same version"),
     }
 }
 
 /// Maps a failure to a Redis-style error. Clients recognize some of these codes and display the message for all.
-pub(super) fn failed(failure: &Failure) -> Answer {
+pub(super) fn failure_response(failure: &Failure) -> Response {
     let code = match failure.kind {
         FailureKind::BadRequest | FailureKind::TooLarge | FailureKind::BadContext | FailureKind::TooManySiblings => "ERR",
         FailureKind::Unavailable => "UNAVAILABLE",
@@ -93,37 +93,40 @@ pub(super) fn failed(failure: &Failure) -> Answer {
         FailureKind::Storage => "MISCONF",
         FailureKind::OutOfMemory => "OOM",
     };
-    let again = match failure.retry_after_ms {
+    let retry_hint = match failure.retry_after_ms {
         0 => String::new(),
         after => format!(" (retry in {after} ms)"),
     };
-    Answer::error(format!("{code} {}{again}", failure.message))
+    Response::error(format!("{code} {}{retry_hint}", failure.message))
 }
 
-/// Runs up to `RESP_KEYS_AT_ONCE` futures concurrently and passes each index and result to `take` in completion order. Stops if
-/// `take` returns false.
-pub(super) async fn each<F: Future>(works: impl Iterator<Item = F>, mut take: impl FnMut(usize, F::Output) -> bool) {
-    let mut works = works.enumerate();
+/// Runs up to `RESP_KEYS_AT_ONCE` futures concurrently and passes each index and result to `on_result` in completion order. Stops
+/// if `on_result` returns false.
+pub(super) async fn for_each_concurrent<F: Future>(
+    futures: impl Iterator<Item = F>,
+    mut on_result: impl FnMut(usize, F::Output) -> bool,
+) {
+    let mut futures = futures.enumerate();
     let mut running: Vec<(usize, Pin<Box<F>>)> = Vec::new();
     loop {
-        let room = limits::RESP_KEYS_AT_ONCE - running.len();
-        running.extend(works.by_ref().take(room).map(|(number, work)| (number, Box::pin(work))));
+        let capacity = limits::RESP_KEYS_AT_ONCE - running.len();
+        running.extend(futures.by_ref().take(capacity).map(|(index, future)| (index, Box::pin(future))));
         if running.is_empty() {
             return;
         }
         let done = poll_fn(|context| {
             let mut done = Vec::new();
-            running.retain_mut(|(number, work)| match work.as_mut().poll(context) {
+            running.retain_mut(|(index, future)| match future.as_mut().poll(context) {
                 Poll::Ready(output) => {
-                    done.push((*number, output));
+                    done.push((*index, output));
                     false
                 }
                 Poll::Pending => true,
             });
             if done.is_empty() { Poll::Pending } else { Poll::Ready(done) }
         });
-        for (number, output) in done.await {
-            if !take(number, output) {
+        for (index, output) in done.await {
+            if !on_result(index, output) {
                 return;
             }
         }
@@ -137,44 +140,44 @@ mod tests {
 
     #[tokio::test]
     async fn each_runs_all_futures_with_bounded_concurrency() {
-        let (running, most) = (Cell::new(0), Cell::new(0));
-        let works = (0..1_000).map(|number| {
-            let (running, most) = (&running, &most);
+        let (running, peak) = (Cell::new(0), Cell::new(0));
+        let futures = (0..1_000).map(|index| {
+            let (running, peak) = (&running, &peak);
             async move {
                 running.set(running.get() + 1);
-                most.set(running.get().max(most.get()));
-                for _ in 0..number % 7 {
+                peak.set(running.get().max(peak.get()));
+                for _ in 0..index % 7 {
                     tokio::task::yield_now().await;
                 }
                 running.set(running.get() - 1);
-                number
+                index
             }
         });
-        let mut taken = vec![false; 1_000];
-        each(works, |number, output| {
-            assert_eq!(number, output);
-            assert!(!std::mem::replace(&mut taken[number], true));
+        let mut completed = vec![false; 1_000];
+        for_each_concurrent(futures, |index, output| {
+            assert_eq!(index, output);
+            assert!(!std::mem::replace(&mut completed[index], true));
             true
         })
         .await;
-        assert!(taken.iter().all(|taken| *taken));
-        assert!(most.get() <= limits::RESP_KEYS_AT_ONCE && most.get() > 1, "{}", most.get());
+        assert!(completed.iter().all(|completed| *completed));
+        assert!(peak.get() <= limits::RESP_KEYS_AT_ONCE && peak.get() > 1, "{}", peak.get());
     }
 
     #[tokio::test]
     async fn each_stops_when_the_callback_returns_false() {
-        let mut taken = 0;
-        each((0..1_000).map(std::future::ready), |_, _| {
-            taken += 1;
-            taken < 10
+        let mut completed = 0;
+        for_each_concurrent((0..1_000).map(std::future::ready), |_, _| {
+            completed += 1;
+            completed < 10
         })
         .await;
-        assert_eq!(taken, 10);
+        assert_eq!(completed, 10);
     }
 
     #[test]
     fn unexpected_response_type_is_an_error() {
-        let Answer::Error(text) = error(Reply::Formed) else { panic!("no error") };
+        let Response::Error(text) = error(Reply::Formed) else { panic!("no error") };
         assert!(text.starts_with("UNKNOWN ") && text.ends_with("the same version"), "{text}");
     }
 
@@ -194,8 +197,8 @@ mod tests {
             (OutOfMemory, "OOM"),
         ] {
             let failure = Failure { kind, message: "too few".into(), retry_after_ms: 50 };
-            assert_eq!(failed(&failure), Answer::error(format!("{code} too few (retry in 50 ms)")));
-            assert_eq!(failed(&Failure { retry_after_ms: 0, ..failure }), Answer::error(format!("{code} too few")));
+            assert_eq!(failure_response(&failure), Response::error(format!("{code} too few (retry in 50 ms)")));
+            assert_eq!(failure_response(&Failure { retry_after_ms: 0, ..failure }), Response::error(format!("{code} too few")));
         }
     }
 }

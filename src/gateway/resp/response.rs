@@ -15,7 +15,7 @@ pub(super) enum Protocol {
 
 /// The response to a command.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Answer {
+pub(super) enum Response {
     /// A simple string.
     Simple(&'static str),
     /// An upper-case error code, a space and a message.
@@ -29,28 +29,28 @@ pub(super) enum Answer {
     /// A missing value.
     Null,
     /// An array.
-    Array(Vec<Answer>),
+    Array(Vec<Response>),
     /// An ordered map; a flat array in RESP 2.
-    Map(Vec<(Answer, Answer)>),
+    Map(Vec<(Response, Response)>),
     /// A set; an array in RESP 2.
-    Set(Vec<Answer>),
+    Set(Vec<Response>),
 }
 
-impl Answer {
-    pub(super) const OK: Answer = Answer::Simple("OK");
+impl Response {
+    pub(super) const OK: Response = Response::Simple("OK");
 
     /// A bulk string from a literal.
-    pub(super) fn bulk(text: &'static str) -> Answer {
-        Answer::Bulk(Bytes::from_static(text.as_bytes()))
+    pub(super) fn bulk(text: &'static str) -> Response {
+        Response::Bulk(Bytes::from_static(text.as_bytes()))
     }
 
     /// An integer from a count. Real counts never approach `i64::MAX`.
-    pub(super) fn count(count: usize) -> Answer {
-        Answer::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+    pub(super) fn count(count: usize) -> Response {
+        Response::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    pub(super) fn error(text: impl Into<Cow<'static, str>>) -> Answer {
-        Answer::Error(text.into())
+    pub(super) fn error(text: impl Into<Cow<'static, str>>) -> Response {
+        Response::Error(text.into())
     }
 
     /// Approximate encoded size in bytes.
@@ -59,29 +59,29 @@ impl Answer {
         const FRAME: usize = 16;
         FRAME
             + match self {
-                Answer::Simple(_) | Answer::Integer(_) | Answer::Null => 0,
-                Answer::Error(text) => text.len(),
-                Answer::Bulk(bytes) => bytes.len(),
-                Answer::Text(text) => text.len(),
-                Answer::Array(items) | Answer::Set(items) => items.iter().map(Answer::bytes).sum(),
-                Answer::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
+                Response::Simple(_) | Response::Integer(_) | Response::Null => 0,
+                Response::Error(text) => text.len(),
+                Response::Bulk(bytes) => bytes.len(),
+                Response::Text(text) => text.len(),
+                Response::Array(items) | Response::Set(items) => items.iter().map(Response::bytes).sum(),
+                Response::Map(pairs) => pairs.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
             }
     }
 
     /// Encodes the response in the given protocol version.
     pub(super) fn write(&self, protocol: Protocol, out: &mut BytesMut) {
         match self {
-            Answer::Simple(text) => put_line(out, b'+', text.as_bytes()),
-            Answer::Error(text) => put_error(out, text),
-            Answer::Integer(number) => put_number(out, b':', *number),
-            Answer::Bulk(bytes) => put_bulk(out, b'$', b"", bytes),
-            Answer::Text(text) if protocol == Protocol::Three => put_bulk(out, b'=', b"txt:", text.as_bytes()),
-            Answer::Text(text) => put_bulk(out, b'$', b"", text.as_bytes()),
-            Answer::Null if protocol == Protocol::Three => out.put_slice(b"_\r\n"),
-            Answer::Null => out.put_slice(b"$-1\r\n"),
-            Answer::Array(items) => put_items(out, b'*', items, protocol),
-            Answer::Set(items) => put_items(out, if protocol == Protocol::Three { b'~' } else { b'*' }, items, protocol),
-            Answer::Map(pairs) => {
+            Response::Simple(text) => put_line(out, b'+', text.as_bytes()),
+            Response::Error(text) => put_error(out, text),
+            Response::Integer(number) => put_number(out, b':', *number),
+            Response::Bulk(bytes) => put_bulk(out, b'$', b"", bytes),
+            Response::Text(text) if protocol == Protocol::Three => put_bulk(out, b'=', b"txt:", text.as_bytes()),
+            Response::Text(text) => put_bulk(out, b'$', b"", text.as_bytes()),
+            Response::Null if protocol == Protocol::Three => out.put_slice(b"_\r\n"),
+            Response::Null => out.put_slice(b"$-1\r\n"),
+            Response::Array(items) => put_items(out, b'*', items, protocol),
+            Response::Set(items) => put_items(out, if protocol == Protocol::Three { b'~' } else { b'*' }, items, protocol),
+            Response::Map(pairs) => {
                 match protocol {
                     Protocol::Three => put_length(out, b'%', pairs.len()),
                     Protocol::Two => put_length(out, b'*', 2 * pairs.len()),
@@ -95,13 +95,13 @@ impl Answer {
     }
 }
 
-fn put_items(out: &mut BytesMut, mark: u8, items: &[Answer], protocol: Protocol) {
-    put_length(out, mark, items.len());
+fn put_items(out: &mut BytesMut, type_byte: u8, items: &[Response], protocol: Protocol) {
+    put_length(out, type_byte, items.len());
     items.iter().for_each(|item| item.write(protocol, out));
 }
 
-fn put_line(out: &mut BytesMut, mark: u8, text: &[u8]) {
-    out.put_u8(mark);
+fn put_line(out: &mut BytesMut, type_byte: u8, text: &[u8]) {
+    out.put_u8(type_byte);
     out.put_slice(text);
     out.put_slice(b"\r\n");
 }
@@ -113,65 +113,65 @@ fn put_error(out: &mut BytesMut, text: &str) {
     out.put_slice(b"\r\n");
 }
 
-fn put_bulk(out: &mut BytesMut, mark: u8, prefix: &[u8], bytes: &[u8]) {
+fn put_bulk(out: &mut BytesMut, type_byte: u8, prefix: &[u8], bytes: &[u8]) {
     out.reserve(prefix.len() + bytes.len() + 32);
-    put_length(out, mark, prefix.len() + bytes.len());
+    put_length(out, type_byte, prefix.len() + bytes.len());
     out.put_slice(prefix);
     out.put_slice(bytes);
     out.put_slice(b"\r\n");
 }
 
-fn put_length(out: &mut BytesMut, mark: u8, length: usize) {
-    put_number(out, mark, i64::try_from(length).expect("an in-memory length fits in i64"));
+fn put_length(out: &mut BytesMut, type_byte: u8, length: usize) {
+    put_number(out, type_byte, i64::try_from(length).expect("an in-memory length fits in i64"));
 }
 
-fn put_number(out: &mut BytesMut, mark: u8, number: i64) {
+fn put_number(out: &mut BytesMut, type_byte: u8, number: i64) {
     // 19 digits and a sign.
     let mut text = [0; 20];
-    let mut begin = text.len();
+    let mut start = text.len();
     let mut rest = number.unsigned_abs();
     loop {
-        begin -= 1;
-        text[begin] = b'0' + (rest % 10) as u8;
+        start -= 1;
+        text[start] = b'0' + (rest % 10) as u8;
         rest /= 10;
         if rest == 0 {
             break;
         }
     }
     if number < 0 {
-        begin -= 1;
-        text[begin] = b'-';
+        start -= 1;
+        text[start] = b'-';
     }
-    put_line(out, mark, &text[begin..]);
+    put_line(out, type_byte, &text[start..]);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn written(answer: &Answer, protocol: Protocol) -> String {
+    fn encode(response: &Response, protocol: Protocol) -> String {
         let mut out = BytesMut::new();
-        answer.write(protocol, &mut out);
+        response.write(protocol, &mut out);
         String::from_utf8(out.to_vec()).unwrap()
     }
 
     #[test]
     fn every_response_type_encodes_in_resp2_and_resp3() {
-        let pair = vec![(Answer::bulk("a"), Answer::Integer(1))];
-        for (answer, two, three) in [
-            (Answer::OK, "+OK\r\n", "+OK\r\n"),
-            (Answer::error("ERR no\r\n+OK"), "-ERR no  +OK\r\n", "-ERR no  +OK\r\n"),
-            (Answer::bulk("h\r\n"), "$3\r\nh\r\n\r\n", "$3\r\nh\r\n\r\n"),
-            (Answer::bulk(""), "$0\r\n\r\n", "$0\r\n\r\n"),
-            (Answer::Null, "$-1\r\n", "_\r\n"),
-            (Answer::Text("a".into()), "$1\r\na\r\n", "=5\r\ntxt:a\r\n"),
-            (Answer::Array(vec![Answer::Null, Answer::count(2)]), "*2\r\n$-1\r\n:2\r\n", "*2\r\n_\r\n:2\r\n"),
-            (Answer::Array(vec![]), "*0\r\n", "*0\r\n"),
-            (Answer::Set(vec![Answer::bulk("a")]), "*1\r\n$1\r\na\r\n", "~1\r\n$1\r\na\r\n"),
-            (Answer::Map(pair), "*2\r\n$1\r\na\r\n:1\r\n", "%1\r\n$1\r\na\r\n:1\r\n"),
+        let pair = vec![(Response::bulk("a"), Response::Integer(1))];
+        for (response, two, three) in [
+            (Response::OK, "+OK\r\n", "+OK\r\n"),
+            (Response::error("ERR no\r\n+OK"), "-ERR no  +OK\r\n", "-ERR no  +OK\r\n"),
+            (Response::bulk("h\r\n"), "$3\r\nh\r\n\r\n", "$3\r\nh\r\n\r\n"),
+            (Response::bulk(""), "$0\r\n\r\n", "$0\r\n\r\n"),
+            (Response::Null, "$-1\r\n", "_\r\n"),
+            (Response::Text("a".into()), "$1\r\na\r\n", "=5\r\ntxt:a\r\n"),
+            (Response::Array(vec![Response::Null, Response::count(2)]), "*2\r\n$-1\r\n:2\r\n", "*2\r\n_\r\n:2\r\n"),
+            (Response::Array(vec![]), "*0\r\n", "*0\r\n"),
+            (Response::Set(vec![Response::bulk("a")]), "*1\r\n$1\r\na\r\n", "~1\r\n$1\r\na\r\n"),
+            (Response::Map(pair), "*2\r\n$1\r\na\r\n:1\r\n", "%1\r\n$1\r\na\r\n:1\r\n"),
         ] {
-            assert_eq!(written(&answer, Protocol::Two), two);
-            assert_eq!(written(&answer, Protocol::Three), three);
+            assert_eq!(encode(&response, Protocol::Two), two);
+            assert_eq!(encode(&response, Protocol::Three), three);
         }
     }
 
@@ -179,7 +179,7 @@ mod tests {
     fn integers_encode_exactly() {
         let tens = (0..19).map(|exponent| 10_i64.pow(exponent)).flat_map(|ten| [ten - 1, ten, ten + 1]);
         for number in tens.flat_map(|number| [number, -number]).chain([0, i64::MIN, i64::MAX]) {
-            assert_eq!(written(&Answer::Integer(number), Protocol::Two), format!(":{number}\r\n"));
+            assert_eq!(encode(&Response::Integer(number), Protocol::Two), format!(":{number}\r\n"));
         }
     }
 }

@@ -1,14 +1,14 @@
 //! SCAN, KEYS and DBSIZE. They list keys in order from a read quorum of each partition.
 
-use super::framing::Words;
-use super::frontend::Gate;
+use super::framing::Args;
+use super::frontend::Frontend;
 use super::glob;
-use super::keys::kind_of;
-use super::queue::Work;
-use super::request::{each, error, work};
-use super::response::Answer;
-use super::session::syntax;
-use super::strings::{integer, too_long};
+use super::keys::type_name;
+use super::queue::CommandFuture;
+use super::request::{boxed, error, for_each_concurrent};
+use super::response::Response;
+use super::session::syntax_error;
+use super::strings::{parse_integer, response_too_large};
 use crate::limits::{RESP_ANSWER_BYTES_MAX, RESP_COUNTED_KEYS_MAX, SCAN_PAGE_KEYS_MAX};
 use crate::message::{List, Listed, Quorum, Reply, Request};
 use bytes::Bytes;
@@ -25,7 +25,7 @@ struct Scan {
 }
 
 impl Scan {
-    fn parse(mut options: &[Bytes]) -> Result<Scan, Answer> {
+    fn parse(mut options: &[Bytes]) -> Result<Scan, Response> {
         let mut scan = Scan { pattern: None, count: COUNT_DEFAULT, kind: None };
         while let [option, value, rest @ ..] = options {
             options = rest;
@@ -33,95 +33,95 @@ impl Scan {
                 b"MATCH" => scan.pattern = Some(value.clone()),
                 b"TYPE" => scan.kind = Some(value.to_ascii_lowercase()),
                 b"COUNT" => {
-                    let count = usize::try_from(integer(value)?).ok().filter(|count| *count > 0).ok_or_else(syntax)?;
+                    let count = usize::try_from(parse_integer(value)?).ok().filter(|count| *count > 0).ok_or_else(syntax_error)?;
                     scan.count = count.min(SCAN_PAGE_KEYS_MAX);
                 }
-                _ => return Err(syntax()),
+                _ => return Err(syntax_error()),
             }
         }
-        if options.is_empty() { Ok(scan) } else { Err(syntax()) }
+        if options.is_empty() { Ok(scan) } else { Err(syntax_error()) }
     }
 
     fn prefix(&self) -> Bytes {
         self.pattern.as_ref().map(|pattern| pattern.slice_ref(glob::literal_prefix(pattern))).unwrap_or_default()
     }
 
-    fn takes(&self, key: &[u8]) -> bool {
+    fn matches(&self, key: &[u8]) -> bool {
         self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, key))
     }
 }
 
 /// A cursor of SCAN or SSCAN. Unlike other integers it may have a sign or leading zeros, or be empty, as in Redis.
-pub(super) fn parse_cursor(word: &[u8]) -> Result<u64, Answer> {
-    let number = if word.is_empty() { Some(0) } else { std::str::from_utf8(word).ok().and_then(|text| text.parse::<i128>().ok()) };
-    number.and_then(|number| number.try_into().ok()).ok_or_else(|| Answer::error("ERR invalid cursor"))
+pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Response> {
+    let number = if arg.is_empty() { Some(0) } else { std::str::from_utf8(arg).ok().and_then(|text| text.parse::<i128>().ok()) };
+    number.and_then(|number| number.try_into().ok()).ok_or_else(|| Response::error("ERR invalid cursor"))
 }
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
-pub(super) fn scan(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move {
-        let cursor = parse_cursor(&words[1])?;
-        let scan = Scan::parse(&words[2..])?;
+pub(super) fn scan(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move {
+        let cursor = parse_cursor(&args[1])?;
+        let scan = Scan::parse(&args[2..])?;
         let after = match cursor {
             0 => Bytes::new(),
-            _ => gate.cursors.borrow_mut().place(cursor).ok_or_else(|| {
-                Answer::error(
+            _ => frontend.cursors.borrow_mut().resume_key(cursor).ok_or_else(|| {
+                Response::error(
                     "ERR invalid cursor: it has expired, predates a restart or belongs to another peer; restart the scan at 0 \
                      and stay on one peer",
                 )
             })?,
         };
-        let page = page(&gate, scan.prefix(), after, scan.count).await?;
+        let page = fetch_page(&frontend, scan.prefix(), after, scan.count).await?;
         let next = if page.more {
-            gate.cursors.borrow_mut().advance(cursor, page.resume_after)
+            frontend.cursors.borrow_mut().advance(cursor, page.resume_after)
         } else {
-            gate.cursors.borrow_mut().finish(cursor);
+            frontend.cursors.borrow_mut().finish(cursor);
             0
         };
-        let mut keys: Vec<Bytes> = page.keys.into_iter().filter(|key| scan.takes(key)).collect();
+        let mut keys: Vec<Bytes> = page.keys.into_iter().filter(|key| scan.matches(key)).collect();
         if let Some(kind) = &scan.kind {
-            keys = of_kind(&gate, keys, kind).await?;
+            keys = filter_by_type(&frontend, keys, kind).await?;
         }
-        let keys = keys.into_iter().map(Answer::Bulk).collect();
-        Ok(Answer::Array(vec![Answer::Bulk(next.to_string().into()), Answer::Array(keys)]))
+        let keys = keys.into_iter().map(Response::Bulk).collect();
+        Ok(Response::Array(vec![Response::Bulk(next.to_string().into()), Response::Array(keys)]))
     })
 }
 
 /// Filters keys by value type.
-async fn of_kind(gate: &Gate, keys: Vec<Bytes>, kind: &[u8]) -> Result<Vec<Bytes>, Answer> {
-    let (mut takes, mut wrong) = (vec![false; keys.len()], None);
-    each(keys.iter().map(|key| kind_of(gate, key)), |number, found| {
+async fn filter_by_type(frontend: &Frontend, keys: Vec<Bytes>, kind: &[u8]) -> Result<Vec<Bytes>, Response> {
+    let (mut selected, mut failure) = (vec![false; keys.len()], None);
+    for_each_concurrent(keys.iter().map(|key| type_name(frontend, key)), |number, found| {
         match found {
-            Ok(found) => takes[number] = found.as_bytes() == kind,
-            Err(error) => wrong = Some(error),
+            Ok(found) => selected[number] = found.as_bytes() == kind,
+            Err(error) => failure = Some(error),
         }
-        wrong.is_none()
+        failure.is_none()
     })
     .await;
-    let mut takes = takes.into_iter();
-    match wrong {
+    let mut selected = selected.into_iter();
+    match failure {
         Some(error) => Err(error),
-        None => Ok(keys.into_iter().filter(|_| takes.next() == Some(true)).collect()),
+        None => Ok(keys.into_iter().filter(|_| selected.next() == Some(true)).collect()),
     }
 }
 
 /// `KEYS pattern`.
-pub(super) fn keys(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move {
-        let scan = Scan { pattern: Some(words[1].clone()), count: SCAN_PAGE_KEYS_MAX, kind: None };
+pub(super) fn keys(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move {
+        let scan = Scan { pattern: Some(args[1].clone()), count: SCAN_PAGE_KEYS_MAX, kind: None };
         let (mut keys, mut bytes, mut after) = (Vec::new(), 0, Bytes::new());
         loop {
-            let page = page(&gate, scan.prefix(), after, scan.count).await?;
-            for key in page.keys.into_iter().filter(|key| scan.takes(key)) {
+            let page = fetch_page(&frontend, scan.prefix(), after, scan.count).await?;
+            for key in page.keys.into_iter().filter(|key| scan.matches(key)) {
                 // Include the per-element memory overhead.
-                bytes += key.len() + size_of::<Answer>();
-                keys.push(Answer::Bulk(key));
+                bytes += key.len() + size_of::<Response>();
+                keys.push(Response::Bulk(key));
             }
             if bytes > RESP_ANSWER_BYTES_MAX {
-                return Err(too_long("use SCAN"));
+                return Err(response_too_large("use SCAN"));
             }
             if !page.more {
-                return Ok(Answer::Array(keys));
+                return Ok(Response::Array(keys));
             }
             after = page.resume_after;
         }
@@ -129,26 +129,26 @@ pub(super) fn keys(gate: Rc<Gate>, words: Words) -> Work {
 }
 
 /// `DBSIZE`: counts up to `RESP_COUNTED_KEYS_MAX` keys, and beyond that estimates from this peer's key count.
-pub(super) fn dbsize(gate: Rc<Gate>, _: Words) -> Work {
-    work(async move {
+pub(super) fn dbsize(frontend: Rc<Frontend>, _: Args) -> CommandFuture {
+    boxed(async move {
         let (mut count, mut after) = (0, Bytes::new());
         while count <= RESP_COUNTED_KEYS_MAX {
-            let page = page(&gate, Bytes::new(), after, SCAN_PAGE_KEYS_MAX).await?;
+            let page = fetch_page(&frontend, Bytes::new(), after, SCAN_PAGE_KEYS_MAX).await?;
             count += page.keys.len();
             if !page.more {
-                return Ok(Answer::count(count));
+                return Ok(Response::count(count));
             }
             after = page.resume_after;
         }
-        let status = match gate.ask(Request::Status).await {
+        let status = match frontend.call(Request::Status).await {
             Reply::Status(status) => status.member,
             other => return Err(error(other)),
         };
-        let partitions = match gate.ask(Request::Ring).await {
+        let partitions = match frontend.call(Request::Ring).await {
             Reply::Ring(ring) => ring.owners.len(),
             other => return Err(error(other)),
         };
-        Ok(Answer::count(count.max(estimate(status.keys, status.partitions, partitions))))
+        Ok(Response::count(count.max(estimate(status.keys, status.partitions, partitions))))
     })
 }
 
@@ -158,9 +158,9 @@ fn estimate(keys: u64, own_partitions: u32, partitions: usize) -> usize {
     usize::try_from(all).unwrap_or(usize::MAX)
 }
 
-async fn page(gate: &Gate, prefix: Bytes, after: Bytes, keys: usize) -> Result<Listed, Answer> {
+async fn fetch_page(frontend: &Frontend, prefix: Bytes, after: Bytes, keys: usize) -> Result<Listed, Response> {
     let limit = u32::try_from(keys).expect("a page is bounded");
-    match gate.ask(Request::List(List { prefix, after, limit, r: Quorum::Default, deadline_ms: 0 })).await {
+    match frontend.call(Request::List(List { prefix, after, limit, r: Quorum::Default, deadline_ms: 0 })).await {
         Reply::Listed(listed) => Ok(listed),
         other => Err(error(other)),
     }
@@ -170,18 +170,18 @@ async fn page(gate: &Gate, prefix: Bytes, after: Bytes, keys: usize) -> Result<L
 mod tests {
     use super::*;
 
-    fn scan_of(text: &str) -> Result<Scan, Answer> {
-        Scan::parse(&text.split_whitespace().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect::<Vec<_>>())
+    fn parse(text: &str) -> Result<Scan, Response> {
+        Scan::parse(&text.split_whitespace().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect::<Vec<_>>())
     }
 
     #[test]
     fn options_of_scan_are_understood_and_bounded() {
-        let scan = scan_of("match user:* COUNT 20 type STRING").unwrap();
+        let scan = parse("match user:* COUNT 20 type STRING").unwrap();
         assert_eq!((scan.prefix(), scan.count, scan.kind), ("user:".into(), 20, Some(b"string".to_vec())));
-        assert_eq!(scan_of("").unwrap().count, COUNT_DEFAULT);
-        assert_eq!(scan_of("COUNT 1000000").unwrap().count, SCAN_PAGE_KEYS_MAX);
-        for wrong in ["COUNT 0", "COUNT -1", "COUNT x", "COUNT", "MATCH", "what 1"] {
-            assert!(scan_of(wrong).is_err(), "{wrong}");
+        assert_eq!(parse("").unwrap().count, COUNT_DEFAULT);
+        assert_eq!(parse("COUNT 1000000").unwrap().count, SCAN_PAGE_KEYS_MAX);
+        for invalid in ["COUNT 0", "COUNT -1", "COUNT x", "COUNT", "MATCH", "what 1"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 

@@ -1,62 +1,62 @@
 //! Server information commands, which clients often send on connect: INFO, COMMAND, CONFIG, TIME.
 
 use super::command::{self, Command};
-use super::framing::Words;
-use super::frontend::{Gate, wall_ms};
+use super::framing::Args;
+use super::frontend::{Frontend, wall_ms};
 use super::glob;
-use super::queue::Work;
-use super::request::work;
-use super::response::Answer;
-use super::session::{Outcome, SPOKEN_VERSION, Session, syntax};
+use super::queue::CommandFuture;
+use super::request::boxed;
+use super::response::Response;
+use super::session::{CommandResult, REDIS_VERSION, Session, syntax_error};
 use crate::limits;
 use crate::message::{Reply, Request};
 use bytes::Bytes;
 use std::rc::Rc;
 
 /// `PING [text]`.
-pub(super) fn ping(_: &mut Session, words: &Words) -> Outcome {
-    match &words[1..] {
-        [] => Ok(Answer::Simple("PONG")),
-        [text] => Ok(Answer::Bulk(text.clone())),
-        _ => Err(Answer::error("ERR wrong number of arguments for 'ping' command")),
+pub(super) fn ping(_: &mut Session, args: &Args) -> CommandResult {
+    match &args[1..] {
+        [] => Ok(Response::Simple("PONG")),
+        [text] => Ok(Response::Bulk(text.clone())),
+        _ => Err(Response::error("ERR wrong number of arguments for 'ping' command")),
     }
 }
 
 /// `ECHO text`.
-pub(super) fn echo(_: &mut Session, words: &Words) -> Outcome {
-    Ok(Answer::Bulk(words[1].clone()))
+pub(super) fn echo(_: &mut Session, args: &Args) -> CommandResult {
+    Ok(Response::Bulk(args[1].clone()))
 }
 
 /// `TIME`.
-pub(super) fn time(_: &mut Session, _: &Words) -> Outcome {
+pub(super) fn time(_: &mut Session, _: &Args) -> CommandResult {
     let ms = wall_ms();
-    Ok(Answer::Array([ms / 1_000, ms % 1_000 * 1_000].map(|number| Answer::Bulk(number.to_string().into())).into()))
+    Ok(Response::Array([ms / 1_000, ms % 1_000 * 1_000].map(|number| Response::Bulk(number.to_string().into())).into()))
 }
 
 /// `INFO [section …]`.
-pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move {
-        let (Reply::Status(status), Some(usage)) = (gate.ask(Request::Status).await, gate.door.usage().await) else {
-            return Err(Answer::error("UNAVAILABLE this peer is stopping; try another peer"));
+pub(super) fn info(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move {
+        let (Reply::Status(status), Some(usage)) = (frontend.call(Request::Status).await, frontend.client.usage().await) else {
+            return Err(Response::error("UNAVAILABLE this peer is stopping; try another peer"));
         };
         let member = &status.member;
-        let (_, port) = gate.address.rsplit_once(':').unwrap_or_default();
-        let counts = &gate.counts;
-        let wanted: Vec<Vec<u8>> = words[1..].iter().map(|word| word.to_ascii_lowercase()).collect();
+        let (_, port) = frontend.address.rsplit_once(':').unwrap_or_default();
+        let stats = &frontend.stats;
+        let wanted: Vec<Vec<u8>> = args[1..].iter().map(|arg| arg.to_ascii_lowercase()).collect();
         let mut out = String::new();
         let mut section = |name: &str, lines: &[(&str, String)]| {
             let all =
                 wanted.is_empty() || wanted.iter().any(|wanted| [&b"all"[..], b"default", b"everything"].contains(&&wanted[..]));
             if all || wanted.iter().any(|wanted| name.to_ascii_lowercase().as_bytes() == &wanted[..]) {
-                let between = if out.is_empty() { "" } else { "\r\n" };
-                out.push_str(&format!("{between}# {name}\r\n"));
+                let separator = if out.is_empty() { "" } else { "\r\n" };
+                out.push_str(&format!("{separator}# {name}\r\n"));
                 lines.iter().for_each(|(name, value)| out.push_str(&format!("{name}:{value}\r\n")));
             }
         };
         section(
             "Server",
             &[
-                ("redis_version", SPOKEN_VERSION.into()),
+                ("redis_version", REDIS_VERSION.into()),
                 ("redis_mode", "standalone".into()),
                 ("arch_bits", usize::BITS.to_string()),
                 ("henge_version", member.version.clone()),
@@ -70,9 +70,9 @@ pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
         section(
             "Clients",
             &[
-                ("connected_clients", gate.visitors.borrow().len().to_string()),
-                ("maxclients", gate.connections_max.to_string()),
-                ("scan_cursors", gate.cursors.borrow().len().to_string()),
+                ("connected_clients", frontend.clients.borrow().len().to_string()),
+                ("maxclients", frontend.connections_max.to_string()),
+                ("scan_cursors", frontend.cursors.borrow().len().to_string()),
             ],
         );
         section(
@@ -83,7 +83,7 @@ pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
                 ("used_memory_rss", usage.resident_bytes.to_string()),
                 ("maxmemory", member.memory_bytes_max.to_string()),
                 ("maxmemory_policy", "noeviction".into()),
-                ("used_memory_buffers", gate.held().to_string()),
+                ("used_memory_buffers", frontend.buffered_bytes().to_string()),
                 ("used_memory_keys", member.trie_bytes.to_string()),
             ],
         );
@@ -91,34 +91,34 @@ pub(super) fn info(gate: Rc<Gate>, words: Words) -> Work {
         section(
             "Stats",
             &[
-                ("total_connections_received", counts.connections.get().to_string()),
-                ("total_commands_processed", counts.commands.get().to_string()),
-                ("total_error_replies", counts.errors.get().to_string()),
-                ("conflicts_resolved", counts.resolved.get().to_string()),
-                ("conflicts_hidden_siblings", counts.hidden.get().to_string()),
+                ("total_connections_received", stats.connections.get().to_string()),
+                ("total_commands_processed", stats.commands.get().to_string()),
+                ("total_error_replies", stats.errors.get().to_string()),
+                ("conflicts_resolved", stats.resolved.get().to_string()),
+                ("conflicts_hidden_siblings", stats.hidden.get().to_string()),
             ],
         );
         section("Replication", &[("role", "master".into()), ("connected_slaves", "0".into())]);
         section("Cluster", &[("cluster_enabled", "0".into())]);
         section("Keyspace", &[("db0", format!("keys={},expires={},avg_ttl=0", usage.keys, usage.expiring_keys))]);
-        Ok(Answer::Text(out))
+        Ok(Response::Text(out))
     })
 }
 
 /// `CONFIG GET pattern …`.
-pub(super) fn config(session: &mut Session, words: &Words) -> Outcome {
-    let [_, subcommand, patterns @ ..] = &words[..] else { return Err(syntax()) };
+pub(super) fn config(session: &mut Session, args: &Args) -> CommandResult {
+    let [_, subcommand, patterns @ ..] = &args[..] else { return Err(syntax_error()) };
     if !subcommand.eq_ignore_ascii_case(b"GET") || patterns.is_empty() {
-        return Err(Answer::error("ERR only CONFIG GET is supported: options are set at startup, see `henge serve --help`"));
+        return Err(Response::error("ERR only CONFIG GET is supported: options are set at startup, see `henge serve --help`"));
     }
     let options: [(&'static str, String); 11] = [
         ("appendonly", "yes".into()),
-        ("bind", session.gate().address.rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()),
+        ("bind", session.frontend().address.rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()),
         ("databases", "1".into()),
-        ("maxclients", session.gate().connections_max.to_string()),
+        ("maxclients", session.frontend().connections_max.to_string()),
         ("maxmemory", "0".into()),
         ("maxmemory-policy", "noeviction".into()),
-        ("port", session.gate().address.rsplit_once(':').map(|(_, port)| port.to_owned()).unwrap_or_default()),
+        ("port", session.frontend().address.rsplit_once(':').map(|(_, port)| port.to_owned()).unwrap_or_default()),
         ("proto-max-bulk-len", limits::VALUE_BYTES_MAX.to_string()),
         ("save", String::new()),
         ("slave-read-only", "no".into()),
@@ -127,20 +127,22 @@ pub(super) fn config(session: &mut Session, words: &Words) -> Outcome {
     let patterns: Vec<Vec<u8>> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
     let wanted = |name: &str| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes()));
     let found = options.into_iter().filter(|(name, _)| wanted(name));
-    Ok(Answer::Map(found.map(|(name, value)| (Answer::bulk(name), Answer::Bulk(value.into()))).collect()))
+    Ok(Response::Map(found.map(|(name, value)| (Response::bulk(name), Response::Bulk(value.into()))).collect()))
 }
 
 /// `COMMAND [COUNT | LIST | INFO [name …] | DOCS [name …]]`.
-pub(super) fn commands(_: &mut Session, words: &Words) -> Outcome {
-    let Some(subcommand) = words.get(1) else { return Ok(Answer::Array(command::supported().map(described).collect())) };
-    match (&subcommand.to_ascii_uppercase()[..], &words[2..]) {
-        (b"COUNT", []) => Ok(Answer::count(command::supported().count())),
+pub(super) fn commands(_: &mut Session, args: &Args) -> CommandResult {
+    let Some(subcommand) = args.get(1) else { return Ok(Response::Array(command::supported().map(command_info).collect())) };
+    match (&subcommand.to_ascii_uppercase()[..], &args[2..]) {
+        (b"COUNT", []) => Ok(Response::count(command::supported().count())),
         (b"LIST", filter) => list_commands(filter),
-        (b"INFO", []) => Ok(Answer::Array(command::supported().map(described).collect())),
-        (b"INFO", names) => Ok(Answer::Array(names.iter().map(|name| found(name).map_or(Answer::Null, described)).collect())),
-        (b"DOCS", []) => Ok(Answer::Map(command::supported().map(documented).collect())),
-        (b"DOCS", names) => Ok(Answer::Map(names.iter().filter_map(|name| found(name)).map(documented).collect())),
-        _ => Err(Answer::error(format!(
+        (b"INFO", []) => Ok(Response::Array(command::supported().map(command_info).collect())),
+        (b"INFO", names) => {
+            Ok(Response::Array(names.iter().map(|name| find_supported(name).map_or(Response::Null, command_info)).collect()))
+        }
+        (b"DOCS", []) => Ok(Response::Map(command::supported().map(command_docs).collect())),
+        (b"DOCS", names) => Ok(Response::Map(names.iter().filter_map(|name| find_supported(name)).map(command_docs).collect())),
+        _ => Err(Response::error(format!(
             "ERR unknown subcommand '{}'. Try COMMAND COUNT, LIST, INFO, DOCS",
             subcommand.escape_ascii()
         ))),
@@ -148,37 +150,37 @@ pub(super) fn commands(_: &mut Session, words: &Words) -> Outcome {
 }
 
 /// `COMMAND LIST [FILTERBY PATTERN pattern | FILTERBY MODULE name]`.
-fn list_commands(filter: &[Bytes]) -> Outcome {
+fn list_commands(filter: &[Bytes]) -> CommandResult {
     let pattern = match filter {
         [] => b"*".to_vec(),
         [option, kind, argument] if option.eq_ignore_ascii_case(b"FILTERBY") => match &kind.to_ascii_uppercase()[..] {
             b"PATTERN" => argument.to_ascii_lowercase(),
-            b"MODULE" => return Ok(Answer::Array(Vec::new())),
-            b"ACLCAT" => return Err(Answer::error("ERR ACL categories are not supported: use FILTERBY PATTERN")),
-            _ => return Err(syntax()),
+            b"MODULE" => return Ok(Response::Array(Vec::new())),
+            b"ACLCAT" => return Err(Response::error("ERR ACL categories are not supported: use FILTERBY PATTERN")),
+            _ => return Err(syntax_error()),
         },
-        _ => return Err(syntax()),
+        _ => return Err(syntax_error()),
     };
     let names = command::supported().map(|command| command.name).filter(|name| glob::matches(&pattern, name.as_bytes()));
-    Ok(Answer::Array(names.map(Answer::bulk).collect()))
+    Ok(Response::Array(names.map(Response::bulk).collect()))
 }
 
-fn found(name: &Bytes) -> Option<&'static Command> {
+fn find_supported(name: &Bytes) -> Option<&'static Command> {
     command::find(name).filter(|command| command.is_supported())
 }
 
 /// Describes a command in Redis 7 format, without categories, tips or key specifications.
-fn described(command: &'static Command) -> Answer {
-    let (first, last, step) = command.key_places();
-    let flags = command.flags().iter().map(|flag| Answer::Simple(flag)).collect();
-    let none = || Answer::Array(Vec::new());
-    Answer::Array(vec![
-        Answer::bulk(command.name),
-        Answer::Integer(command.arity),
-        Answer::Set(flags),
-        Answer::Integer(first),
-        Answer::Integer(last),
-        Answer::Integer(step),
+fn command_info(command: &'static Command) -> Response {
+    let (first, last, step) = command.key_positions();
+    let flags = command.flags().iter().map(|flag| Response::Simple(flag)).collect();
+    let none = || Response::Array(Vec::new());
+    Response::Array(vec![
+        Response::bulk(command.name),
+        Response::Integer(command.arity),
+        Response::Set(flags),
+        Response::Integer(first),
+        Response::Integer(last),
+        Response::Integer(step),
         none(),
         none(),
         none(),
@@ -186,7 +188,7 @@ fn described(command: &'static Command) -> Answer {
     ])
 }
 
-fn documented(command: &'static Command) -> (Answer, Answer) {
+fn command_docs(command: &'static Command) -> (Response, Response) {
     let pairs = [("summary", command.summary), ("since", "1.0.0"), ("group", command.group())];
-    (Answer::bulk(command.name), Answer::Map(pairs.map(|(name, text)| (Answer::bulk(name), Answer::bulk(text))).into()))
+    (Response::bulk(command.name), Response::Map(pairs.map(|(name, text)| (Response::bulk(name), Response::bulk(text))).into()))
 }

@@ -1,109 +1,109 @@
 //! Add-wins sets. Each member is a separate version, so concurrent adds on different peers all survive, and an add beats a
 //! concurrent remove.
 
-use super::expiry::write_until;
-use super::framing::Words;
-use super::frontend::Gate;
+use super::expiry::write_with_expiry;
+use super::framing::Args;
+use super::frontend::Frontend;
 use super::glob;
-use super::queue::Work;
-use super::request::{get, work, wrong_type};
-use super::response::Answer;
+use super::queue::CommandFuture;
+use super::request::{boxed, get, wrong_type};
+use super::response::Response;
 use super::scan::parse_cursor;
-use super::session::syntax;
-use super::strings::integer;
+use super::session::syntax_error;
+use super::strings::parse_integer;
 use crate::message::{Request, Update, Value};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// Reads a set's members and expiry (Unix milliseconds; 0: never).
-async fn members(gate: &Gate, key: &Bytes) -> Result<(BTreeSet<Bytes>, u64), Answer> {
-    let Some(found) = get(gate, key).await? else { return Ok((BTreeSet::new(), 0)) };
+async fn members(frontend: &Frontend, key: &Bytes) -> Result<(BTreeSet<Bytes>, u64), Response> {
+    let Some(found) = get(frontend, key).await? else { return Ok((BTreeSet::new(), 0)) };
     match found.value {
         Some(Value::Set(members)) => Ok((members.iter().collect(), found.expiry_ms)),
         _ => Err(wrong_type()),
     }
 }
 
-async fn change(gate: &Gate, key: &Bytes, add: Vec<Bytes>, remove: Vec<Bytes>, expiry_ms: u64) -> Result<(), Answer> {
+async fn change(frontend: &Frontend, key: &Bytes, add: Vec<Bytes>, remove: Vec<Bytes>, expiry_ms: u64) -> Result<(), Response> {
     let update = |ttl_ms| Request::Update(Update { ttl_ms, ..Update::elements(key.clone(), "", add.clone(), remove.clone()) });
-    write_until(gate, expiry_ms, update).await
+    write_with_expiry(frontend, expiry_ms, update).await
 }
 
 /// `SADD key member …`: returns the number of new members. Existing members are rewritten so that they survive a concurrent remove.
-pub(super) fn sadd(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move {
-        let (there, expiry_ms) = members(&gate, &words[1]).await?;
-        let added: BTreeSet<Bytes> = words[2..].iter().cloned().collect();
-        let new = added.difference(&there).count();
+pub(super) fn sadd(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move {
+        let (existing, expiry_ms) = members(&frontend, &args[1]).await?;
+        let added: BTreeSet<Bytes> = args[2..].iter().cloned().collect();
+        let new = added.difference(&existing).count();
         // Added members inherit the set's expiry.
-        change(&gate, &words[1], added.into_iter().collect(), Vec::new(), expiry_ms).await?;
-        Ok(Answer::count(new))
+        change(&frontend, &args[1], added.into_iter().collect(), Vec::new(), expiry_ms).await?;
+        Ok(Response::count(new))
     })
 }
 
 /// `SREM key member …`: returns the number of members removed.
-pub(super) fn srem(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move {
-        let (there, _) = members(&gate, &words[1]).await?;
-        let removed: BTreeSet<Bytes> = words[2..].iter().filter(|member| there.contains(*member)).cloned().collect();
+pub(super) fn srem(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move {
+        let (existing, _) = members(&frontend, &args[1]).await?;
+        let removed: BTreeSet<Bytes> = args[2..].iter().filter(|member| existing.contains(*member)).cloned().collect();
         let count = removed.len();
         if count > 0 {
-            change(&gate, &words[1], Vec::new(), removed.into_iter().collect(), 0).await?;
+            change(&frontend, &args[1], Vec::new(), removed.into_iter().collect(), 0).await?;
         }
-        Ok(Answer::count(count))
+        Ok(Response::count(count))
     })
 }
 
 /// `SMEMBERS key`.
-pub(super) fn smembers(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move { Ok(Answer::Set(members(&gate, &words[1]).await?.0.into_iter().map(Answer::Bulk).collect())) })
+pub(super) fn smembers(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move { Ok(Response::Set(members(&frontend, &args[1]).await?.0.into_iter().map(Response::Bulk).collect())) })
 }
 
 /// `SISMEMBER key member`.
-pub(super) fn sismember(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move { Ok(is_in(&members(&gate, &words[1]).await?.0, &words[2])) })
+pub(super) fn sismember(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move { Ok(is_member(&members(&frontend, &args[1]).await?.0, &args[2])) })
 }
 
 /// `SMISMEMBER key member …`.
-pub(super) fn smismember(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move {
-        let (there, _) = members(&gate, &words[1]).await?;
-        Ok(Answer::Array(words[2..].iter().map(|member| is_in(&there, member)).collect()))
+pub(super) fn smismember(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move {
+        let (existing, _) = members(&frontend, &args[1]).await?;
+        Ok(Response::Array(args[2..].iter().map(|member| is_member(&existing, member)).collect()))
     })
 }
 
-fn is_in(members: &BTreeSet<Bytes>, member: &Bytes) -> Answer {
-    Answer::Integer(members.contains(member).into())
+fn is_member(members: &BTreeSet<Bytes>, member: &Bytes) -> Response {
+    Response::Integer(members.contains(member).into())
 }
 
 /// `SCARD key`.
-pub(super) fn scard(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move { Ok(Answer::count(members(&gate, &words[1]).await?.0.len())) })
+pub(super) fn scard(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move { Ok(Response::count(members(&frontend, &args[1]).await?.0.len())) })
 }
 
 /// `SSCAN key cursor [MATCH pattern] [COUNT count]`: all members with the first page, as Redis does with small sets.
-pub(super) fn sscan(gate: Rc<Gate>, words: Words) -> Work {
-    work(async move {
-        if parse_cursor(&words[2])? != 0 {
-            return Err(Answer::error("ERR invalid cursor: a set is returned with the first page, at cursor 0"));
+pub(super) fn sscan(frontend: Rc<Frontend>, args: Args) -> CommandFuture {
+    boxed(async move {
+        if parse_cursor(&args[2])? != 0 {
+            return Err(Response::error("ERR invalid cursor: a set is returned with the first page, at cursor 0"));
         }
         let mut pattern: &[u8] = b"*";
-        let (there, _) = members(&gate, &words[1]).await?;
+        let (existing, _) = members(&frontend, &args[1]).await?;
         // Redis ignores the options if the key is missing.
-        let mut options = if there.is_empty() { &[] } else { &words[3..] };
+        let mut options = if existing.is_empty() { &[] } else { &args[3..] };
         while let [option, value, rest @ ..] = options {
             options = rest;
             match &option.to_ascii_uppercase()[..] {
                 b"MATCH" => pattern = value,
-                b"COUNT" if integer(value)? > 0 => {}
-                _ => return Err(syntax()),
+                b"COUNT" if parse_integer(value)? > 0 => {}
+                _ => return Err(syntax_error()),
             }
         }
         if !options.is_empty() {
-            return Err(syntax());
+            return Err(syntax_error());
         }
-        let matching = there.into_iter().filter(|member| glob::matches(pattern, member)).map(Answer::Bulk).collect();
-        Ok(Answer::Array(vec![Answer::bulk("0"), Answer::Array(matching)]))
+        let matching = existing.into_iter().filter(|member| glob::matches(pattern, member)).map(Response::Bulk).collect();
+        Ok(Response::Array(vec![Response::bulk("0"), Response::Array(matching)]))
     })
 }

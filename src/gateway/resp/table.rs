@@ -1,17 +1,17 @@
 //! The table of all commands.
 
 use super::command::Command;
-use super::command::Does::{self, Here, Look, Peer, Quit, Read, Stranger, Write};
-use super::command::Keys::{self, All, EverySecond, First};
+use super::command::Handler::{self, Local, NoAuth, Peer, Quit, Read, Scan, Write};
+use super::command::Keys::{self, All, First, Pairs};
 use super::session::Session;
 use super::{counters, expiry, keys, scan, server_info, sets, strings, unsupported};
 
-const fn command(name: &'static str, arity: i64, keys: Keys, does: Does, summary: &'static str) -> Command {
-    Command { name, arity, keys, does, summary }
+const fn command(name: &'static str, arity: i64, keys: Keys, handler: Handler, summary: &'static str) -> Command {
+    Command { name, arity, keys, handler, summary }
 }
 
 const fn refuse(name: &'static str, reason: &'static str) -> Command {
-    Command { name, arity: -1, keys: Keys::None, does: Does::Refused(reason), summary: "not supported" }
+    Command { name, arity: -1, keys: Keys::None, handler: Handler::Unsupported(reason), summary: "not supported" }
 }
 
 /// Sorted by name for binary search.
@@ -19,7 +19,7 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("acl", unsupported::SERVER),
     refuse("append", unsupported::READ_AND_WRITE),
     refuse("asking", unsupported::CLUSTER),
-    command("auth", -2, Keys::None, Stranger(Session::auth), "shows the token"),
+    command("auth", -2, Keys::None, NoAuth(Session::auth), "shows the token"),
     refuse("bgrewriteaof", unsupported::SERVER),
     refuse("bgsave", unsupported::SERVER),
     refuse("bitcount", unsupported::BITS),
@@ -35,12 +35,12 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("bzmpop", unsupported::SORTED),
     refuse("bzpopmax", unsupported::SORTED),
     refuse("bzpopmin", unsupported::SORTED),
-    command("client", -2, Keys::None, Here(Session::client), "who is connected"),
+    command("client", -2, Keys::None, Local(Session::client), "who is connected"),
     refuse("cluster", unsupported::CLUSTER),
-    command("command", -1, Keys::None, Here(server_info::commands), "which commands there are"),
-    command("config", -2, Keys::None, Here(server_info::config), "CONFIG GET: what some options of Redis would be"),
+    command("command", -1, Keys::None, Local(server_info::commands), "which commands there are"),
+    command("config", -2, Keys::None, Local(server_info::config), "CONFIG GET: what some options of Redis would be"),
     refuse("copy", unsupported::RENAME),
-    command("dbsize", 1, Keys::None, Look(scan::dbsize), "how many keys there are"),
+    command("dbsize", 1, Keys::None, Scan(scan::dbsize), "how many keys there are"),
     refuse("debug", unsupported::SERVER),
     command("decr", 2, First, Write(counters::decr), "takes 1 from a counter"),
     command("decrby", 3, First, Write(counters::decrby), "takes from a counter"),
@@ -49,7 +49,7 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("digest", unsupported::READ_AND_WRITE),
     refuse("discard", unsupported::TRANSACTION),
     refuse("dump", unsupported::DUMP),
-    command("echo", 2, Keys::None, Here(server_info::echo), "gives the text back"),
+    command("echo", 2, Keys::None, Local(server_info::echo), "gives the text back"),
     refuse("eval", unsupported::SCRIPT),
     refuse("eval_ro", unsupported::SCRIPT),
     refuse("evalsha", unsupported::SCRIPT),
@@ -80,7 +80,7 @@ pub(super) static COMMANDS: &[Command] = &[
     command("getrange", 4, First, Read(strings::getrange), "a part of a value"),
     refuse("getset", unsupported::READ_AND_WRITE),
     refuse("hdel", unsupported::HASH),
-    command("hello", -1, Keys::None, Stranger(Session::hello), "chooses the protocol, shows the token, names the client"),
+    command("hello", -1, Keys::None, NoAuth(Session::hello), "chooses the protocol, shows the token, names the client"),
     refuse("hexists", unsupported::HASH),
     refuse("hget", unsupported::HASH),
     refuse("hgetall", unsupported::HASH),
@@ -100,7 +100,7 @@ pub(super) static COMMANDS: &[Command] = &[
     command("incrby", 3, First, Write(counters::incrby), "adds to a counter"),
     refuse("incrbyfloat", unsupported::FLOAT),
     command("info", -1, Keys::None, Peer(server_info::info), "how this peer is"),
-    command("keys", 2, Keys::None, Look(scan::keys), "all keys that match a pattern"),
+    command("keys", 2, Keys::None, Scan(scan::keys), "all keys that match a pattern"),
     refuse("lastsave", unsupported::SERVER),
     refuse("latency", unsupported::SERVER),
     refuse("lcs", unsupported::BITS),
@@ -123,7 +123,7 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("module", unsupported::SERVER),
     refuse("monitor", unsupported::MONITOR),
     refuse("move", unsupported::RENAME),
-    command("mset", -3, EverySecond, Write(strings::mset), "writes several values, each by itself"),
+    command("mset", -3, Pairs, Write(strings::mset), "writes several values, each by itself"),
     refuse("msetex", unsupported::SETNX),
     refuse("msetnx", unsupported::SETNX),
     refuse("multi", unsupported::TRANSACTION),
@@ -135,7 +135,7 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("pfadd", unsupported::KIND),
     refuse("pfcount", unsupported::KIND),
     refuse("pfmerge", unsupported::KIND),
-    command("ping", -1, Keys::None, Here(server_info::ping), "is answered, as a sign of life"),
+    command("ping", -1, Keys::None, Local(server_info::ping), "is answered, as a sign of life"),
     command("psetex", 4, First, Write(strings::psetex), "writes a value that lives for some milliseconds"),
     refuse("psubscribe", unsupported::CHANNEL),
     refuse("psync", unsupported::SERVER),
@@ -150,7 +150,7 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("rename", unsupported::RENAME),
     refuse("renamenx", unsupported::RENAME),
     refuse("replicaof", unsupported::SERVER),
-    command("reset", 1, Keys::None, Stranger(Session::reset), "makes the connection as it was when it came"),
+    command("reset", 1, Keys::None, NoAuth(Session::reset), "makes the connection as it was when it came"),
     refuse("restore", unsupported::DUMP),
     refuse("rpop", unsupported::LIST),
     refuse("rpoplpush", unsupported::LIST),
@@ -158,12 +158,12 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("rpushx", unsupported::LIST),
     command("sadd", -3, First, Write(sets::sadd), "puts members into a set"),
     refuse("save", unsupported::SERVER),
-    command("scan", -2, Keys::None, Look(scan::scan), "keys in order, page by page"),
+    command("scan", -2, Keys::None, Scan(scan::scan), "keys in order, page by page"),
     command("scard", 2, First, Read(sets::scard), "how many members a set has"),
     refuse("script", unsupported::SCRIPT),
     refuse("sdiff", unsupported::SET),
     refuse("sdiffstore", unsupported::SET),
-    command("select", 2, Keys::None, Here(Session::select), "chooses database 0, the only one"),
+    command("select", 2, Keys::None, Local(Session::select), "chooses database 0, the only one"),
     command("set", -3, First, Write(strings::set), "writes a value, with EX, PX, EXAT, PXAT or KEEPTTL"),
     refuse("setbit", unsupported::BITS),
     command("setex", 4, First, Write(strings::setex), "writes a value that lives for some seconds"),
@@ -195,7 +195,7 @@ pub(super) static COMMANDS: &[Command] = &[
     refuse("sunsubscribe", unsupported::CHANNEL),
     refuse("swapdb", unsupported::DATABASE),
     refuse("sync", unsupported::SERVER),
-    command("time", 1, Keys::None, Here(server_info::time), "what this machine takes the time to be"),
+    command("time", 1, Keys::None, Local(server_info::time), "what this machine takes the time to be"),
     command("touch", -2, All, Read(keys::exists), "how many of the keys hold something"),
     command("ttl", 2, First, Read(expiry::ttl), "how long a key lives yet, in seconds"),
     command("type", 2, First, Read(keys::kind), "what kind of value a key holds"),

@@ -1,13 +1,13 @@
 //! Prometheus metrics in the OpenMetrics text format (openmetrics.io, version 1.0.0).
 //!
-//! Request and disk metrics are recorded as events occur (`requests`, `disk`); the rest are read from the peer at scrape time. Names
-//! follow Prometheus conventions: base units (seconds, bytes), `_total` for counters, and one label per dimension.
+//! Request and disk metrics are recorded as events occur (`requests`, `disk`); the rest are read from the peer at scrape time.
+//! Names follow Prometheus conventions: base units (seconds, bytes), `_total` for counters, and one label per dimension.
 
-use super::requests::{Durations, Ended, Labels, Series, Timing};
+use super::requests::{Labels, LatencyHistogram, OutcomeLabels, RequestMetrics, Series};
 use crate::message::{Status, ViewState};
 use crate::peer::{Load, Now, Peer};
 use crate::ring::MemberId;
-use crate::server::disk::DiskFigures;
+use crate::server::disk::DiskMetrics;
 use crate::server::names::DisplayNames;
 use crate::storage::Store;
 use prometheus_client::encoding::text::encode;
@@ -34,14 +34,14 @@ pub(in crate::server) struct Queues {
 }
 
 type Labelled<M> = Family<Vec<(&'static str, String)>, M>;
-type Real = Gauge<f64, AtomicU64>;
+type FloatGauge = Gauge<f64, AtomicU64>;
 
 /// Builder for one scrape.
-struct Page {
+struct Scrape {
     registry: Registry,
 }
 
-impl Page {
+impl Scrape {
     fn gauge(&mut self, name: &str, help: &str, value: impl TryInto<i64>) {
         let gauge = Gauge::<i64>::default();
         gauge.set(value.try_into().unwrap_or(i64::MAX));
@@ -55,7 +55,7 @@ impl Page {
     }
 
     fn seconds(&mut self, name: &str, help: &str, ms: u64) {
-        let gauge = Real::default();
+        let gauge = FloatGauge::default();
         gauge.set(ms as f64 / 1e3);
         self.registry.register_with_unit(name, help, Unit::Seconds, gauge);
     }
@@ -69,48 +69,54 @@ impl Page {
     /// Registers one gauge per label value.
     fn gauges(&mut self, name: &str, help: &str, label: &'static str, values: impl IntoIterator<Item = (String, i64)>) {
         let family = Labelled::<Gauge>::default();
-        for (who, value) in values {
-            family.get_or_create(&vec![(label, who)]).set(value);
+        for (label_value, value) in values {
+            family.get_or_create(&vec![(label, label_value)]).set(value);
         }
         self.registry.register(name, help, family);
     }
 
-    fn seconds_of(&mut self, name: &str, help: &str, label: &'static str, values: impl IntoIterator<Item = (String, f64)>) {
-        let family = Labelled::<Real>::default();
-        for (who, value) in values {
-            family.get_or_create(&vec![(label, who)]).set(value);
+    fn seconds_by_label(&mut self, name: &str, help: &str, label: &'static str, values: impl IntoIterator<Item = (String, f64)>) {
+        let family = Labelled::<FloatGauge>::default();
+        for (label_value, value) in values {
+            family.get_or_create(&vec![(label, label_value)]).set(value);
         }
         self.registry.register_with_unit(name, help, Unit::Seconds, family);
     }
 
     fn counters(&mut self, name: &str, help: &str, label: &'static str, values: impl IntoIterator<Item = (String, u64)>) {
         let family = Labelled::<Counter>::default();
-        for (who, value) in values {
-            family.get_or_create(&vec![(label, who)]).inc_by(value);
+        for (label_value, value) in values {
+            family.get_or_create(&vec![(label, label_value)]).inc_by(value);
         }
         self.registry.register(name, help, family);
     }
 }
 
 /// Renders all metrics.
-pub(in crate::server) fn text(peer: &Peer, now: Now, timing: &Timing, queues: &Queues, disk: Option<&DiskFigures>) -> String {
-    let mut page = Page { registry: Registry::with_prefix("henge") };
+pub(in crate::server) fn render(
+    peer: &Peer,
+    now: Now,
+    request_metrics: &RequestMetrics,
+    queues: &Queues,
+    disk: Option<&DiskMetrics>,
+) -> String {
+    let mut scrape = Scrape { registry: Registry::with_prefix("henge") };
     let mut status = peer.status(now);
     // Members with one name would overwrite each other's series.
     DisplayNames::new(peer.founders()).apply(&mut status);
-    requests(&mut page, timing);
-    waiting(&mut page, queues, &status, peer.load(), peer.store().pending_bytes());
-    contents(&mut page, &status);
-    on_disk(&mut page, peer.store());
-    repair(&mut page, &status);
-    others(&mut page, &status, queues);
+    requests(&mut scrape, request_metrics);
+    queue_depths(&mut scrape, queues, &status, peer.load(), peer.store().pending_bytes());
+    contents(&mut scrape, &status);
+    on_disk(&mut scrape, peer.store());
+    repair(&mut scrape, &status);
+    membership(&mut scrape, &status, queues);
     if let Some(disk) = disk {
-        page.registry.register_with_unit("log_write", "Time to write and sync a WAL batch", Unit::Seconds, disk.log.clone());
+        scrape.registry.register_with_unit("log_write", "Time to write and sync a WAL batch", Unit::Seconds, disk.log.clone());
         let help = "Duration of other disk jobs, such as cold reads and segment preparation";
-        page.registry.register_with_unit("disk_job", help, Unit::Seconds, disk.other.clone());
+        scrape.registry.register_with_unit("disk_job", help, Unit::Seconds, disk.other.clone());
     }
     let mut text = String::new();
-    encode(&mut text, &page.registry).expect("writing to a String cannot fail");
+    encode(&mut text, &scrape.registry).expect("writing to a String cannot fail");
     let process = process();
     // Process metrics use their standard, unprefixed names, and must precede the EOF marker.
     let end = text.rfind("# EOF").unwrap_or(text.len());
@@ -120,7 +126,7 @@ pub(in crate::server) fn text(peer: &Peer, now: Now, timing: &Timing, queues: &Q
 
 /// Request latency by kind and frontend.
 #[derive(Debug)]
-struct Latencies(Vec<(Labels, Durations)>);
+struct Latencies(Vec<(Labels, LatencyHistogram)>);
 
 impl EncodeMetric for Latencies {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
@@ -136,106 +142,112 @@ impl EncodeMetric for Latencies {
     }
 }
 
-fn requests(page: &mut Page, timing: &Timing) {
-    let requests = Family::<Ended, Counter>::default();
-    for (ended, count) in timing.series.iter().flat_map(Series::ended) {
-        requests.get_or_create(&ended).inc_by(count);
+fn requests(scrape: &mut Scrape, request_metrics: &RequestMetrics) {
+    let requests = Family::<OutcomeLabels, Counter>::default();
+    for (labels, count) in request_metrics.series.iter().flat_map(Series::outcome_counts) {
+        requests.get_or_create(&labels).inc_by(count);
     }
-    page.registry.register("requests", "Completed requests, by kind, frontend (door) and outcome", requests);
-    let latencies =
-        |of: fn(&Series) -> &Durations| Latencies(timing.series.iter().map(|series| (series.labels, of(series).clone())).collect());
+    scrape.registry.register("requests", "Completed requests, by kind, frontend (door) and outcome", requests);
+    let latencies = |select: fn(&Series) -> &LatencyHistogram| {
+        Latencies(request_metrics.series.iter().map(|series| (series.labels, select(series).clone())).collect())
+    };
     let help = "Time from receiving a request to sending its response";
-    page.registry.register_with_unit("request", help, Unit::Seconds, latencies(|series| &series.latency));
+    scrape.registry.register_with_unit("request", help, Unit::Seconds, latencies(|series| &series.latency));
     let help =
         "Time from receiving a request to reaching its quorum; the remaining request time is spent waiting for the local disk";
-    page.registry.register_with_unit("quorum_wait", help, Unit::Seconds, latencies(|series| &series.quorum));
-    page.counter("slow_requests", "Requests that took longer than --slow-ms", timing.slow);
-    page.counter("siblings_shown", "Reads that returned siblings", timing.siblings);
-    page.counter("siblings_hidden", "Siblings hidden from responses by last-writer-wins", timing.hidden);
+    scrape.registry.register_with_unit("quorum_wait", help, Unit::Seconds, latencies(|series| &series.quorum));
+    scrape.counter("slow_requests", "Requests that took longer than --slow-ms", request_metrics.slow);
+    scrape.counter("siblings_shown", "Reads that returned siblings", request_metrics.siblings);
+    scrape.counter("siblings_hidden", "Siblings hidden from responses by last-writer-wins", request_metrics.hidden);
 }
 
-fn waiting(page: &mut Page, queues: &Queues, status: &Status, load: Load, pending_bytes: usize) {
-    let connections = queues.connections.iter().map(|(door, open)| (door.to_string(), *open as i64));
-    page.gauges("connections", "Open client connections, by frontend (door)", "door", connections);
-    page.gauge("requests_in_flight", "Requests in flight at this coordinator", status.member.in_flight);
-    page.gauge("held_replies", "Responses waiting for the local disk", queues.held_replies as u64);
-    page.gauge("held_messages", "Peer messages waiting for the local disk", queues.held_messages as u64);
-    page.bytes("unsent", "Responses buffered for clients", queues.unsent_bytes as u64);
-    page.bytes("log_pending", "Records waiting to be written to the WAL", pending_bytes as u64);
-    page.gauge("retries_remembered", "Writes in the dedup table", load.retries as u64);
-    page.gauge("healings", "Corrupt records being repaired from other owners", load.healings as u64);
-    page.gauge("pulls", "Anti-entropy exchanges in progress", load.pulls as u64);
+fn queue_depths(scrape: &mut Scrape, queues: &Queues, status: &Status, load: Load, pending_bytes: usize) {
+    let connections = queues.connections.iter().map(|(frontend, open)| (frontend.to_string(), *open as i64));
+    scrape.gauges("connections", "Open client connections, by frontend (door)", "door", connections);
+    scrape.gauge("requests_in_flight", "Requests in flight at this coordinator", status.member.in_flight);
+    scrape.gauge("held_replies", "Responses waiting for the local disk", queues.held_replies as u64);
+    scrape.gauge("held_messages", "Peer messages waiting for the local disk", queues.held_messages as u64);
+    scrape.bytes("unsent", "Responses buffered for clients", queues.unsent_bytes as u64);
+    scrape.bytes("log_pending", "Records waiting to be written to the WAL", pending_bytes as u64);
+    scrape.gauge("retries_remembered", "Writes in the dedup table", load.retries as u64);
+    scrape.gauge("healings", "Corrupt records being repaired from other owners", load.healings as u64);
+    scrape.gauge("pulls", "Anti-entropy exchanges in progress", load.pulls as u64);
 }
 
-fn contents(page: &mut Page, status: &Status) {
+fn contents(scrape: &mut Scrape, status: &Status) {
     let member = &status.member;
-    page.gauge("keys", "Keys that this peer holds", member.keys);
-    page.gauge(
+    scrape.gauge("keys", "Keys that this peer holds", member.keys);
+    scrape.gauge(
         "contexts",
         "Keys with an explicit causal context, left by deletes or by writes that have not converged",
         member.contexts,
     );
-    page.gauge("partitions_owned", "Partitions that this peer owns", member.partitions);
-    page.gauge("partitions_incomplete", "Partitions with lost data that has not been restored yet", member.incomplete_partitions);
-    page.gauge("open_gaps", "Gaps from past generations in the partition clocks", member.open_gaps);
-    page.bytes("log", "Size of the log", member.log_bytes);
-    page.bytes("trie", "Memory used by keys and their versions, without values", member.trie_bytes);
-    page.bytes("memory_max", "Memory limit of the process (--memory)", member.memory_bytes_max);
-    page.bytes("memory_held", "Memory that cannot be evicted, mostly keys and their versions", member.memory_held_bytes);
-    page.bytes("memory_cache", "Memory used by the record cache", member.memory_cache_bytes);
-    page.gauge("alarms", "Active alarms; see `henge status`", member.alarms.len() as u64);
-    page.seconds("uptime", "Time since this peer started", member.uptime_ms);
+    scrape.gauge("partitions_owned", "Partitions that this peer owns", member.partitions);
+    scrape.gauge("partitions_incomplete", "Partitions with lost data that has not been restored yet", member.incomplete_partitions);
+    scrape.gauge("open_gaps", "Gaps from past generations in the partition clocks", member.open_gaps);
+    scrape.bytes("log", "Size of the log", member.log_bytes);
+    scrape.bytes("trie", "Memory used by keys and their versions, without values", member.trie_bytes);
+    scrape.bytes("memory_max", "Memory limit of the process (--memory)", member.memory_bytes_max);
+    scrape.bytes("memory_held", "Memory that cannot be evicted, mostly keys and their versions", member.memory_held_bytes);
+    scrape.bytes("memory_cache", "Memory used by the record cache", member.memory_cache_bytes);
+    scrape.gauge("alarms", "Active alarms; see `henge status`", member.alarms.len() as u64);
+    scrape.seconds("uptime", "Time since this peer started", member.uptime_ms);
     let labels = vec![
         ("version", member.version.clone()),
         ("name", member.name.clone()),
         ("member", member.member.to_string()),
         ("cluster", member.cluster.map_or_else(String::new, |cluster| cluster.to_string())),
     ];
-    page.registry.register("build", "Build information", prometheus_client::metrics::info::Info::new(labels));
+    scrape.registry.register("build", "Build information", prometheus_client::metrics::info::Info::new(labels));
 }
 
-fn on_disk(page: &mut Page, store: &Store) {
-    page.bytes("checkpoint", "Size of the checkpoint files loaded at startup", store.checkpoint_bytes());
-    page.gauge(
+fn on_disk(scrape: &mut Scrape, store: &Store) {
+    scrape.bytes("checkpoint", "Size of the checkpoint files loaded at startup", store.checkpoint_bytes());
+    scrape.gauge(
         "checkpoint_lag",
         "WAL records after the oldest checkpoint file, which a restart would replay",
         store.checkpoint_lag(),
     );
     let help = "Idle partitions whose index is unloaded to its checkpoint file";
-    page.gauge("partitions_unloaded", help, store.unloaded() as u64);
-    page.gauge("disk_full", "1 while the disk has no space for the WAL", u64::from(store.is_full()));
-    page.bytes("garbage", "Disk space used by obsolete records", store.garbage());
-    page.counter("compacted_bytes", "Bytes copied by compaction", store.compacted_bytes());
+    scrape.gauge("partitions_unloaded", help, store.unloaded() as u64);
+    scrape.gauge("disk_full", "1 while the disk has no space for the WAL", u64::from(store.is_full()));
+    scrape.bytes("garbage", "Disk space used by obsolete records", store.garbage());
+    scrape.counter("compacted_bytes", "Bytes copied by compaction", store.compacted_bytes());
     let scrubbed = store.scrubbed();
-    page.counter("scrub_rounds", "Completed scrub passes", scrubbed.rounds);
-    page.counter("scrubbed_bytes", "Bytes scrubbed", scrubbed.bytes);
-    page.counter("scrub_damage", "Corrupt regions found by scrubbing", scrubbed.damaged);
+    scrape.counter("scrub_rounds", "Completed scrub passes", scrubbed.rounds);
+    scrape.counter("scrubbed_bytes", "Bytes scrubbed", scrubbed.bytes);
+    scrape.counter("scrub_damage", "Corrupt regions found by scrubbing", scrubbed.damaged);
 }
 
-fn repair(page: &mut Page, status: &Status) {
+fn repair(scrape: &mut Scrape, status: &Status) {
     let member = &status.member;
-    page.counter("read_repairs", "Replicas updated by read repair", member.repairs);
-    page.counter("hedges", "Slow reads hedged to one more replica", member.hedges);
-    page.counter("stood_in_reads", "Reads served with fallback nodes", member.stood_in);
-    page.gauge("hints_full", "1 while hint storage is full and new hints are rejected", u64::from(member.hints_full));
-    let debts = || member.debts.iter();
-    page.gauges("hints", "Hinted keys, by target", "owner", debts().map(|debt| (debt.name.clone(), debt.hints as i64)));
-    page.gauges(
+    scrape.counter("read_repairs", "Replicas updated by read repair", member.repairs);
+    scrape.counter("hedges", "Slow reads hedged to one more replica", member.hedges);
+    scrape.counter("stood_in_reads", "Reads served with fallback nodes", member.stood_in);
+    scrape.gauge("hints_full", "1 while hint storage is full and new hints are rejected", u64::from(member.hints_full));
+    let backlogs = || member.debts.iter();
+    scrape.gauges(
+        "hints",
+        "Hinted keys, by target",
+        "owner",
+        backlogs().map(|backlog| (backlog.name.clone(), backlog.hints as i64)),
+    );
+    scrape.gauges(
         "hint_bytes",
         "Approximate size of hints, by target",
         "owner",
-        debts().map(|debt| (debt.name.clone(), debt.bytes as i64)),
+        backlogs().map(|backlog| (backlog.name.clone(), backlog.bytes as i64)),
     );
-    let oldest = debts().map(|debt| (debt.name.clone(), debt.oldest_ms as f64 / 1e3));
-    page.seconds_of("hint_oldest", "Age of the oldest hint, by target", "owner", oldest);
-    page.counters(
+    let oldest = backlogs().map(|backlog| (backlog.name.clone(), backlog.oldest_ms as f64 / 1e3));
+    scrape.seconds_by_label("hint_oldest", "Age of the oldest hint, by target", "owner", oldest);
+    scrape.counters(
         "hints_paid",
         "Hinted keys delivered to their targets",
         "owner",
-        debts().map(|debt| (debt.name.clone(), debt.paid)),
+        backlogs().map(|backlog| (backlog.name.clone(), backlog.paid)),
     );
-    page.gauge("partitions_shared", "Partitions shared with other owners", member.shared);
-    page.gauge(
+    scrape.gauge("partitions_shared", "Partitions shared with other owners", member.shared);
+    scrape.gauge(
         "partitions_in_step",
         "Shared partitions that matched every other owner at the last anti-entropy exchange",
         member.in_step,
@@ -243,73 +255,78 @@ fn repair(page: &mut Page, status: &Status) {
     let name = |member: MemberId| {
         status.links.iter().find(|link| link.member == member).map_or_else(|| member.to_string(), |link| link.name.clone())
     };
-    let pairs = || status.comparisons.iter().map(|pair| (name(pair.member), pair));
-    page.counters(
+    let exchanges = || status.comparisons.iter().map(|exchange| (name(exchange.member), exchange));
+    scrape.counters(
         "comparisons",
         "Completed anti-entropy exchanges, by remote owner",
         "owner",
-        pairs().map(|(who, pair)| (who, pair.pulls)),
+        exchanges().map(|(label_value, exchange)| (label_value, exchange.pulls)),
     );
-    page.counters("comparison_keys", "Keys fetched by anti-entropy", "owner", pairs().map(|(who, pair)| (who, pair.keys)));
-    page.counters(
+    scrape.counters(
+        "comparison_keys",
+        "Keys fetched by anti-entropy",
+        "owner",
+        exchanges().map(|(label_value, exchange)| (label_value, exchange.keys)),
+    );
+    scrape.counters(
         "comparison_sent_bytes",
         "Bytes of anti-entropy requests",
         "owner",
-        pairs().map(|(who, pair)| (who, pair.sent_bytes)),
+        exchanges().map(|(label_value, exchange)| (label_value, exchange.sent_bytes)),
     );
-    page.counters(
+    scrape.counters(
         "comparison_received_bytes",
         "Bytes of anti-entropy responses",
         "owner",
-        pairs().map(|(who, pair)| (who, pair.received_bytes)),
+        exchanges().map(|(label_value, exchange)| (label_value, exchange.received_bytes)),
     );
-    let all = pairs().filter_map(|(who, pair)| Some((who, pair.all_within_ms? as f64 / 1e3)));
-    page.seconds_of(
+    let round_times = exchanges().filter_map(|(label_value, exchange)| Some((label_value, exchange.all_within_ms? as f64 / 1e3)));
+    scrape.seconds_by_label(
         "comparison_round",
         "Time within which anti-entropy last covered all partitions shared with an owner",
         "owner",
-        all,
+        round_times,
     );
 }
 
-fn others(page: &mut Page, status: &Status, queues: &Queues) {
+fn membership(scrape: &mut Scrape, status: &Status, queues: &Queues) {
     let links = status.links.iter().map(|link| (link.name.clone(), i64::from(link.up)));
-    page.gauges("link_up", "1 while there is a connection to the member", "member", links);
+    scrape.gauges("link_up", "1 while there is a connection to the member", "member", links);
     let gossip = &status.gossip;
     let count = |state: ViewState| gossip.others.iter().filter(|view| view.state == state).count() as i64;
     let states = [("alive", ViewState::Alive), ("suspect", ViewState::Suspect), ("dead", ViewState::Dead)];
-    page.gauges(
+    scrape.gauges(
         "members",
         "Other members, as this peer sees them",
         "state",
         states.map(|(name, state)| (name.to_string(), count(state))),
     );
-    page.gauge("gossip_local_health", "Local health score of the failure detector, from 0 (healthy) to 7", gossip.local_health);
-    page.gauge("gossip_incarnation", "Gossip incarnation number in this generation", gossip.incarnation);
+    scrape.gauge("gossip_local_health", "Local health score of the failure detector, from 0 (healthy) to 7", gossip.local_health);
+    scrape.gauge("gossip_incarnation", "Gossip incarnation number in this generation", gossip.incarnation);
     let name = |member: MemberId| {
         status.links.iter().find(|link| link.member == member).map_or_else(|| member.to_string(), |link| link.name.clone())
     };
     let queued = queues.links.iter().map(|(member, bytes)| (name(*member), *bytes as i64));
-    page.gauges("link_queue_bytes", "Messages queued for a member", "member", queued);
+    scrape.gauges("link_queue_bytes", "Messages queued for a member", "member", queued);
     let offsets = gossip.others.iter().filter_map(|view| Some((name(view.member), view.wall_offset_ms? as f64 / 1e3)));
-    page.seconds_of("clock_offset", "How far a member's clock is ahead of this one's", "member", offsets);
-    page.gauge("clock_trouble", "1 while this peer does not trust its own clock", u64::from(gossip.clock_trouble.is_some()));
+    scrape.seconds_by_label("clock_offset", "How far a member's clock is ahead of this one's", "member", offsets);
+    scrape.gauge("clock_trouble", "1 while this peer does not trust its own clock", u64::from(gossip.clock_trouble.is_some()));
 }
 
 /// Process metrics, on systems with `/proc`.
 fn process() -> String {
     let mut text = String::new();
-    let mut tell = |name: &str, kind: &str, help: &str, suffix: &str, value: f64| {
+    let mut append = |name: &str, kind: &str, help: &str, suffix: &str, value: f64| {
         text.push_str(&format!("# HELP {name} {help}.\n# TYPE {name} {kind}\n{name}{suffix} {value}\n"));
     };
     if let Some(resident) = resident_bytes() {
-        tell("process_resident_memory_bytes", "gauge", "Resident memory", "", resident);
+        append("process_resident_memory_bytes", "gauge", "Resident memory", "", resident);
     }
-    if let Ok(handles) = std::fs::read_dir("/proc/self/fd") {
-        tell("process_open_fds", "gauge", "Open file handles", "", handles.count() as f64);
+    if let Ok(descriptors) = std::fs::read_dir("/proc/self/fd") {
+        append("process_open_fds", "gauge", "Open file handles", "", descriptors.count() as f64);
     }
     if let Some(seconds) = cpu_seconds() {
-        tell("process_cpu_seconds", "counter", "CPU time used by this process", "_total", seconds);
+        append("process_cpu_seconds", "counter", "CPU time used by this process", "_total", seconds);
     }
     text
 }

@@ -3,5 +3,5 @@
 mod export;
 mod requests;
 
-pub(super) use export::{Queues, resident_bytes, text};
-pub(super) use requests::{RequestId, Timing, histogram, place_of};
+pub(super) use export::{Queues, render, resident_bytes};
+pub(super) use requests::{RequestId, RequestMetrics, histogram, slot_key};

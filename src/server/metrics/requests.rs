@@ -14,20 +14,22 @@ use std::{fmt, ptr};
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 pub(super) struct Labels {
     kind: &'static str,
+    /// The frontend. The field's name is the published label.
     door: &'static str,
 }
 
 impl Labels {
     /// Equality, with a pointer comparison as the fast path.
-    fn is(&self, other: Labels) -> bool {
+    fn matches(&self, other: Labels) -> bool {
         (ptr::eq(self.kind, other.kind) && ptr::eq(self.door, other.door)) || *self == other
     }
 }
 
 /// Labels of the request counter, which add the outcome.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
-pub(super) struct Ended {
+pub(super) struct OutcomeLabels {
     kind: &'static str,
+    /// The frontend. The field's name is the published label.
     door: &'static str,
     outcome: &'static str,
 }
@@ -36,16 +38,16 @@ pub(super) struct Ended {
 pub(super) struct Series {
     pub labels: Labels,
     /// Time from when the peer handles a request until its response is sent.
-    pub latency: Durations,
+    pub latency: LatencyHistogram,
     /// Time until the quorum is reached. The rest of the latency is the wait for local durability.
-    pub quorum: Durations,
+    pub quorum: LatencyHistogram,
     /// Request counts, indexed like [`OUTCOMES`].
     requests: [u64; OUTCOMES.len()],
 }
 
 /// A single-threaded latency histogram. Those of `prometheus_client` take a lock per observation.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Durations {
+pub(super) struct LatencyHistogram {
     /// One count per entry of `BUCKETS`, then an overflow bucket.
     counts: [u64; BUCKETS.len() + 1],
     /// The sum. 64 bits would overflow within a year at a thousand concurrent requests.
@@ -53,7 +55,7 @@ pub(super) struct Durations {
 }
 
 /// Tracks in-flight requests and the metrics of completed ones.
-pub(in crate::server) struct Timing {
+pub(in crate::server) struct RequestMetrics {
     /// Requests that reached the slow threshold.
     pub slow: u64,
     /// Reads that returned siblings.
@@ -63,26 +65,26 @@ pub(in crate::server) struct Timing {
     /// One per label combination seen so far; a few dozen at most.
     pub(super) series: Vec<Series>,
     /// In-flight requests, keyed by slot rather than by client-chosen IDs.
-    under_way: SlotMap<DefaultKey, Begun>,
+    in_flight: SlotMap<DefaultKey, InFlight>,
     started: Instant,
     /// The cached clock reading. Times here are nanoseconds since `started`, which are cheap to subtract.
     now: u64,
     /// Threshold for the slow request log.
-    slow_bound: Duration,
-    told: Told,
+    slow_threshold: Duration,
+    log_limiter: LogLimiter,
 }
 
 /// An in-flight request.
-struct Begun {
+struct InFlight {
     /// The client and its own request ID.
     from: Origin,
-    /// Index into `Timing::series`.
+    /// Index into `RequestMetrics::series`.
     series: usize,
     key: Bytes,
     id: RequestId,
-    at: u64,
+    started_ns: u64,
     /// When the response became ready, if it was then held for durability.
-    answered: Option<u64>,
+    ready_ns: Option<u64>,
 }
 
 /// A cluster-wide unique request ID: the receiving peer and its operation ID. Other peers log the request's messages under the same
@@ -94,7 +96,7 @@ pub(in crate::server) struct RequestId {
 }
 
 /// Rate limiter for the slow request log.
-struct Told {
+struct LogLimiter {
     since: Instant,
     count: u32,
 }
@@ -105,12 +107,12 @@ const BUCKETS: [f64; 16] =
 
 /// `BUCKETS` in nanoseconds.
 const BUCKETS_NS: [u64; BUCKETS.len()] = {
-    let (mut ends, mut at) = ([0; BUCKETS.len()], 0);
-    while at < ends.len() {
-        ends[at] = (BUCKETS[at] * 1e9) as u64;
-        at += 1;
+    let (mut bounds, mut index) = ([0; BUCKETS.len()], 0);
+    while index < bounds.len() {
+        bounds[index] = (BUCKETS[index] * 1e9) as u64;
+        index += 1;
     }
-    ends
+    bounds
 };
 
 /// Values of the `outcome` label.
@@ -131,9 +133,9 @@ const OUTCOMES: [&str; 13] = [
 ];
 
 /// Maximum slow requests logged per second. The rest are only counted.
-const TOLD_PER_SECOND: u32 = 10;
+const SLOW_LOGS_PER_SECOND: u32 = 10;
 /// Keys are truncated to this length in logs.
-const KEY_BYTES_TOLD: usize = 64;
+const LOGGED_KEY_BYTES_MAX: usize = 64;
 
 /// A histogram of seconds.
 pub(in crate::server) fn histogram() -> Histogram {
@@ -142,96 +144,96 @@ pub(in crate::server) fn histogram() -> Histogram {
 
 impl Series {
     /// The non-zero request counts, by outcome.
-    pub(super) fn ended(&self) -> impl Iterator<Item = (Ended, u64)> {
+    pub(super) fn outcome_counts(&self) -> impl Iterator<Item = (OutcomeLabels, u64)> {
         let Labels { kind, door } = self.labels;
         let by_outcome = OUTCOMES.iter().zip(self.requests).filter(|(_, count)| *count > 0);
-        by_outcome.map(move |(outcome, count)| (Ended { kind, door, outcome }, count))
+        by_outcome.map(move |(outcome, count)| (OutcomeLabels { kind, door, outcome }, count))
     }
 }
 
-impl Durations {
-    fn note(&mut self, took: u64) {
-        self.counts[BUCKETS_NS.iter().take_while(|end| **end < took).count()] += 1;
-        self.nanoseconds += u128::from(took);
+impl LatencyHistogram {
+    fn observe(&mut self, elapsed: u64) {
+        self.counts[BUCKETS_NS.iter().take_while(|end| **end < elapsed).count()] += 1;
+        self.nanoseconds += u128::from(elapsed);
     }
 
     /// Encodes the histogram in seconds.
     pub(super) fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        let ends = BUCKETS.into_iter().chain([f64::INFINITY]);
-        let buckets: Vec<(f64, u64)> = ends.zip(self.counts).collect();
+        let bounds = BUCKETS.into_iter().chain([f64::INFINITY]);
+        let buckets: Vec<(f64, u64)> = bounds.zip(self.counts).collect();
         encoder.encode_histogram::<[(&str, &str); 0]>(self.nanoseconds as f64 / 1e9, self.counts.iter().sum(), &buckets, None)
     }
 }
 
-impl Timing {
-    pub(in crate::server) fn new(slow_bound: Duration) -> Timing {
-        Timing {
+impl RequestMetrics {
+    pub(in crate::server) fn new(slow_threshold: Duration) -> RequestMetrics {
+        RequestMetrics {
             slow: 0,
             siblings: 0,
             hidden: 0,
             series: Vec::new(),
-            under_way: SlotMap::new(),
+            in_flight: SlotMap::new(),
             started: Instant::now(),
             now: 0,
-            slow_bound,
-            told: Told { since: Instant::now(), count: 0 },
+            slow_threshold,
+            log_limiter: LogLimiter { since: Instant::now(), count: 0 },
         }
     }
 
     /// Refreshes the cached time, which all events use until the next call.
-    pub(in crate::server) fn look(&mut self) {
+    pub(in crate::server) fn refresh_clock(&mut self) {
         self.now = self.started.elapsed().as_nanos() as u64;
     }
 
     /// Starts tracking a request. Returns a unique origin to which the peer addresses its response.
-    pub(in crate::server) fn begin(&mut self, from: Origin, door: &'static str, request: &Request, id: RequestId) -> Origin {
+    pub(in crate::server) fn begin(&mut self, from: Origin, frontend: &'static str, request: &Request, id: RequestId) -> Origin {
         let (kind, key) = kind_and_key(request);
-        tracing::debug!(request = %id, door, kind, key = %shown(&key), "request started");
-        let series = self.series_of(Labels { kind, door });
-        let begun = Begun { from, series, key, id, at: self.now, answered: None };
-        Origin { request: self.under_way.insert(begun).data().as_ffi(), ..from }
+        tracing::debug!(request = %id, door = frontend, kind, key = %display_key(&key), "request started");
+        let series = self.series_index(Labels { kind, door: frontend });
+        let tracked = InFlight { from, series, key, id, started_ns: self.now, ready_ns: None };
+        Origin { request: self.in_flight.insert(tracked).data().as_ffi(), ..from }
     }
 
     /// Records that the response is ready but may have to wait for local durability.
-    pub(in crate::server) fn answered(&mut self, origin: Origin) {
-        if let Some(begun) = self.under_way.get_mut(place_of(origin.request)) {
-            begun.answered = Some(self.now);
+    pub(in crate::server) fn mark_ready(&mut self, origin: Origin) {
+        if let Some(tracked) = self.in_flight.get_mut(slot_key(origin.request)) {
+            tracked.ready_ns = Some(self.now);
         }
     }
 
     /// Records a completed request. Returns the client's own origin, or `None` if it has disconnected.
     pub(in crate::server) fn end(&mut self, origin: Origin, reply: &Reply) -> Option<Origin> {
-        let Begun { from, series, key, id, at, answered } = self.under_way.remove(place_of(origin.request))?;
+        let InFlight { from, series, key, id, started_ns, ready_ns } = self.in_flight.remove(slot_key(origin.request))?;
         let outcome = outcome(reply);
         if let Reply::Found(found) = reply {
             self.siblings += u64::from(!found.conflicts.is_empty());
             self.hidden += u64::from(found.hidden);
         }
         // A response that was never held spent no time waiting for local durability.
-        let took = self.now - at;
-        let quorum = answered.map_or(took, |answered| answered - at);
+        let elapsed = self.now - started_ns;
+        let quorum = ready_ns.map_or(elapsed, |ready_ns| ready_ns - started_ns);
         let series = &mut self.series[series];
-        series.latency.note(took);
-        series.quorum.note(quorum);
+        series.latency.observe(elapsed);
+        series.quorum.observe(quorum);
         series.requests[outcome] += 1;
-        if Duration::from_nanos(took) >= self.slow_bound {
+        if Duration::from_nanos(elapsed) >= self.slow_threshold {
             self.slow += 1;
-            let (Labels { kind, door }, outcome) = (series.labels, OUTCOMES[outcome]);
-            if self.told.may_tell() {
-                let (took_ms, quorum_ms) = (took / 1_000_000, quorum / 1_000_000);
-                tracing::warn!(request = %id, door, kind, key = %shown(&key), outcome, took_ms, quorum_ms, "slow request");
+            let (Labels { kind, door: frontend }, outcome) = (series.labels, OUTCOMES[outcome]);
+            if self.log_limiter.allow() {
+                let (took_ms, quorum_ms) = (elapsed / 1_000_000, quorum / 1_000_000);
+                tracing::warn!(request = %id, door = frontend, kind, key = %display_key(&key), outcome, took_ms, quorum_ms, "slow request");
             }
         }
         Some(from)
     }
 
-    fn series_of(&mut self, labels: Labels) -> usize {
-        let known = self.series.iter().position(|series| series.labels.is(labels));
+    fn series_index(&mut self, labels: Labels) -> usize {
+        let known = self.series.iter().position(|series| series.labels.matches(labels));
         known.unwrap_or_else(|| {
             self.series.push(Series {
                 labels,
-                latency: Durations::default(),
-                quorum: Durations::default(),
+                latency: LatencyHistogram::default(),
+                quorum: LatencyHistogram::default(),
                 requests: Default::default(),
             });
             self.series.len() - 1
@@ -239,23 +241,23 @@ impl Timing {
     }
 
     /// Drops the in-flight requests of a disconnected client.
-    pub(in crate::server) fn forget(&mut self, client: u64) {
-        self.under_way.retain(|_, begun| begun.from.client != client);
+    pub(in crate::server) fn remove_client(&mut self, client: u64) {
+        self.in_flight.retain(|_, tracked| tracked.from.client != client);
     }
 }
 
 /// Converts a request or client ID to its slot map key.
-pub(in crate::server) fn place_of(number: u64) -> DefaultKey {
+pub(in crate::server) fn slot_key(number: u64) -> DefaultKey {
     KeyData::from_ffi(number).into()
 }
 
-impl Told {
-    fn may_tell(&mut self) -> bool {
+impl LogLimiter {
+    fn allow(&mut self) -> bool {
         if self.since.elapsed() >= Duration::from_secs(1) {
-            *self = Told { since: Instant::now(), count: 0 };
+            *self = LogLimiter { since: Instant::now(), count: 0 };
         }
         self.count += 1;
-        self.count <= TOLD_PER_SECOND
+        self.count <= SLOW_LOGS_PER_SECOND
     }
 }
 
@@ -289,8 +291,8 @@ fn outcome(reply: &Reply) -> usize {
 }
 
 /// A truncated, escaped key for logs.
-fn shown(key: &[u8]) -> impl fmt::Display + '_ {
-    key[..key.len().min(KEY_BYTES_TOLD)].escape_ascii()
+fn display_key(key: &[u8]) -> impl fmt::Display + '_ {
+    key[..key.len().min(LOGGED_KEY_BYTES_MAX)].escape_ascii()
 }
 
 #[cfg(test)]
@@ -300,35 +302,40 @@ mod tests {
 
     #[test]
     fn the_latency_sum_outlasts_64_bits() {
-        let mut durations = Durations { nanoseconds: u64::MAX.into(), ..Durations::default() };
-        durations.note(1);
+        let mut durations = LatencyHistogram { nanoseconds: u64::MAX.into(), ..LatencyHistogram::default() };
+        durations.observe(1);
         assert_eq!(durations.nanoseconds, 1 << 64);
     }
 
     #[test]
     fn each_failure_kind_has_its_own_outcome_label() {
-        let mut timing = Timing::new(Duration::MAX);
+        let mut request_metrics = RequestMetrics::new(Duration::MAX);
         let id = RequestId { member: MemberId(1), operation: OperationId(1) };
         for kind in (1..).map_while(|number| FailureKind::try_from(number).ok()) {
-            let origin = timing.begin(Origin { client: 1, request: 7 }, "native", &Request::Status, id);
-            timing.end(origin, &Reply::Failed(Failure { kind, message: String::new(), retry_after_ms: 0 }));
+            let origin = request_metrics.begin(Origin { client: 1, request: 7 }, "native", &Request::Status, id);
+            request_metrics.end(origin, &Reply::Failed(Failure { kind, message: String::new(), retry_after_ms: 0 }));
             let name = format!("{kind:?}").to_lowercase();
-            assert!(timing.series[0].ended().any(|(ended, count)| ended.outcome.replace('_', "") == name && count == 1), "{name}");
+            assert!(
+                request_metrics.series[0]
+                    .outcome_counts()
+                    .any(|(labels, count)| labels.outcome.replace('_', "") == name && count == 1),
+                "{name}"
+            );
         }
-        assert_eq!(timing.series[0].ended().count(), OUTCOMES.len() - 3);
+        assert_eq!(request_metrics.series[0].outcome_counts().count(), OUTCOMES.len() - 3);
     }
 
     #[test]
     fn a_late_response_is_dropped_after_its_slot_is_reused() {
-        let mut timing = Timing::new(Duration::MAX);
+        let mut request_metrics = RequestMetrics::new(Duration::MAX);
         let id = RequestId { member: MemberId(1), operation: OperationId(1) };
-        let mut begin = |client| timing.begin(Origin { client, request: 7 }, "native", &Request::Status, id);
+        let mut begin = |client| request_metrics.begin(Origin { client, request: 7 }, "native", &Request::Status, id);
         let (gone, next) = (begin(1), begin(2));
-        timing.forget(1);
-        let third = timing.begin(Origin { client: 3, request: 7 }, "native", &Request::Status, id);
-        assert_eq!(timing.end(gone, &Reply::Formed), None);
-        let answered = [next, third].map(|name| timing.end(name, &Reply::Formed));
-        assert_eq!(answered, [2, 3].map(|client| Some(Origin { client, request: 7 })));
-        assert_eq!(timing.end(next, &Reply::Formed), None, "it has been answered");
+        request_metrics.remove_client(1);
+        let third = request_metrics.begin(Origin { client: 3, request: 7 }, "native", &Request::Status, id);
+        assert_eq!(request_metrics.end(gone, &Reply::Formed), None);
+        let origins = [next, third].map(|name| request_metrics.end(name, &Reply::Formed));
+        assert_eq!(origins, [2, 3].map(|client| Some(Origin { client, request: 7 })));
+        assert_eq!(request_metrics.end(next, &Reply::Formed), None, "it has been answered");
     }
 }

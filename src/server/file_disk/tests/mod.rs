@@ -6,17 +6,17 @@ use super::*;
 use crate::storage::{DiskJob, OpenOptions, Record, execute, open, read_at_once};
 
 /// A temporary directory, removed on drop.
-struct Folder(PathBuf);
+struct TempDir(PathBuf);
 
-impl Folder {
-    fn new(name: &str) -> Folder {
+impl TempDir {
+    fn new(name: &str) -> TempDir {
         let path = std::env::temp_dir().join(format!("henge-file-disk-{}-{name}", std::process::id()));
         let _ = fs::remove_dir_all(&path);
-        Folder(path)
+        TempDir(path)
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
@@ -24,27 +24,27 @@ impl Drop for Folder {
 
 #[test]
 fn the_data_directory_lock_is_exclusive() {
-    let folder = Folder::new("lock");
-    let disk = FileDisk::open(&folder.0).unwrap();
-    let refused = FileDisk::open(&folder.0).err().expect("it is in use").to_string();
-    assert!(refused.contains(&format!("pid {}", std::process::id())), "{refused}");
+    let dir = TempDir::new("lock");
+    let disk = FileDisk::open(&dir.0).unwrap();
+    let error = FileDisk::open(&dir.0).err().expect("it is in use").to_string();
+    assert!(error.contains(&format!("pid {}", std::process::id())), "{error}");
     drop(disk);
-    FileDisk::open(&folder.0).unwrap();
+    FileDisk::open(&dir.0).unwrap();
 }
 
 #[test]
 fn the_error_for_an_unusable_directory_includes_its_path() {
-    let folder = Folder::new("file");
-    fs::write(&folder.0, b"").unwrap();
-    let refused = FileDisk::open(&folder.0).err().expect("it is a file").to_string();
-    assert!(refused.contains("henge-file-disk"), "{refused}");
-    fs::remove_file(&folder.0).unwrap();
+    let dir = TempDir::new("file");
+    fs::write(&dir.0, b"").unwrap();
+    let error = FileDisk::open(&dir.0).err().expect("it is a file").to_string();
+    assert!(error.contains("henge-file-disk"), "{error}");
+    fs::remove_file(&dir.0).unwrap();
 }
 
 #[test]
 fn files_are_written_read_moved_listed_and_removed() {
-    let folder = Folder::new("files");
-    let disk = FileDisk::open(&folder.0).unwrap();
+    let dir = TempDir::new("files");
+    let disk = FileDisk::open(&dir.0).unwrap();
     disk.make_dir("log").unwrap();
     disk.make_dir("log").unwrap();
     assert_eq!(disk.open("log/a", Mode::Write).err().map(|error| error.reason), Some(Reason::NotFound));
@@ -59,8 +59,8 @@ fn files_are_written_read_moved_listed_and_removed() {
     // Some file systems do not support non-blocking page cache reads.
     let found = disk.read_in_memory(&file, 3, &mut bytes).unwrap();
     assert!(bytes.starts_with(&b"abc"[..found]) && (found == 0 || found == 3));
-    let again = disk.open("log/a", Mode::Write).unwrap();
-    assert!(Arc::ptr_eq(&again.file, &disk.open("log/a", Mode::Write).unwrap().file), "it is open already");
+    let reopened = disk.open("log/a", Mode::Write).unwrap();
+    assert!(Arc::ptr_eq(&reopened.file, &disk.open("log/a", Mode::Write).unwrap().file), "it is open already");
     disk.rename("log/a", "log/b").unwrap();
     assert_eq!(disk.open("log/a", Mode::Write).err().map(|error| error.reason), Some(Reason::NotFound), "it has moved");
     disk.sync_dir("log").unwrap();
@@ -73,8 +73,8 @@ fn files_are_written_read_moved_listed_and_removed() {
 
 #[test]
 fn preallocation_keeps_existing_data_and_reads_as_zeros() {
-    let folder = Folder::new("room");
-    let disk = FileDisk::open(&folder.0).unwrap();
+    let dir = TempDir::new("room");
+    let disk = FileDisk::open(&dir.0).unwrap();
     let file = disk.open("a", Mode::Create).unwrap();
     disk.write_at(&file, 0, b"abc").unwrap();
     if disk.set_aside(&file, 8_192).unwrap() {
@@ -86,17 +86,17 @@ fn preallocation_keeps_existing_data_and_reads_as_zeros() {
 
 #[test]
 fn pipe_preserves_order() {
-    let folder = Folder::new("pipe");
-    let disk = FileDisk::open(&folder.0).unwrap();
-    let mut taken = Vec::new();
-    let made = disk.pipe(|hand_over| (0..1_000).map(hand_over).count(), |number| taken.push(number));
-    assert_eq!((made, taken), (1_000, (0..1_000).collect()));
+    let dir = TempDir::new("pipe");
+    let disk = FileDisk::open(&dir.0).unwrap();
+    let mut consumed = Vec::new();
+    let produced = disk.pipe(|emit| (0..1_000).map(emit).count(), |number| consumed.push(number));
+    assert_eq!((produced, consumed), (1_000, (0..1_000).collect()));
 }
 
 #[test]
 fn a_written_record_is_recovered_on_reopen() {
-    let folder = Folder::new("store");
-    let disk = FileDisk::open(&folder.0).unwrap();
+    let dir = TempDir::new("store");
+    let disk = FileDisk::open(&dir.0).unwrap();
     let options = OpenOptions { segment_bytes_min: 8 << 10, ..OpenOptions::new(0, 1) };
     let mut log = open(&disk, &options, &mut |_, _, _| {}).unwrap().log;
     let appended = log.append(&Record::Clock { partition: 1, epoch: 1, clock: b"clock" }).unwrap();
@@ -104,9 +104,9 @@ fn a_written_record_is_recovered_on_reopen() {
     let write = log.take_write(true).expect("there is something to write");
     execute(&disk, &mut files, DiskJob::Write(write));
     let read = log.read_job(7, appended.location);
-    if let Some(at_once) = read_at_once(&disk, &mut files, &read) {
+    if let Some(inline) = read_at_once(&disk, &mut files, &read) {
         let read = execute(&disk, &mut files, DiskJob::Read(read));
-        assert_eq!(format!("{at_once:?}"), format!("{read:?}"), "whoever reads it reads the same");
+        assert_eq!(format!("{inline:?}"), format!("{read:?}"), "whoever reads it reads the same");
     }
     let mut found = 0;
     open(&disk, &options, &mut |_, _, record| {
