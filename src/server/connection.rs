@@ -234,10 +234,10 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     async fn connection(listener: &TcpListener) -> Rc<Connection> {
-        let address = listener.local_addr().expect("it listens");
+        let address = listener.local_addr().expect("the listener has an address");
         let (socket, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
-        accepted.expect("it is accepted");
-        Connection::new(address.to_string(), socket.expect("it connects").into_split().1, BufferBudget::default())
+        accepted.expect("accept succeeds");
+        Connection::new(address.to_string(), socket.expect("connect succeeds").into_split().1, BufferBudget::default())
     }
 
     #[tokio::test]

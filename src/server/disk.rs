@@ -250,8 +250,8 @@ mod tests {
         (0..JOBS).for_each(|_| assert!(jobs.submit(DiskJob::MeasureRoom)));
         let queue = jobs.0.clone();
         drop(jobs);
-        let done: usize = workers.into_iter().map(|worker| worker.join().expect("it ends")).sum();
+        let done: usize = workers.into_iter().map(|worker| worker.join().expect("the worker exits")).sum();
         assert_eq!(done, JOBS);
-        assert!(!Pool(queue).submit(DiskJob::MeasureRoom), "nobody is left to do it");
+        assert!(!Pool(queue).submit(DiskJob::MeasureRoom), "no worker is left");
     }
 }

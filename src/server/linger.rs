@@ -34,7 +34,7 @@ mod tests {
     async fn linger_drains_input_up_to_its_byte_and_time_limits() {
         let (mut ours, mut theirs) = tokio::io::duplex(1 << 10);
         let writer = async {
-            theirs.write_all(&[7; 100_000]).await.expect("it is taken");
+            theirs.write_all(&[7; 100_000]).await.expect("linger reads the input");
             drop(theirs);
         };
         tokio::join!(linger(&mut ours), writer);

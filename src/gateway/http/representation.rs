@@ -34,7 +34,7 @@ pub(super) fn represent(value: Value) -> (HeaderValue, Bytes) {
     let json = HeaderValue::from_static("application/json");
     match value {
         Value::Json(text) | Value::Counter(text) => (json, text),
-        Value::Set(_) => (json, serde_json::to_vec(&ValueJson::new(&value)).expect("names are JSON").into()),
+        Value::Set(_) => (json, serde_json::to_vec(&ValueJson::new(&value)).expect("set members serialize to JSON").into()),
         Value::Bytes(bytes) => (opaque(), bytes),
         // Stored content types are always valid header values.
         Value::Typed(typed) => (HeaderValue::from_str(typed.content_type()).unwrap_or(opaque()), typed.bytes()),

@@ -200,7 +200,7 @@ mod tests {
         let unsupported: Vec<&Command> = COMMANDS.iter().filter(|command| !command.is_supported()).collect();
         assert!(unsupported.len() > 50);
         for command in unsupported {
-            let Handler::Unsupported(reason) = command.handler else { unreachable!("it is refused") };
+            let Handler::Unsupported(reason) = command.handler else { unreachable!("filtered to unsupported commands") };
             assert!(reason.starts_with("ERR ") && reason.len() > 40, "{}: {reason}", command.name);
         }
     }

@@ -336,6 +336,6 @@ mod tests {
         assert_eq!(request_metrics.end(gone, &Reply::Formed), None);
         let origins = [next, third].map(|name| request_metrics.end(name, &Reply::Formed));
         assert_eq!(origins, [2, 3].map(|client| Some(Origin { client, request: 7 })));
-        assert_eq!(request_metrics.end(next, &Reply::Formed), None, "it has been answered");
+        assert_eq!(request_metrics.end(next, &Reply::Formed), None, "the request has already completed");
     }
 }

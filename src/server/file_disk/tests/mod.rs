@@ -26,7 +26,7 @@ impl Drop for TempDir {
 fn the_data_directory_lock_is_exclusive() {
     let dir = TempDir::new("lock");
     let disk = FileDisk::open(&dir.0).unwrap();
-    let error = FileDisk::open(&dir.0).err().expect("it is in use").to_string();
+    let error = FileDisk::open(&dir.0).err().expect("the directory is locked").to_string();
     assert!(error.contains(&format!("pid {}", std::process::id())), "{error}");
     drop(disk);
     FileDisk::open(&dir.0).unwrap();
@@ -36,7 +36,7 @@ fn the_data_directory_lock_is_exclusive() {
 fn the_error_for_an_unusable_directory_includes_its_path() {
     let dir = TempDir::new("file");
     fs::write(&dir.0, b"").unwrap();
-    let error = FileDisk::open(&dir.0).err().expect("it is a file").to_string();
+    let error = FileDisk::open(&dir.0).err().expect("the path is a file").to_string();
     assert!(error.contains("henge-file-disk"), "{error}");
     fs::remove_file(&dir.0).unwrap();
 }
@@ -60,11 +60,11 @@ fn files_are_written_read_moved_listed_and_removed() {
     let found = disk.read_in_memory(&file, 3, &mut bytes).unwrap();
     assert!(bytes.starts_with(&b"abc"[..found]) && (found == 0 || found == 3));
     let reopened = disk.open("log/a", Mode::Write).unwrap();
-    assert!(Arc::ptr_eq(&reopened.file, &disk.open("log/a", Mode::Write).unwrap().file), "it is open already");
+    assert!(Arc::ptr_eq(&reopened.file, &disk.open("log/a", Mode::Write).unwrap().file), "the descriptor is shared");
     disk.rename("log/a", "log/b").unwrap();
-    assert_eq!(disk.open("log/a", Mode::Write).err().map(|error| error.reason), Some(Reason::NotFound), "it has moved");
+    assert_eq!(disk.open("log/a", Mode::Write).err().map(|error| error.reason), Some(Reason::NotFound), "the file was renamed");
     disk.sync_dir("log").unwrap();
-    disk.make_dir("log/folder").unwrap();
+    disk.make_dir("log/subdir").unwrap();
     assert_eq!(disk.list("log"), Ok(vec!["b".to_string()]));
     disk.remove("log/b").unwrap();
     assert_eq!(disk.remove("log/b").err().map(|error| error.reason), Some(Reason::NotFound));
@@ -73,7 +73,7 @@ fn files_are_written_read_moved_listed_and_removed() {
 
 #[test]
 fn preallocation_keeps_existing_data_and_reads_as_zeros() {
-    let dir = TempDir::new("room");
+    let dir = TempDir::new("preallocation");
     let disk = FileDisk::open(&dir.0).unwrap();
     let file = disk.open("a", Mode::Create).unwrap();
     disk.write_at(&file, 0, b"abc").unwrap();
@@ -101,12 +101,12 @@ fn a_written_record_is_recovered_on_reopen() {
     let mut log = open(&disk, &options, &mut |_, _, _| {}).unwrap().log;
     let appended = log.append(&Record::Clock { partition: 1, epoch: 1, clock: b"clock" }).unwrap();
     let mut files = crate::storage::OpenFiles::default();
-    let write = log.take_write(true).expect("there is something to write");
+    let write = log.take_write(true).expect("a write is pending");
     execute(&disk, &mut files, DiskJob::Write(write));
     let read = log.read_job(7, appended.location);
     if let Some(inline) = read_at_once(&disk, &mut files, &read) {
         let read = execute(&disk, &mut files, DiskJob::Read(read));
-        assert_eq!(format!("{inline:?}"), format!("{read:?}"), "whoever reads it reads the same");
+        assert_eq!(format!("{inline:?}"), format!("{read:?}"), "inline and pooled reads agree");
     }
     let mut found = 0;
     open(&disk, &options, &mut |_, _, record| {
