@@ -42,7 +42,8 @@ pub(super) async fn accept_loop<F>(
                 Ok((stream, address)) => {
                     // Keepalive is best-effort.
                     let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
-                    let (disconnected, guard, connection) = (client.disconnected(), client.track_connection(), serve(stream, address));
+                    let (disconnected, guard, connection) =
+                        (client.disconnected(), client.track_connection(), serve(stream, address));
                     tasks.spawn_local(async move {
                         let _guard = guard;
                         tokio::select! {

@@ -118,7 +118,8 @@ impl Connection {
             let deadline = self.deadline(lacks_memory);
             let event = tokio::select! {
                 biased;
-                () = poll_fn(|context| poll_response(&mut self.queue, can_buffer, context)), if !self.queue.is_empty() => Event::Completed,
+                () = poll_fn(|context| poll_response(&mut self.queue, can_buffer, context)),
+                    if !self.queue.is_empty() => Event::Completed,
                 ready = self.stream.readable(), if reads => ready.map(|()| Event::Readable)?,
                 ready = self.stream.writable(), if !self.out.is_empty() => ready.map(|()| Event::Writable)?,
                 () = &mut stopping, if !self.closing => Event::Stopping,

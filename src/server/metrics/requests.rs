@@ -221,7 +221,10 @@ impl RequestMetrics {
             let (Labels { kind, door: frontend }, outcome) = (series.labels, OUTCOMES[outcome]);
             if self.log_limiter.allow() {
                 let (took_ms, quorum_ms) = (elapsed / 1_000_000, quorum / 1_000_000);
-                tracing::warn!(request = %id, door = frontend, kind, key = %display_key(&key), outcome, took_ms, quorum_ms, "slow request");
+                tracing::warn!(
+                    request = %id, door = frontend, kind, key = %display_key(&key), outcome, took_ms, quorum_ms,
+                    "slow request"
+                );
             }
         }
         Some(from)
