@@ -1,11 +1,11 @@
 //! `henge bench`: one load generator for both henge clusters and Redis servers.
 
-mod drive;
 mod keys;
-mod pace;
 mod resp;
-mod tally;
-mod wire;
+mod schedule;
+mod stats;
+mod transport;
+mod worker;
 
 use super::request_flags::parse_quorum;
 use super::{Exit, Global, output};
@@ -13,13 +13,13 @@ use crate::client::{Client, Connection, Options};
 use crate::limits::{CLIENT_IN_FLIGHT_MAX, VALUE_BYTES_MAX};
 use crate::message::Quorum;
 use bytes::Bytes;
-use drive::{Lane, fill};
 use keys::{Choice, Dice, Keys};
-use pace::Pace;
+use schedule::Pace;
+use stats::Tally;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tally::Tally;
-use wire::{Shape, Wire};
+use transport::{Shape, Wire};
+use worker::{Lane, fill};
 
 /// The flags of `henge bench`.
 #[derive(clap::Args, Clone, Debug)]

@@ -16,6 +16,7 @@ mod global;
 mod help;
 mod incr;
 mod indent;
+mod input_value;
 mod key_path;
 mod layout;
 mod load;
@@ -35,7 +36,6 @@ mod shell;
 mod signals;
 mod size;
 mod status;
-mod typed_value;
 mod up;
 mod why;
 

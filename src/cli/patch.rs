@@ -1,9 +1,9 @@
 //! `henge patch`: updates part of a document.
 
 use super::dotted_key::{self, Access};
+use super::input_value::{strict_json, typed_json};
 use super::key_path::{KeyPath, whole_key};
 use super::request_flags::{WriteFlags, parse_ttl};
-use super::typed_value::{strict_json, typed_json};
 use super::{Exit, Global, output, receipt};
 use crate::client::{Client, Read};
 use crate::message::{PatchBody, Update, Value};

@@ -1,8 +1,8 @@
 //! `henge put`: writes a whole value.
 
+use super::input_value::{piped_body, typed_json};
 use super::key_path::whole_key;
 use super::request_flags::{WriteFlags, parse_ttl};
-use super::typed_value::{piped_body, typed_json};
 use super::{Exit, Global, dotted_key, output, receipt};
 use crate::client::Client;
 use crate::limits::VALUE_BYTES_MAX;

@@ -1,6 +1,6 @@
 //! `henge shell`: an interactive shell that reuses one client.
 
-mod words;
+mod lexer;
 
 use super::{Exit, Global, del, expire, get, help, incr, output, patch, put, query, scan, status, why};
 use crate::client::Client;
@@ -117,7 +117,7 @@ async fn converse(client: &Client, json: bool) -> Result<(), Exit> {
 /// Executes one line and returns false on `exit`. Command errors are printed and do not end the shell. Fails only if standard
 /// output is closed.
 async fn perform(line: &str, client: &Client, json: bool) -> Result<bool, Exit> {
-    let mut words = match words::words(line) {
+    let mut words = match lexer::words(line) {
         Ok(words) => words,
         Err(reason) => {
             output::remark(format!("{reason}; nothing was done"));
@@ -190,7 +190,7 @@ mod tests {
             "exit",
             "quit",
         ] {
-            assert!(ShellLine::try_parse_from(words::words(line).unwrap()).is_ok(), "{line}");
+            assert!(ShellLine::try_parse_from(lexer::words(line).unwrap()).is_ok(), "{line}");
         }
         assert!(ShellLine::try_parse_from(["frobnicate"]).is_err());
     }

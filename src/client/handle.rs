@@ -1,8 +1,8 @@
 //! The cluster client: routing, failover and retries.
 
 use super::channel::{CallError, Channel};
+use super::endpoint::Slot;
 use super::request::{failed, is_write, key, name_first, retry_mut, settle_deadline};
-use super::slot::Slot;
 use super::{ClientError, Options};
 use crate::hedging::Budget;
 use crate::limits;

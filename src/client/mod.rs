@@ -4,19 +4,21 @@
 //! its key. Concurrent requests are multiplexed, and those queued together are sent in one write. [`Connection`] is a single TCP
 //! connection with no background tasks, intended for load generators.
 
-mod changes;
 mod channel;
 mod connection;
 pub(crate) mod db;
 mod dial;
+mod endpoint;
 mod error;
 mod handle;
-mod late;
+mod hedge;
 mod options;
 mod request;
-mod slot;
+#[cfg(test)]
+mod testing;
 #[cfg(test)]
 mod tests;
+mod updates;
 
 pub use connection::Connection;
 pub use error::ClientError;

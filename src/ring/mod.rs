@@ -17,9 +17,7 @@ mod share;
 mod virtual_nodes;
 
 #[cfg(test)]
-mod attainable;
-#[cfg(test)]
-mod laws;
+mod tests;
 
 pub use balance::Balance;
 pub use member::{Change, ClusterId, Founder, MemberId, MemberIndex};

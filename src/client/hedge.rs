@@ -1,8 +1,8 @@
 //! Hedged reads and avoidance of stalled peers.
 
 use super::channel::{CallError, Channel};
+use super::endpoint::Slot;
 use super::handle::{ANSWER_GRACE, Client, Tried, View, no_answer};
-use super::slot::Slot;
 use crate::hedging::Budget;
 use crate::message::Request;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Measures balance and data movement across member counts, weights and zones. Prints a table and checks the attainable bounds.
 
-use super::{Change, ClusterId, Founder, MemberId, Placement};
+use crate::ring::{Change, ClusterId, Founder, MemberId, Placement};
 use rand::rngs::ChaCha8Rng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeSet;
@@ -144,7 +144,7 @@ fn unbounded_consistent_hashing_misses_the_balance_target() {
     let members: Vec<(MemberId, u16)> =
         placement(&founders(10, 1, &[1], 0), 512, 3).members().iter().map(|m| (m.member, 1)).collect();
     let mut loads = [0u32; 10];
-    for walk in super::virtual_nodes::walks(&members, 512).chunks(10) {
+    for walk in crate::ring::virtual_nodes::walks(&members, 512).chunks(10) {
         walk[..3].iter().for_each(|member| loads[member.place()] += 1);
     }
     assert!(f64::from(*loads.iter().max().unwrap()) > 153.6 / 0.95);

@@ -1,6 +1,6 @@
 //! Benchmark statistics and reports.
 
-use super::wire::Outcome;
+use super::transport::Outcome;
 use crate::message::FailureKind;
 use hdrhistogram::Histogram;
 use serde_json::json;

@@ -1,8 +1,8 @@
 //! Property tests of placement on random member lists, and validation tests.
 
-use super::share::{self, Spread};
-use super::{Change, ClusterId, Founder, MemberId, MemberIndex, PartitionId, Placement, PlacementError};
 use crate::limits;
+use crate::ring::share::{self, Spread};
+use crate::ring::{Change, ClusterId, Founder, MemberId, MemberIndex, PartitionId, Placement, PlacementError};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,9 @@
 //! The request loop of one benchmark connection.
 
 use super::keys::{Choice, Dice, Draws, Keys};
-use super::pace::Pace;
-use super::tally::Tally;
-use super::wire::{Outcome, Wire};
+use super::schedule::Pace;
+use super::stats::Tally;
+use super::transport::{Outcome, Wire};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
