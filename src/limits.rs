@@ -1,9 +1,11 @@
 //! All limits and defaults, each with its rationale. Any module may import this one; it has no dependencies.
 
+mod compat;
 mod http;
 mod resp;
 mod server;
 
+pub use compat::*;
 pub use http::*;
 pub use resp::*;
 pub use server::*;
@@ -24,7 +26,7 @@ pub const PATH_BYTES_MAX: usize = 4_096;
 /// bytes per leaf at the leaf limit.
 pub const DOCUMENT_PATH_BYTES_MAX: usize = 16 << 20;
 /// Maximum unacknowledged counter compactions that a coordinator tracks. Beyond it, increments do not compact.
-pub const FOLDS_MAX: usize = 16_384;
+pub const COUNTER_COMPACTIONS_MAX: usize = 16_384;
 /// A peer restarts itself when a partition has between half of this and this many dots left, provided that all members are up.
 pub const DOTS_LEFT_RESTART: u32 = 1 << 31;
 /// With fewer dots left it restarts even while another member is down. The rest is for the writes in flight.
@@ -53,7 +55,7 @@ pub const VIRTUAL_NODES_PER_WEIGHT: usize = 128;
 /// Maximum member weight. Bounds the ring's size.
 pub const WEIGHT_MAX: u16 = 64;
 /// Maximum total weight. Bounds the ring to about a million virtual nodes for any member list.
-pub const WEIGHTS_TOGETHER_MAX: u32 = 8_192;
+pub const TOTAL_WEIGHT_MAX: u32 = 8_192;
 /// Maximum member name length (bytes). Names are displayed in tables.
 pub const MEMBER_NAME_BYTES_MAX: usize = 64;
 /// Maximum member address length (bytes). Fits a full domain name, a colon and a port.
@@ -73,9 +75,9 @@ pub const MEMBERS_MAX: usize = 1_024;
 pub const ENDED_ACTORS_MAX: usize = 64;
 /// Maximum orphaned actors that a peer queries the members about at a time; the rest wait. Each stems from a lost disk that no
 /// member has a record of.
-pub const STRANGERS_MAX: usize = 64;
+pub const ORPHANED_ACTORS_MAX: usize = 64;
 /// Maximum broadcast bytes piggybacked on a probe or its ack: about one datagram.
-pub const NEWS_BYTES_MAX: usize = 1_200;
+pub const BROADCAST_BYTES_MAX: usize = 1_200;
 /// Maximum bytes in a response to a gossip view comparison: a few hundred records. The next comparison carries the rest.
 pub const CATCH_UP_BYTES_MAX: usize = 32 << 10;
 
@@ -86,7 +88,7 @@ pub const REQUEST_DEADLINE_MS_MAX: u64 = 60_000;
 /// Maximum in-flight requests per coordinator; further ones get `Overloaded`. Fits about 100 clients with deep pipelines.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 16_384;
 /// Suggested client backoff after `Overloaded` (milliseconds).
-pub const RETRY_HINT_MS: u32 = 50;
+pub const RETRY_AFTER_MS: u32 = 50;
 /// Minimum hedge delay (milliseconds). A shorter timer costs more than it saves.
 pub const HEDGE_MS_MIN: u64 = 2;
 /// Maximum hedge delay (milliseconds). By then lost messages are resent anyway.
@@ -95,9 +97,9 @@ pub const HEDGE_MS_MAX: u64 = 250;
 pub const HEDGE_MS_UNKNOWN: u64 = 25;
 /// Budget for resends after a timeout, as a percentage of all requests. When everything is late, messages are usually queued rather
 /// than lost, and resending would lengthen the queues.
-pub const ASKED_AGAIN_PERCENT: u32 = 10;
+pub const RESEND_PERCENT: u32 = 10;
 /// Burst size of the resend budget. Resends after a broken link bypass the budget.
-pub const ASKED_AGAIN_BURST: u32 = 1_000;
+pub const RESEND_BURST: u32 = 1_000;
 /// Budget for hedged requests, as a percentage of reads. Cuts tail latency without doubling the load on a uniformly slow cluster.
 pub const HEDGE_PERCENT: u32 = 5;
 /// Burst size of the hedge budget. Bridges the milliseconds until a stalled peer is marked slow.
@@ -108,9 +110,9 @@ pub const SLOW_MS_MIN: u64 = 30;
 pub const SLOW_MS_MAX: u64 = 250;
 /// Reads use a whole-partition digest once they have found the partition unchanged for this long (milliseconds). This is a few
 /// times the replication latency; the digests would not match while a write is in flight.
-pub const REST_MS: u64 = 10;
+pub const DIGEST_READ_IDLE_MS: u64 = 10;
 /// Interval at which one read probes a slow peer for recovery (milliseconds).
-pub const SLOW_TRY_MS: u64 = 1_000;
+pub const SLOW_PROBE_INTERVAL_MS: u64 = 1_000;
 /// A process pause longer than this resets the latency estimates (milliseconds). This peer, and others too, may have been
 /// suspended.
 pub const PAUSE_MS: u64 = 1_000;
@@ -120,21 +122,21 @@ pub const PAUSE_MS: u64 = 1_000;
 pub const STALE_MS: u64 = 60_000;
 /// Maximum fallback nodes queried per read. Hints are on the first live nodes of the preference list, and on later ones only if
 /// more nodes were down during the write.
-pub const READ_STAND_INS_MAX: usize = 8;
+pub const READ_FALLBACKS_MAX: usize = 8;
 /// Maximum versions listed by `why`. A longer list would be unreadable.
 pub const WHY_VERSIONS_MAX: usize = 1_000;
 /// Maximum dedup table entries per client session.
-pub const RETRY_NUMBERS_MAX: usize = 1_024;
+pub const DEDUP_SESSION_ENTRIES_MAX: usize = 1_024;
 /// Lifetime of a dedup table entry (milliseconds). Well above any client timeout.
-pub const RETRY_MEMORY_MS: u64 = 5 * 60 * 1_000;
+pub const DEDUP_TTL_MS: u64 = 5 * 60 * 1_000;
 /// Maximum dedup table entries across all sessions. Bounds memory under a flood of sessions.
-pub const RETRY_MEMORY_MAX: usize = 262_144;
+pub const DEDUP_ENTRIES_MAX: usize = 262_144;
 /// Maximum TTL (milliseconds): a hundred years, so that expiry arithmetic cannot overflow.
 pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600 * 1_000;
-/// Expired versions are retained, hidden, for this long (milliseconds). Well above the expected clock skew between peers.
-pub const EXPIRED_KEPT_MS: u64 = 60_000;
-/// Expired keys reclaimed per batch of inputs. Well above [`INPUTS_PER_TURN_MAX`], so that reclaiming outpaces writes.
-pub const EXPIRED_PER_TURN: usize = 256;
+/// Replicas and hints retain expired versions, hidden, for this long (milliseconds). Well above the expected clock skew.
+pub const EXPIRY_GRACE_MS: u64 = 60_000;
+/// Expired keys reclaimed per batch of inputs. Well above [`INPUTS_PER_BATCH_MAX`], so that reclaiming outpaces writes.
+pub const EXPIRED_PER_BATCH: usize = 256;
 /// Maximum keys per scan page.
 pub const SCAN_PAGE_KEYS_MAX: usize = 1_000;
 
@@ -142,13 +144,13 @@ pub const SCAN_PAGE_KEYS_MAX: usize = 1_000;
 pub const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
 
 /// Maximum frames handled from one connection before yielding to others.
-pub const FRAMES_PER_TURN_MAX: usize = 128;
+pub const FRAMES_PER_BATCH_MAX: usize = 128;
 /// Maximum messages and requests per input batch. Small enough that their data is still in the CPU cache when the batch is flushed.
-pub const INPUTS_PER_TURN_MAX: usize = 64;
+pub const INPUTS_PER_BATCH_MAX: usize = 64;
 /// Below this many inputs, a batch's fixed overhead exceeds the cost of its inputs.
-pub const INPUTS_WORTH_A_TURN: usize = 16;
+pub const SMALL_BATCH_INPUTS: usize = 16;
 /// Maximum bytes per socket read, for fairness between connections.
-pub const READ_BYTES_PER_TURN: usize = 128 << 10;
+pub const SOCKET_READ_BYTES_MAX: usize = 128 << 10;
 /// Maximum client frame size (bytes): the largest value, context and key, plus overhead.
 pub const REQUEST_FRAME_BYTES_MAX: usize = VALUE_BYTES_MAX + CONTEXT_BYTES_MAX + (64 << 10);
 /// Unwritten WAL bytes above which requests are rejected as `Overloaded`.
@@ -179,41 +181,39 @@ pub const HINTS_IN_FLIGHT_MAX: usize = 256;
 /// Maximum hint bytes in flight per target. A single hint may exceed it.
 pub const HINT_BYTES_IN_FLIGHT_MAX: u64 = 4 << 20;
 /// Timeout before an unacknowledged hint is resent (milliseconds). Above the latency of the slowest healthy disk.
-pub const HINT_ANSWER_MS: u64 = 2_000;
+pub const HINT_TIMEOUT_MS: u64 = 2_000;
 /// Initial backoff after a hint is rejected or times out (milliseconds). Doubles on each failure.
-pub const HINT_REST_MS_MIN: u64 = 100;
+pub const HINT_BACKOFF_MS_MIN: u64 = 100;
 /// Maximum hint delivery backoff (milliseconds).
-pub const HINT_REST_MS_MAX: u64 = 10_000;
-/// A hinted version is dropped this long after it expires (milliseconds), to allow for clock skew.
-pub const EXPIRY_GRACE_MS: u64 = 60_000;
+pub const HINT_BACKOFF_MS_MAX: u64 = 10_000;
 
 /// Size of the first WAL segment (bytes). Later ones double up to `SEGMENT_BYTES_MAX`, so small stores stay small.
 pub const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 /// Minimum WAL bytes per full checkpoint cycle: about one second of replay at startup.
 pub const CHECKPOINT_BYTES_MIN: u64 = 256 << 20;
 /// WAL bytes written per checkpoint byte, so that checkpoints add a quarter to the WAL's disk writes.
-pub const CHECKPOINT_LOG_PER_IMAGE: u64 = 4;
+pub const CHECKPOINT_LOG_RATIO: u64 = 4;
 /// Approximate cap on WAL records per checkpoint cycle, overriding that ratio: one or two seconds of replay.
 pub const CHECKPOINT_RECORDS_MAX: u64 = 3_000_000;
 /// The manifest is updated after this many bytes of checkpoint files, which amortizes its syncs.
 pub const CHECKPOINT_BATCH_BYTES: u64 = 8 << 20;
 /// The manifest is also updated after this many checkpoint files.
-pub const CHECKPOINT_BATCH_IMAGES: usize = 32;
+pub const CHECKPOINT_BATCH_FILES: usize = 32;
 /// Compaction starts when garbage exceeds the live bytes divided by this. Allowing less garbage increases write amplification.
-pub const COMPACTION_GARBAGE_SHARE: u64 = 5;
+pub const COMPACTION_GARBAGE_DIVISOR: u64 = 5;
 /// The same divisor for an idle store.
-pub const COMPACTION_GARBAGE_SHARE_AT_REST: u64 = 10;
+pub const COMPACTION_GARBAGE_DIVISOR_IDLE: u64 = 10;
 /// Garbage that is always tolerated (bytes), so that small stores are not compacted.
 pub const COMPACTION_BYTES_MIN: u64 = 64 << 20;
 /// Extra compaction while idle stops once checkpoints and compaction have written this percentage of the WAL's bytes. Bounds write
 /// amplification under small, frequent writes.
-pub const TIDYING_PERCENT: u64 = 60;
+pub const IDLE_COMPACTION_PERCENT: u64 = 60;
 /// Bytes per compaction step; a fraction of this under write load. The core spends about a millisecond per thousand small records.
-pub const COMPACTION_PIECE_BYTES: usize = 512 << 10;
+pub const COMPACTION_STEP_BYTES: usize = 512 << 10;
 /// Maximum segment size (bytes). Small enough to be compacted and reused soon, large enough to amortize a directory sync.
 pub const SEGMENT_BYTES_MAX: u64 = 32 << 20;
 /// Bytes per step when scanning segments and other files for corruption. Occupies a disk thread for a few milliseconds.
-pub const SURVEY_BYTES: u64 = 1 << 20;
+pub const SCRUB_STEP_BYTES: u64 = 1 << 20;
 /// Target duration of a full scrub (milliseconds). Bit rot takes months, and a terabyte per week is two steps per second.
 pub const SCRUB_ROUND_MS: u64 = 7 * 24 * 3_600 * 1_000;
 /// Maximum pause between scrub steps (milliseconds). A small store is scrubbed in minutes at negligible cost.
@@ -225,10 +225,10 @@ pub const LAZY_BATCH_MS: u64 = 5;
 pub const LAZY_BATCH_BYTES: usize = 256 << 10;
 /// Disk space reserved for deletes and compaction is the store's size divided by this, plus two segments. The disk counts as full
 /// when only the reserve is left. Deleting a 1,000-byte entry writes about 70 bytes.
-pub const ROOM_KEPT_SHARE: u64 = 32;
+pub const DISK_RESERVE_DIVISOR: u64 = 32;
 /// On a full disk, deletes are accepted while the allocated WAL segments have this much space (bytes): the longest key plus
 /// metadata.
-pub const REMOVAL_BYTES: u64 = 8 << 10;
+pub const DELETE_RESERVE_BYTES: u64 = 8 << 10;
 /// After this idle time (milliseconds) the WAL syncs an empty mark, which proves that its last batch was durable.
 pub const IDLE_MARK_MS: u64 = 100;
 /// Maximum WAL record size (bytes). Fits an entry merged from two maximum-size frames.
@@ -237,33 +237,33 @@ pub const RECORD_BYTES_MAX: usize = 64 << 20;
 pub const DISK_THREADS: usize = 8;
 /// Reads that each disk thread starts before waiting for the first. Disks are fastest with a deep queue, and a thread per read
 /// would mostly be context switching.
-pub const READS_BEGUN_MAX: usize = 4;
+pub const DISK_QUEUE_DEPTH: usize = 4;
 /// Threads for background disk maintenance, one per kind of concurrent job. Kept low because their buffers are large and the
 /// allocator caches some per thread.
-pub const UPKEEP_THREADS: usize = 4;
+pub const MAINTENANCE_THREADS: usize = 4;
 /// Maximum open segment files per disk thread. Reopening one takes microseconds, and the total across threads must fit in
-/// [`HANDLES_RESERVED`].
+/// [`FILE_DESCRIPTORS_RESERVED`].
 pub const SEGMENT_FILES_OPEN_MAX: usize = 10;
 
 /// Duration of a full anti-entropy round (every partition with every other owner) on an idle peer (milliseconds). Differences
 /// missed by hints and read repair are found within minutes at negligible cost.
-pub const COMPARE_ROUND_MS: u64 = 60_000;
+pub const EXCHANGE_ROUND_MS: u64 = 60_000;
 /// Pulls start in bursts at this interval (milliseconds), so that an idle peer does not wake for each one.
-pub const COMPARE_BURST_MS: u64 = 1_000;
+pub const EXCHANGE_BURST_MS: u64 = 1_000;
 /// Maximum concurrent pulls per peer. Each holds a clock and its pending keys and prefixes.
 pub const PULLS_MAX: usize = 32;
 /// Maximum finished pulls waiting to become durable. Applies backpressure when the disk is full or slow.
-pub const PULLS_SETTLING_MAX: usize = 1_000;
+pub const PULLS_AWAITING_SYNC_MAX: usize = 1_000;
 /// Maximum outstanding requests across all pulls.
-pub const PULL_QUESTIONS_MAX: usize = 8;
+pub const PULL_REQUESTS_MAX: usize = 8;
 /// With this many operations in flight a peer counts as busy, and anti-entropy is limited to its share.
-pub const PULL_YIELDS_FROM_OPERATIONS: usize = 32;
+pub const PULL_THROTTLE_OPERATIONS: usize = 32;
 /// Anti-entropy's share on a busy peer, in bytes received per second: about a quarter of a gigabit link.
 pub const PULL_BYTES_PER_SECOND: u64 = 32 << 20;
 /// Each requested key or prefix also uses up this much of the share (microseconds), which bounds the CPU time spent on small values.
 pub const PULL_PAUSE_US_PER_ITEM: u64 = 25;
 /// Timeout before a pull resends a request (milliseconds). Doubles on each attempt.
-pub const PULL_ANSWER_MS: u64 = 2_000;
+pub const PULL_TIMEOUT_MS: u64 = 2_000;
 /// A pull fails after this many unanswered attempts at one request.
 pub const PULL_TRIES_MAX: u32 = 3;
 /// Base backoff for a partition and partner after a failed pull (milliseconds). Doubles per failure, up to one round.
@@ -271,26 +271,26 @@ pub const PULL_BACKOFF_MS: u64 = 500;
 /// Maximum prefixes per Merkle walk request.
 pub const WALK_PREFIXES_MAX: usize = 512;
 /// Approximate maximum size of a Merkle walk response (bytes). Prefixes that do not fit are requested again.
-pub const WALK_ANSWER_BYTES: usize = 128 << 10;
+pub const WALK_RESPONSE_BYTES: usize = 128 << 10;
 /// Maximum pending prefixes per pull. Trie depth and fan-out keep real differences below this, so only a faulty peer exceeds it.
 pub const WALK_PREFIXES_OPEN_MAX: usize = 1 << 20;
 /// Subtrees with at most this many keys may be listed instead of descended into. For larger ones, hashes are always smaller.
 pub const WALK_LIST_KEYS_MAX: usize = 16;
 /// Subtrees with at most this many keys, all missing on the remote side, are requested key by key.
-pub const WALK_ALONE_KEYS_MAX: usize = 64;
+pub const WALK_LOCAL_ONLY_KEYS_MAX: usize = 64;
 /// Maximum keys per `FetchEntries` request.
 pub const FETCH_KEYS_MAX: usize = 128;
 /// Approximate maximum size of a response to `FetchEntries` (bytes). One entry is always allowed.
-pub const FETCH_ANSWER_BYTES: usize = 1 << 20;
+pub const FETCH_RESPONSE_BYTES: usize = 1 << 20;
 /// Approximate size of one page of explicit contexts (bytes).
 pub const CONTEXT_PAGE_BYTES: usize = 256 << 10;
 /// Maximum context snapshots held for pulling peers. Each copies one partition's explicit contexts.
 pub const SNAPSHOTS_MAX: usize = 4;
 /// Idle timeout of a context snapshot (milliseconds).
-pub const SNAPSHOT_KEPT_MS: u64 = 15_000;
+pub const SNAPSHOT_IDLE_TIMEOUT_MS: u64 = 15_000;
 /// Maximum `FetchEntries` requests served concurrently. They may be waiting for the disk.
-pub const ANSWERS_MAX: usize = 16;
+pub const FETCHES_SERVED_MAX: usize = 16;
 /// Maximum keys tracked for refetching because they were written during a pull. Beyond it, the pull repeats its Merkle walk.
-pub const LATE_KEYS_MAX: usize = 16_384;
+pub const REFETCH_KEYS_MAX: usize = 16_384;
 /// Maximum decoded size of a front-coded list of keys or nibbles (bytes).
 pub const FRONT_CODED_BYTES_MAX: usize = 4 << 20;

@@ -6,17 +6,17 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
     #[cfg(henge_broken)]
-    break_what_is_named();
+    enable_mutant_from_env();
     std::process::ExitCode::from(henge::cli::main())
 }
 
 /// Enables the mutant named by `HENGE_BROKEN`.
 #[cfg(henge_broken)]
-fn break_what_is_named() {
+fn enable_mutant_from_env() {
     use henge::broken::{Rule, break_rule};
-    if let Ok(named) = std::env::var("HENGE_BROKEN") {
-        let found = Rule::ALL.iter().find(|(name, ..)| *name == named);
-        let (.., rule) = found.unwrap_or_else(|| panic!("unknown mutant in HENGE_BROKEN: {named}"));
+    if let Ok(requested) = std::env::var("HENGE_BROKEN") {
+        let found = Rule::ALL.iter().find(|(name, ..)| *name == requested);
+        let (.., rule) = found.unwrap_or_else(|| panic!("unknown mutant in HENGE_BROKEN: {requested}"));
         break_rule(Some(*rule));
     }
 }

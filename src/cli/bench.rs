@@ -13,13 +13,13 @@ use crate::client::{Client, Connection, Options};
 use crate::limits::{CLIENT_IN_FLIGHT_MAX, VALUE_BYTES_MAX};
 use crate::message::Quorum;
 use bytes::Bytes;
-use keys::{Choice, Dice, Keys};
-use schedule::Pace;
-use stats::Tally;
+use keys::{KeySet, Keys, SplitMix64};
+use schedule::Schedule;
+use stats::Stats;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use transport::{Shape, Wire};
-use worker::{Lane, fill};
+use transport::{RequestTemplate, Transport};
+use worker::{Worker, populate};
 
 /// The flags of `henge bench`.
 #[derive(clap::Args, Clone, Debug)]
@@ -87,7 +87,7 @@ struct Mix {
 }
 
 fn parse_mix(text: &str) -> Result<Mix, String> {
-    let wrong = || "expected put, get, mixed, or percentages that sum to 100, such as put:50,get:50".to_string();
+    let invalid = || "expected put, get, mixed, or percentages that sum to 100, such as put:50,get:50".to_string();
     let put_percent = match text {
         "put" => 100,
         "get" => 0,
@@ -95,16 +95,16 @@ fn parse_mix(text: &str) -> Result<Mix, String> {
         shares => {
             let (mut put, mut get) = (0_u32, 0_u32);
             for share in shares.split(',') {
-                let (name, percent) = share.split_once(':').ok_or_else(wrong)?;
-                let percent: u32 = percent.parse().ok().filter(|percent| *percent <= 100).ok_or_else(wrong)?;
+                let (name, percent) = share.split_once(':').ok_or_else(invalid)?;
+                let percent: u32 = percent.parse().ok().filter(|percent| *percent <= 100).ok_or_else(invalid)?;
                 match name {
                     "put" => put += percent,
                     "get" => get += percent,
-                    _ => return Err(wrong()),
+                    _ => return Err(invalid()),
                 }
             }
             if put + get != 100 {
-                return Err(wrong());
+                return Err(invalid());
             }
             put
         }
@@ -132,145 +132,148 @@ fn number_in(text: &str, min: f64, max: f64) -> Result<f64, String> {
 /// Connects, populates the keys, runs the benchmark and prints the results.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let keys = Keys::new(args.keys);
-    let mut wires = connect(&args, global, keys).await?;
+    let mut transports = connect(&args, global, keys).await?;
     if args.mix.put_percent < 100 && !args.no_fill {
-        wires = fill_all(&args, keys, wires).await?;
+        transports = populate_all(&args, keys, transports).await?;
     }
-    let tally = measure(&args, keys, wires).await;
-    let tally = tally.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+    let stats = measure(&args, keys, transports).await;
+    let stats = stats.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
     if global.json {
-        let mut line = tally.json(args.seconds);
+        let mut line = stats.json(args.seconds);
         line["target"] = if args.redis.is_some() { "redis" } else { "henge" }.into();
         line["connections"] = args.connections.into();
         line["pipeline"] = args.pipeline.into();
         line["value_bytes"] = args.value_size.into();
         output::print_line(line)?;
     } else {
-        output::print_line(tally.text(args.seconds))?;
+        output::print_line(stats.text(args.seconds))?;
     }
-    let done = tally.puts.count() + tally.gets.count();
-    match (tally.lost.first(), done) {
-        (Some(why), 0) => Err(Exit::new(Exit::UNAVAILABLE, format!("no operation completed: {why}"))),
-        (None, 0) if tally.failed() == 0 => Err(Exit::new(Exit::UNAVAILABLE, "no operation completed")),
-        (None, 0) => Err(Exit::new(Exit::UNAVAILABLE, format!("no operation succeeded; {} failed", tally.failed()))),
+    let done = stats.puts.count() + stats.gets.count();
+    match (stats.connection_errors.first(), done) {
+        (Some(reason), 0) => Err(Exit::new(Exit::UNAVAILABLE, format!("no operation completed: {reason}"))),
+        (None, 0) if stats.failed() == 0 => Err(Exit::new(Exit::UNAVAILABLE, "no operation completed")),
+        (None, 0) => Err(Exit::new(Exit::UNAVAILABLE, format!("no operation succeeded; {} failed", stats.failed()))),
         _ => Ok(()),
     }
 }
 
 /// A connection, and the keys that it uses.
-type Connected = (Wire, Choice);
+type Connected = (Transport, KeySet);
 
 fn value(args: &Args) -> Bytes {
     // Random data, because some stores and file systems compress zeros.
-    let mut dice = Dice(0xda7a);
-    (0..args.value_size).map(|_| b'a' + dice.below(26) as u8).collect::<Vec<u8>>().into()
+    let mut rng = SplitMix64(0xda7a);
+    (0..args.value_size).map(|_| b'a' + rng.below(26) as u8).collect::<Vec<u8>>().into()
 }
 
 async fn connect(args: &Args, global: &Global, keys: Keys) -> Result<Vec<Connected>, Exit> {
-    let shape = Shape { value: value(args), r: args.r, w: args.w, wait: args.wait };
+    let template = RequestTemplate { value: value(args), r: args.r, w: args.w, wait: args.wait };
     let unavailable = |reason: String| Exit::new(Exit::UNAVAILABLE, reason);
-    let mut wires = Vec::new();
+    let mut transports = Vec::new();
     if let Some(address) = &args.redis {
         for _ in 0..args.connections {
-            wires.push((Wire::redis(address, &shape).await.map_err(unavailable)?, Choice::Any(keys.count())));
+            transports.push((Transport::redis(address, &template).await.map_err(unavailable)?, KeySet::All(keys.count())));
         }
-        return Ok(wires);
+        return Ok(transports);
     }
     let options = Options { hedges: !args.no_hedge, ..global.options()? };
     if args.route == "client" {
         for _ in 0..args.connections {
-            wires.push((Wire::client(&global.peer, &options, &shape).await.map_err(unavailable)?, Choice::Any(keys.count())));
+            transports.push((
+                Transport::client(&global.peer, &options, &template).await.map_err(unavailable)?,
+                KeySet::All(keys.count()),
+            ));
         }
-        return Ok(wires);
+        return Ok(transports);
     }
     let client = Client::connect(&global.peer, options.clone()).await?;
     let ring = client.ring_table().await?;
     let mut is_up = Vec::new();
-    for founder in &ring.members {
-        let opens = Connection::open(&founder.address, &options).await.is_ok();
-        if !opens {
-            output::remark(format!("{} at {} is unreachable; skipping it", founder.name, founder.address));
+    for member in &ring.members {
+        let is_reachable = Connection::open(&member.address, &options).await.is_ok();
+        if !is_reachable {
+            output::eprint_line(format!("{} at {} is unreachable; skipping it", member.name, member.address));
         }
-        is_up.push(opens);
+        is_up.push(is_reachable);
     }
     let owned = keys.by_first_owner(&ring, &is_up).ok_or_else(|| Exit::new(Exit::REFUSED, "the peer's ring is malformed"))?;
-    let members: Vec<(String, Choice)> = ring
+    let members: Vec<(String, KeySet)> = ring
         .members
         .iter()
         .zip(owned)
         .filter(|(_, owned)| !owned.is_empty())
-        .map(|(founder, owned)| {
-            let choice = if args.route == "any" { Choice::Any(keys.count()) } else { Choice::Some(Arc::new(owned)) };
-            (founder.address.clone(), choice)
+        .map(|(member, owned)| {
+            let key_set = if args.route == "any" { KeySet::All(keys.count()) } else { KeySet::Subset(Arc::new(owned)) };
+            (member.address.clone(), key_set)
         })
         .collect();
-    for (address, choice) in members.iter().cycle().take(args.connections.into()) {
-        wires.push((Wire::henge(address, &options, &shape).await.map_err(unavailable)?, choice.clone()));
+    for (address, key_set) in members.iter().cycle().take(args.connections.into()) {
+        transports.push((Transport::henge(address, &options, &template).await.map_err(unavailable)?, key_set.clone()));
     }
     if args.connections < members.len() as u16 && args.route != "any" {
-        output::remark_at_terminal(format!(
+        output::eprint_if_terminal(format!(
             "{} connections to {} peers: some peers receive no client requests",
             args.connections,
             members.len()
         ));
     }
-    Ok(wires)
+    Ok(transports)
 }
 
 /// Writes every key once. Connections that use the same keys share the work.
-async fn fill_all(args: &Args, keys: Keys, wires: Vec<Connected>) -> Result<Vec<Connected>, Exit> {
-    let same = |a: &Choice, b: &Choice| match (a, b) {
-        (Choice::Any(_), Choice::Any(_)) => true,
-        (Choice::Some(a), Choice::Some(b)) => Arc::ptr_eq(a, b),
+async fn populate_all(args: &Args, keys: Keys, transports: Vec<Connected>) -> Result<Vec<Connected>, Exit> {
+    let same = |a: &KeySet, b: &KeySet| match (a, b) {
+        (KeySet::All(_), KeySet::All(_)) => true,
+        (KeySet::Subset(a), KeySet::Subset(b)) => Arc::ptr_eq(a, b),
         _ => false,
     };
-    let choices: Vec<Choice> = wires.iter().map(|(_, choice)| choice.clone()).collect();
-    let mut filling = Vec::new();
-    for (nth, (mut wire, choice)) in wires.into_iter().enumerate() {
-        let before = choices[..nth].iter().filter(|other| same(other, &choice)).count();
-        let all = choices.iter().filter(|other| same(other, &choice)).count();
+    let key_sets: Vec<KeySet> = transports.iter().map(|(_, key_set)| key_set.clone()).collect();
+    let mut tasks = Vec::new();
+    for (nth, (mut transport, key_set)) in transports.into_iter().enumerate() {
+        let shard = key_sets[..nth].iter().filter(|other| same(other, &key_set)).count();
+        let shards = key_sets.iter().filter(|other| same(other, &key_set)).count();
         let value = value(args);
-        filling.push(tokio::spawn(async move {
-            let filled = fill(&mut wire, keys, &choice, &value, (before, all)).await;
-            filled.map(|()| (wire, choice))
+        tasks.push(tokio::spawn(async move {
+            let filled = populate(&mut transport, keys, &key_set, &value, (shard, shards)).await;
+            filled.map(|()| (transport, key_set))
         }));
     }
-    let mut wires = Vec::new();
-    for filled in filling {
+    let mut transports = Vec::new();
+    for filled in tasks {
         let filled = filled.await.map_err(|error| error.to_string()).and_then(|filled| filled);
-        wires.push(filled.map_err(|reason| Exit::new(Exit::UNAVAILABLE, format!("cannot populate the keys: {reason}")))?);
+        transports.push(filled.map_err(|reason| Exit::new(Exit::UNAVAILABLE, format!("cannot populate the keys: {reason}")))?);
     }
-    Ok(wires)
+    Ok(transports)
 }
 
-async fn measure(args: &Args, keys: Keys, wires: Vec<Connected>) -> Arc<Mutex<Tally>> {
-    let tally = Arc::new(Mutex::new(Tally::new()));
+async fn measure(args: &Args, keys: Keys, transports: Vec<Connected>) -> Arc<Mutex<Stats>> {
+    let stats = Arc::new(Mutex::new(Stats::new()));
     let start = Instant::now();
-    let count_from = start + Duration::from_secs_f64(args.warm_up);
-    let end = count_from + Duration::from_secs_f64(args.seconds);
-    let pace = args.rate.map(|rate| Pace::start(start, end, rate, wires.len()));
-    let mut running = Vec::new();
-    for (number, (wire, choice)) in wires.into_iter().enumerate() {
-        let lane = Lane {
+    let measure_from = start + Duration::from_secs_f64(args.warm_up);
+    let end = measure_from + Duration::from_secs_f64(args.seconds);
+    let schedule = args.rate.map(|rate| Schedule::start(start, end, rate, transports.len()));
+    let mut tasks = Vec::new();
+    for (number, (transport, key_set)) in transports.into_iter().enumerate() {
+        let worker = Worker {
             number,
             keys,
-            choice,
+            key_set,
             value: value(args),
             pipeline: args.pipeline.into(),
             put_percent: args.mix.put_percent,
-            count_from,
+            measure_from,
             end,
-            pace: pace.clone(),
-            tally: tally.clone(),
+            schedule: schedule.clone(),
+            stats: stats.clone(),
         };
-        running.push(tokio::spawn(lane.run(wire)));
+        tasks.push(tokio::spawn(worker.run(transport)));
     }
-    for lane in running {
-        if let Err(error) = lane.await {
-            tally.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).lost.push(error.to_string());
+    for worker in tasks {
+        if let Err(error) = worker.await {
+            stats.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).connection_errors.push(error.to_string());
         }
     }
-    tally
+    stats
 }
 
 #[cfg(test)]

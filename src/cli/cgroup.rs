@@ -25,7 +25,7 @@ fn memory_limit_under(root: &Path) -> Option<u64> {
 /// `mount` is `ID PARENT DEVICE SUBTREE MOUNT_POINT ... - TYPE SOURCE OPTIONS`; each line of `groups` is `ID:CONTROLLERS:PATH`.
 fn limit_in_mount(root: &Path, mount: &str, groups: &str) -> Option<u64> {
     let has_memory = |list: &str| list.split(',').any(|item| item == "memory");
-    let (place, filesystem) = mount.split_once(" - ")?;
+    let (mount_fields, filesystem) = mount.split_once(" - ")?;
     let is_v2 = match filesystem.split(' ').collect::<Vec<_>>()[..] {
         ["cgroup2", ..] => true,
         ["cgroup", _, options] if has_memory(options) => false,
@@ -34,7 +34,7 @@ fn limit_in_mount(root: &Path, mount: &str, groups: &str) -> Option<u64> {
     let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let (_, group) = groups.find(|(controllers, _)| if is_v2 { controllers.is_empty() } else { has_memory(controllers) })?;
     // systemd puts backslashes into the names of groups, and mountinfo escapes them.
-    let mut paths = place.split(' ').skip(3).map(|path| path.replace(r"\040", " ").replace(r"\134", r"\"));
+    let mut paths = mount_fields.split(' ').skip(3).map(|path| path.replace(r"\040", " ").replace(r"\134", r"\"));
     let (subtree, mount_point) = (paths.next()?, root.join(paths.next()?.trim_start_matches('/')));
     let group = Path::new(group).strip_prefix(subtree).ok().filter(|group| !group.starts_with(".."))?;
     group.ancestors().filter_map(|ancestor| limit_of_group(&mount_point.join(ancestor))).min()

@@ -28,14 +28,14 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
         return Err(Exit::new(Exit::USAGE, format!("{:?} is not a directory", args.dir)));
     }
     if !["NODE.0", "NODE.1"].iter().any(|slot| args.dir.join(slot).exists()) {
-        return Err(Exit::new(Exit::USAGE, no_peer(&args.dir)));
+        return Err(Exit::new(Exit::USAGE, not_a_data_dir(&args.dir)));
     }
     let disk = FileDisk::open(&args.dir).map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))?;
-    let mut checked = look(&disk)?;
-    let is_refused = |checked: &Checked| checked.findings.iter().any(|finding| finding.prevents_start);
-    let is_repaired = args.repair && is_refused(&checked) && {
+    let mut report = inspect(&disk)?;
+    let blocks_startup = |report: &Checked| report.findings.iter().any(|finding| finding.prevents_start);
+    let is_repaired = args.repair && blocks_startup(&report) && {
         if !global.json {
-            print(&args.dir, &checked)?;
+            print(&args.dir, &report)?;
         }
         refusal::discard_if_stale(&disk).map_err(|error| Exit::new(Exit::REFUSED, error.to_string()))?;
         let wall_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
@@ -43,25 +43,25 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
             .map_err(|error| Exit::new(Exit::REFUSED, format!("cannot repair the data directory: {error}")))?
     };
     if is_repaired {
-        checked = look(&disk)?;
+        report = inspect(&disk)?;
     }
     if global.json {
-        output::print_line(checked_json(&args.dir, &checked, is_repaired))?;
+        output::print_line(report_json(&args.dir, &report, is_repaired))?;
     } else {
         if is_repaired {
             output::print_line("\nrepaired: moved the corrupt log to quarantine/\n".to_string())?;
         }
-        print(&args.dir, &checked)?;
+        print(&args.dir, &report)?;
     }
-    if checked.findings.is_empty() { Ok(()) } else { Err(Exit::silent(Exit::DAMAGED)) }
+    if report.findings.is_empty() { Ok(()) } else { Err(Exit::silent(Exit::DAMAGED)) }
 }
 
-fn look(disk: &FileDisk) -> Result<Checked, Exit> {
+fn inspect(disk: &FileDisk) -> Result<Checked, Exit> {
     check(disk).map_err(|error| Exit::new(Exit::REFUSED, error.to_string()))
 }
 
 /// The error message for a path that is not a data directory. Suggests a subdirectory if the path has the layout of `henge up`.
-fn no_peer(dir: &Path) -> String {
+fn not_a_data_dir(dir: &Path) -> String {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut peers: Vec<PathBuf> = entries.filter(|path| path.join("NODE.0").exists()).collect();
     peers.sort();
@@ -71,73 +71,75 @@ fn no_peer(dir: &Path) -> String {
     }
 }
 
-fn print(dir: &Path, checked: &Checked) -> Result<(), Exit> {
-    let identity = &checked.identity;
+fn print(dir: &Path, report: &Checked) -> Result<(), Exit> {
+    let identity = &report.identity;
     let mut lines = vec![format!("{}: member {}, generation {}", dir.display(), identity.member, identity.start.0)];
-    let (records, bytes) = totals(checked);
-    lines.push(format!("log: {}, {bytes} bytes, {}", plural(checked.segments.len(), "segment"), plural(records, "record")));
-    let image_bytes: u64 = checked.images.iter().map(|(_, bytes, _)| bytes).sum();
-    lines.push(match checked.images.len() {
+    let (records, bytes) = totals(report);
+    lines.push(format!("log: {}, {bytes} bytes, {}", plural(report.segments.len(), "segment"), plural(records, "record")));
+    let checkpoint_bytes: u64 = report.images.iter().map(|(_, bytes, _)| bytes).sum();
+    lines.push(match report.images.len() {
         0 => "checkpoint: none yet".to_string(),
-        files => format!("checkpoint: {}, {image_bytes} bytes", plural(files, "file")),
+        files => format!("checkpoint: {}, {checkpoint_bytes} bytes", plural(files, "file")),
     });
-    if let Some(holds) = &checked.holds {
-        lines.push(format!("last shutdown: {}", if holds.was_clean { "clean" } else { "unclean" }));
-        if holds.replayed > 0 {
-            let from = if holds.has_images { " after the checkpoint" } else { "" };
-            lines.push(format!("startup replays {}{from}", plural(holds.replayed, "record")));
+    if let Some(contents) = &report.holds {
+        lines.push(format!("last shutdown: {}", if contents.was_clean { "clean" } else { "unclean" }));
+        if contents.replayed > 0 {
+            let from = if contents.has_images { " after the checkpoint" } else { "" };
+            lines.push(format!("startup replays {}{from}", plural(contents.replayed, "record")));
         }
-        if holds.torn_bytes > 0 {
-            lines.push(format!("torn write: ignoring {} unsynced bytes after the end of the log", holds.torn_bytes));
+        if contents.torn_bytes > 0 {
+            lines.push(format!("torn write: ignoring {} unsynced bytes after the end of the log", contents.torn_bytes));
         }
-        lines.push(match holds.members {
+        lines.push(match contents.members {
             0 => "not in a cluster yet".to_string(),
             members => format!(
                 "holds {} in {} ({} bytes of records); the cluster has {}",
-                plural(holds.keys, "key"),
-                plural(holds.partitions, "partition"),
-                holds.bytes,
+                plural(contents.keys, "key"),
+                plural(contents.partitions, "partition"),
+                contents.bytes,
                 plural(members, "member")
             ),
         });
-        if holds.hints > 0 {
-            lines.push(plural(holds.hints, "pending hint"));
+        if contents.hints > 0 {
+            lines.push(plural(contents.hints, "pending hint"));
         }
-        if holds.incomplete > 0 {
-            lines.push(format!("{} awaiting repair from other replicas", plural(holds.incomplete, "incomplete partition")));
+        if contents.incomplete > 0 {
+            lines.push(format!("{} awaiting repair from other replicas", plural(contents.incomplete, "incomplete partition")));
         }
     }
-    lines.extend(checked.notes.iter().cloned());
-    for finding in &checked.findings {
+    lines.extend(report.notes.iter().cloned());
+    for finding in &report.findings {
         lines.push(format!("DAMAGED {}: {}", finding.file, finding.what));
     }
-    if checked.findings.is_empty() {
+    if report.findings.is_empty() {
         lines.push("no corruption found".to_string());
     }
     lines.into_iter().try_for_each(output::print_line)
 }
 
 /// Total records and file bytes across all segments.
-fn totals(checked: &Checked) -> (u64, u64) {
+fn totals(report: &Checked) -> (u64, u64) {
     let sum = |(records, bytes), segment: &crate::storage::CheckedSegment| (records + segment.records, bytes + segment.bytes);
-    checked.segments.iter().fold((0, 0), sum)
+    report.segments.iter().fold((0, 0), sum)
 }
 
-fn checked_json(dir: &Path, checked: &Checked, is_repaired: bool) -> String {
-    let Checked { identity, segments, images, holds, notes, findings } = checked;
+fn report_json(dir: &Path, report: &Checked, is_repaired: bool) -> String {
+    let Checked { identity, segments, images: checkpoints, holds: contents, notes, findings } = report;
     let segments = segments.iter().map(|segment| {
-        let damage = segment.damage.iter().map(|(from, to, why)| json!({ "from": from, "to": to, "why": why })).collect::<Vec<_>>();
+        let damage =
+            segment.damage.iter().map(|(from, to, reason)| json!({ "from": from, "to": to, "why": reason })).collect::<Vec<_>>();
         json!({
             "file": segment.file, "bytes": segment.bytes, "records": segment.records, "end": segment.end,
             "first": segment.positions.map(|(first, _)| first), "last": segment.positions.map(|(_, last)| last), "damage": damage,
         })
     });
-    let images = images.iter().map(|(file, bytes, bad)| json!({ "file": file, "bytes": bytes, "damage": bad }));
-    let holds = holds.as_ref().map(|holds| {
+    let checkpoints =
+        checkpoints.iter().map(|(file, bytes, corruption)| json!({ "file": file, "bytes": bytes, "damage": corruption }));
+    let contents = contents.as_ref().map(|contents| {
         json!({
-            "members": holds.members, "partitions": holds.partitions, "incomplete": holds.incomplete, "keys": holds.keys,
-            "bytes": holds.bytes, "hints": holds.hints, "replayed": holds.replayed, "has_images": holds.has_images,
-            "torn_bytes": holds.torn_bytes, "was_clean": holds.was_clean,
+            "members": contents.members, "partitions": contents.partitions, "incomplete": contents.incomplete, "keys": contents.keys,
+            "bytes": contents.bytes, "hints": contents.hints, "replayed": contents.replayed, "has_images": contents.has_images,
+            "torn_bytes": contents.torn_bytes, "was_clean": contents.was_clean,
         })
     });
     let findings = findings
@@ -146,8 +148,8 @@ fn checked_json(dir: &Path, checked: &Checked, is_repaired: bool) -> String {
     json!({
         "dir": dir.display().to_string(), "member": identity.member.to_string(), "actor": identity.actor.to_string(),
         "start": identity.start.0, "cluster": identity.cluster.map(|cluster| cluster.to_string()),
-        "segments": segments.collect::<Vec<_>>(), "checkpoint": images.collect::<Vec<_>>(), "holds": holds,
-        "findings": findings.collect::<Vec<_>>(), "notes": notes, "is_sound": checked.findings.is_empty(), "repaired": is_repaired,
+        "segments": segments.collect::<Vec<_>>(), "checkpoint": checkpoints.collect::<Vec<_>>(), "holds": contents,
+        "findings": findings.collect::<Vec<_>>(), "notes": notes, "is_sound": report.findings.is_empty(), "repaired": is_repaired,
     })
     .to_string()
 }

@@ -1,8 +1,8 @@
 //! `henge config`: shows the effective options and their sources, or validates a configuration file.
 
 use super::layout::plural;
-use super::options::{InForce, Source, Told};
-use super::serve::{code, prepare};
+use super::options::{EffectiveOptions, PeerOptions, Source};
+use super::serve::{exit_code, prepare};
 use super::{Exit, Global, output};
 use crate::server::check;
 use clap::ArgMatches;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
     #[command(flatten)]
-    told: Told,
+    options: PeerOptions,
     /// TOML configuration file; flags and environment variables override it
     #[arg(long, env = "HENGE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
@@ -36,13 +36,17 @@ enum Command {
 pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<(), Exit> {
     match args.command {
         Some(Command::Check { file }) => {
-            check_file(&InForce::settle(args.told, global, matches, Some(&file))?, &file, global).await
+            check_file(&EffectiveOptions::resolve(args.options, global, matches, Some(&file))?, &file, global).await
         }
-        None => show(&InForce::settle(args.told, global, matches, args.config.as_deref())?, args.config.as_deref(), global.json),
+        None => show(
+            &EffectiveOptions::resolve(args.options, global, matches, args.config.as_deref())?,
+            args.config.as_deref(),
+            global.json,
+        ),
     }
 }
 
-fn show(in_force: &InForce, file: Option<&Path>, json: bool) -> Result<(), Exit> {
+fn show(effective: &EffectiveOptions, file: Option<&Path>, json: bool) -> Result<(), Exit> {
     let from = |name: &str, source: Source| match source {
         Source::Flag => format!("--{name}"),
         Source::Environment if name == "log" => "HENGE_LOG_FORMAT".to_string(),
@@ -51,7 +55,7 @@ fn show(in_force: &InForce, file: Option<&Path>, json: bool) -> Result<(), Exit>
         Source::File => file.map_or_else(String::new, |file| file.display().to_string()),
         Source::Default => "default".to_string(),
     };
-    let rows = in_force.rows()?;
+    let rows = effective.rows()?;
     if json {
         for (name, value, source) in rows {
             output::print_line(
@@ -72,12 +76,12 @@ fn show(in_force: &InForce, file: Option<&Path>, json: bool) -> Result<(), Exit>
 
 /// Runs every check that is possible before startup: option names and values, referenced files, addresses and the data directory.
 /// Environment variables apply, as they do to `serve`.
-async fn check_file(in_force: &InForce, file: &Path, global: &Global) -> Result<(), Exit> {
-    let (config, _, gateways) = prepare(&in_force.told)?;
+async fn check_file(effective: &EffectiveOptions, file: &Path, global: &Global) -> Result<(), Exit> {
+    let (config, _, gateways) = prepare(&effective.options)?;
     check(&config, &gateways)
         .await
-        .map_err(|error| Exit::new(code(&error), format!("configuration file {}: {error}", file.display())))?;
-    let set = Told::from_file(file)?.count()?;
+        .map_err(|error| Exit::new(exit_code(&error), format!("configuration file {}: {error}", file.display())))?;
+    let set = PeerOptions::from_file(file)?.count()?;
     if global.json {
         output::print_line(serde_json::json!({ "file": file.display().to_string(), "sound": true, "options": set }))?;
     } else {

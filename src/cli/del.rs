@@ -32,7 +32,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
 }
 
 /// Runs the command with an existing client.
-pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     write(request(&args)?, &args, client, json).await
 }
 
@@ -41,16 +41,19 @@ async fn write(remove: Remove, args: &Args, client: &Client, json: bool) -> Resu
         dotted_key::check(&args.key, Access::Existing, client).await?;
     }
     let key = remove.key.clone();
-    let done = client.remove(remove).await?;
+    let receipt = client.remove(remove).await?;
     // `del a b` removes two keys in Redis.
-    if let Some(path) = args.path.as_ref().filter(|path| !path.is_empty() && done.covered.is_empty()) {
-        output::remark(format!("warning: nothing was deleted at path {path} of key {}; del takes one key at a time", args.key));
+    if let Some(path) = args.path.as_ref().filter(|path| !path.is_empty() && receipt.covered.is_empty()) {
+        output::eprint_line(format!(
+            "warning: nothing was deleted at path {path} of key {}; del takes one key at a time",
+            args.key
+        ));
     }
-    receipt::show("deleted", &key, &done, &args.flags, client, json)
+    receipt::show("deleted", &key, &receipt, &args.flags, client, json)
 }
 
 fn request(args: &Args) -> Result<Remove, Exit> {
-    let KeyPath { key, path } = KeyPath::read(&args.key, args.path.as_deref())?;
+    let KeyPath { key, path } = KeyPath::parse(&args.key, args.path.as_deref())?;
     let (context, w, deadline_ms) = (args.flags.context()?, args.flags.w, args.flags.deadline_ms());
     Ok(Remove { key, path, context, w, deadline_ms, retry: None, strict: args.flags.strict })
 }

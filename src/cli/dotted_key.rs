@@ -1,7 +1,7 @@
 //! Keys that contain dots. `a@example.org` is one key to `put` and `get`, but key `a@example` and path `org` to the commands that
 //! take `KEY.path`. Stored data never changes how an argument is parsed; it only decides whether to stop or warn.
 
-use super::key_path::{KeyPath, whole_key};
+use super::key_path::{KeyPath, parse_key};
 use super::{Exit, output};
 use crate::client::{Client, Read};
 use crate::message::{Failure, Get, Quorum};
@@ -23,12 +23,12 @@ pub(super) enum Access {
 /// Checks a `KEY.path` argument against stored keys that extend past its first dot. Fails with exit code 2 if only such a key
 /// exists; warns if the parsed target exists too.
 pub(super) async fn check(argument: &str, access: Access, client: &Client) -> Result<(), Exit> {
-    let parsed = KeyPath::read(argument, None)?;
+    let parsed = KeyPath::parse(argument, None)?;
     let mut subscripts = parsed.path.split('[').skip(1).filter_map(|rest| rest.split_once(']'));
     if let Some((index, _)) = subscripts.find(|(index, _)| index.parse::<usize>().is_ok()) {
-        output::remark(format!("warning: [{index}] is part of a member name here; write .{index} for an array element"));
+        output::eprint_line(format!("warning: [{index}] is part of a member name here; write .{index} for an array element"));
     }
-    match find_other_reading(argument, &parsed, access, client).await {
+    match find_alternative(argument, &parsed, access, client).await {
         Ok(None) => {}
         Ok(Some((other, parsed_exists))) => {
             let (meaning, key, spelling) = (describe(&parsed), output::key_text(&other.key), quote(&other.to_argument()));
@@ -41,10 +41,10 @@ pub(super) async fn check(argument: &str, access: Access, client: &Client) -> Re
                 );
                 return Err(Exit::new(Exit::USAGE, message));
             }
-            output::remark(format!("warning: using {meaning}; the key {key} also exists (select it with {spelling})"));
+            output::eprint_line(format!("warning: using {meaning}; the key {key} also exists (select it with {spelling})"));
         }
         Err(_) => {
-            output::remark(format!("warning: using {}; could not check whether {argument} is a key itself", describe(&parsed)))
+            output::eprint_line(format!("warning: using {}; could not check whether {argument} is a key itself", describe(&parsed)))
         }
     }
     Ok(())
@@ -52,10 +52,10 @@ pub(super) async fn check(argument: &str, access: Access, client: &Client) -> Re
 
 /// For commands that write a literal key: warns if the argument also names an existing path of another key.
 pub(super) async fn warn_if_path(argument: &str, client: &Client) {
-    if let Ok(parsed) = KeyPath::read_with_path(argument, None)
+    if let Ok(parsed) = KeyPath::parse_with_path(argument, None)
         && exists(&parsed.key, &parsed.path, client).await == Ok(true)
     {
-        output::remark(format!(
+        output::eprint_line(format!(
             "warning: using {argument} as a whole key; {} also exists (update it with `patch KEY.path VALUE`)",
             describe(&parsed)
         ));
@@ -63,13 +63,13 @@ pub(super) async fn warn_if_path(argument: &str, client: &Client) {
 }
 
 /// Returns the existing alternative parse with the longest key, and whether the parsed target exists too.
-async fn find_other_reading(
+async fn find_alternative(
     argument: &str,
     parsed: &KeyPath,
     access: Access,
     client: &Client,
 ) -> Result<Option<(KeyPath, bool)>, Failure> {
-    for other in other_readings(argument, parsed) {
+    for other in alternative_parses(argument, parsed) {
         if exists(&other.key, if access == Access::Existing { &other.path } else { "" }, client).await? {
             let path = if access == Access::Set { "" } else { &parsed.path };
             return Ok(Some((other, exists(&parsed.key, path, client).await?)));
@@ -79,11 +79,11 @@ async fn find_other_reading(
 }
 
 /// The argument as a literal key, then split at each later dot. An argument with escapes is explicit about its dots.
-fn other_readings(argument: &str, parsed: &KeyPath) -> Vec<KeyPath> {
+fn alternative_parses(argument: &str, parsed: &KeyPath) -> Vec<KeyPath> {
     let dots = argument.rmatch_indices('.').filter(|_| !argument.contains('\\'));
     let splits = std::iter::once((argument, "")).chain(dots.map(|(at, _)| (&argument[..at], &argument[at + 1..])));
-    let readings = splits.filter_map(|(key, path)| Some(KeyPath { key: whole_key(key).ok()?, path: path.to_owned() }));
-    readings.filter(|reading| reading != parsed).collect()
+    let parses = splits.filter_map(|(key, path)| Some(KeyPath { key: parse_key(key).ok()?, path: path.to_owned() }));
+    parses.filter(|candidate| candidate != parsed).collect()
 }
 
 async fn exists(key: &[u8], path: &str, client: &Client) -> Result<bool, Failure> {
@@ -107,9 +107,9 @@ pub(super) async fn look_up(key: &[u8], path: &str, client: &Client) -> Result<R
     }
 }
 
-fn describe(place: &KeyPath) -> String {
-    let key = output::key_text(&place.key);
-    if place.path.is_empty() { format!("key {key}") } else { format!("path {} of key {key}", place.path) }
+fn describe(target: &KeyPath) -> String {
+    let key = output::key_text(&target.key);
+    if target.path.is_empty() { format!("key {key}") } else { format!("path {} of key {key}", target.path) }
 }
 
 /// Quotes a word for a POSIX shell and for `henge shell`.

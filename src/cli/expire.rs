@@ -1,6 +1,6 @@
 //! `henge expire`: sets or clears a key's TTL.
 
-use super::key_path::whole_key;
+use super::key_path::parse_key;
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, Global, output, receipt};
 use crate::client::Client;
@@ -15,38 +15,38 @@ pub struct Args {
     /// The key
     key: String,
     /// Time to live: a number of seconds, a duration (500ms, 30s, 15m, 12h, 7d), or never
-    #[arg(value_name = "SECONDS|TIME|never", value_parser = parse_term)]
-    term: Term,
+    #[arg(value_name = "SECONDS|TIME|never", value_parser = parse_expiry)]
+    ttl: Ttl,
     #[command(flatten)]
     flags: WriteFlags,
 }
 
 /// A TTL in milliseconds; `None` clears the expiry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Term(Option<u64>);
+struct Ttl(Option<u64>);
 
-fn parse_term(text: &str) -> Result<Term, String> {
+fn parse_expiry(text: &str) -> Result<Ttl, String> {
     match text {
-        "never" => Ok(Term(None)),
+        "never" => Ok(Ttl(None)),
         number if !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()) => {
-            parse_ttl(&format!("{number}s")).map(|ms| Term(Some(ms)))
+            parse_ttl(&format!("{number}s")).map(|ms| Ttl(Some(ms)))
         }
-        time => parse_ttl(time).map(|ms| Term(Some(ms))),
+        time => parse_ttl(time).map(|ms| Ttl(Some(ms))),
     }
 }
 
 /// Connects and sets the expiry.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
-    let key = whole_key(&args.key)?;
-    ask(key, &args, &global.connect().await?, global.json).await
+    let key = parse_key(&args.key)?;
+    send(key, &args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
-pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
-    ask(whole_key(&args.key)?, &args, client, json).await
+pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+    send(parse_key(&args.key)?, &args, client, json).await
 }
 
-async fn ask(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
+async fn send(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     let flags = &args.flags;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let expire = Expire {
@@ -54,12 +54,12 @@ async fn ask(key: Bytes, args: &Args, client: &Client, json: bool) -> Result<(),
         w: flags.w,
         deadline_ms: flags.deadline_ms(),
         strict: flags.strict,
-        ..Expire::of(key.clone(), args.term.0.map_or(0, |ms| now_ms + ms))
+        ..Expire::of(key.clone(), args.ttl.0.map_or(0, |ms| now_ms + ms))
     };
     match client.expire(expire).await? {
-        Some(done) => {
-            let did = if args.term.0.is_none() { "cleared the TTL of" } else { "set the TTL of" };
-            receipt::show(did, &key, &done, flags, client, json)
+        Some(receipt) => {
+            let action = if args.ttl.0.is_none() { "cleared the TTL of" } else { "set the TTL of" };
+            receipt::show(action, &key, &receipt, flags, client, json)
         }
         None if json => {
             output::print_line(serde_json::json!({ "key": output::key_text(&key), "found": false }))?;
@@ -79,11 +79,11 @@ mod tests {
 
     #[test]
     fn ttl_accepts_seconds_a_duration_or_never() {
-        assert_eq!(parse_term("60"), Ok(Term(Some(60_000))));
-        assert_eq!(parse_term("500ms"), Ok(Term(Some(500))));
-        assert_eq!(parse_term("never"), Ok(Term(None)));
-        for wrong in ["", "0", "-1", "soon"] {
-            assert!(parse_term(wrong).is_err(), "{wrong}");
+        assert_eq!(parse_expiry("60"), Ok(Ttl(Some(60_000))));
+        assert_eq!(parse_expiry("500ms"), Ok(Ttl(Some(500))));
+        assert_eq!(parse_expiry("never"), Ok(Ttl(None)));
+        for invalid in ["", "0", "-1", "soon"] {
+            assert!(parse_expiry(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -28,15 +28,15 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let formed = form(&args.founders, args.replicas, args.partitions, global.options()?).await?;
     let Change::Formed { cluster, partitions, replicas, founders, .. } = &formed.change;
     let names = DisplayNames::new(founders);
-    if let Some(twin) = founders.iter().find(|founder| formed.new && names.of(founder.member) != founder.name) {
-        let (name, shown) = (&twin.name, names.of(twin.member));
-        output::remark(format!(
-            "warning: several peers are named {name:?} (see `serve --name`); status and metrics show them like {shown:?}"
+    if let Some(duplicate) = founders.iter().find(|founder| formed.new && names.of(founder.member) != founder.name) {
+        let (name, display_name) = (&duplicate.name, names.of(duplicate.member));
+        output::eprint_line(format!(
+            "warning: several peers are named {name:?} (see `serve --name`); status and metrics show them like {display_name:?}"
         ));
     }
-    let is_split = formed.taken_in.is_empty() && has_missing_links(&args.founders, global.options()?).await;
+    let is_split = formed.bootstrapped.is_empty() && has_missing_links(&args.founders, global.options()?).await;
     if is_split {
-        output::remark(format!(
+        output::eprint_line(format!(
             "warning: some of these peers are not linked; if their addresses have changed, restart them with `henge serve --seeds {}`",
             args.founders.join(",")
         ));
@@ -44,11 +44,11 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     if global.json {
         output::print_line(serde_json::json!({
             "cluster": cluster.to_string(), "replicas": replicas, "partitions": partitions,
-            "peers": founders.len(), "new": formed.new, "taken_in": formed.taken_in,
+            "peers": founders.len(), "new": formed.new, "taken_in": formed.bootstrapped,
         }))?;
         return Ok(());
     }
-    match (formed.new, formed.taken_in.len()) {
+    match (formed.new, formed.bootstrapped.len()) {
         (true, count) => output::print_line(format!(
             "cluster {cluster} formed: {}, {}, {}",
             plural(count, "peer"),
@@ -59,7 +59,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
         (false, 0) => output::print_line(format!("cluster {cluster} already exists; nothing to do"))?,
         (false, _) => output::print_line(format!(
             "cluster {cluster} already exists; completed the bootstrap on {}",
-            formed.taken_in.join(", ")
+            formed.bootstrapped.join(", ")
         ))?,
     }
     Ok(())
@@ -82,7 +82,7 @@ pub(super) struct Formed {
     /// True if this call created the record.
     pub(super) new: bool,
     /// The peers that applied the record during this call.
-    pub(super) taken_in: Vec<String>,
+    pub(super) bootstrapped: Vec<String>,
 }
 
 /// Fetches each peer's identity, finds or creates the bootstrap record, and sends it to the peers that lack it.
@@ -93,39 +93,42 @@ pub(super) async fn form(addresses: &[String], replicas: u8, partitions: u16, op
         return Err(Exit::new(Exit::USAGE, format!("a cluster has at most {} peers", limits::MEMBERS_MAX)));
     }
     let client = Client::connect(addresses, options).await?;
-    let mut described = Vec::new();
+    let mut descriptions = Vec::new();
     for address in addresses {
         let description = client
             .describe_at(address)
             .await
             .map_err(|failure| Exit::new(Exit::UNAVAILABLE, format!("{address}: {}; no cluster was formed", failure.message)))?;
-        described.push((address.clone(), description));
+        descriptions.push((address.clone(), description));
     }
-    check_distinct(&described)?;
-    let (change, new) = match existing(&described)? {
+    check_distinct(&descriptions)?;
+    let (change, new) = match existing_bootstrap(&descriptions)? {
         Some(change) => (change, false),
-        None => (new_change(&described, replicas, partitions), true),
+        None => (new_change(&descriptions, replicas, partitions), true),
     };
-    check_founders(&described, &change)?;
-    let mut taken_in = Vec::new();
-    for (address, description) in &described {
+    check_founders(&descriptions, &change)?;
+    let mut bootstrapped = Vec::new();
+    for (address, description) in &descriptions {
         if description.changes.is_empty() {
-            client.form_at(address, change.clone()).await.map_err(|failure| broken_off(address, &taken_in, &failure.message))?;
-            taken_in.push(address.clone());
+            client
+                .form_at(address, change.clone())
+                .await
+                .map_err(|failure| bootstrap_failed(address, &bootstrapped, &failure.message))?;
+            bootstrapped.push(address.clone());
         }
     }
-    Ok(Formed { change, new, taken_in })
+    Ok(Formed { change, new, bootstrapped })
 }
 
-fn broken_off(address: &str, taken_in: &[String], message: &str) -> Exit {
-    let so_far = if taken_in.is_empty() { String::new() } else { format!("; it succeeded on {}", taken_in.join(", ")) };
-    Exit::new(Exit::UNAVAILABLE, format!("bootstrap failed on {address}: {message}{so_far}; run the same command again"))
+fn bootstrap_failed(address: &str, bootstrapped: &[String], message: &str) -> Exit {
+    let progress = if bootstrapped.is_empty() { String::new() } else { format!("; it succeeded on {}", bootstrapped.join(", ")) };
+    Exit::new(Exit::UNAVAILABLE, format!("bootstrap failed on {address}: {message}{progress}; run the same command again"))
 }
 
 /// Rejects duplicate member ids and advertised addresses.
-fn check_distinct(described: &[(String, Description)]) -> Result<(), Exit> {
+fn check_distinct(descriptions: &[(String, Description)]) -> Result<(), Exit> {
     let (mut members, mut addresses) = (BTreeMap::new(), BTreeMap::new());
-    for (address, Description { founder, .. }) in described {
+    for (address, Description { founder, .. }) in descriptions {
         if let Some(first) = members.insert(founder.member, address) {
             let message = format!("{first} and {address} are the same peer (member {}); list each peer once", founder.member);
             return Err(Exit::new(Exit::USAGE, message));
@@ -140,9 +143,9 @@ fn check_distinct(described: &[(String, Description)]) -> Result<(), Exit> {
 }
 
 /// The bootstrap record that any of the peers already holds. Fails if their records differ.
-fn existing(described: &[(String, Description)]) -> Result<Option<Change>, Exit> {
+fn existing_bootstrap(descriptions: &[(String, Description)]) -> Result<Option<Change>, Exit> {
     let mut found: Option<(&String, &Change)> = None;
-    for (address, description) in described {
+    for (address, description) in descriptions {
         let Some(change) = description.changes.first() else { continue };
         match found {
             None => found = Some((address, change)),
@@ -169,9 +172,9 @@ fn existing(described: &[(String, Description)]) -> Result<Option<Change>, Exit>
 }
 
 /// Checks that every listed peer is an initial member and can be given the bootstrap record.
-fn check_founders(described: &[(String, Description)], change: &Change) -> Result<(), Exit> {
+fn check_founders(descriptions: &[(String, Description)], change: &Change) -> Result<(), Exit> {
     let Change::Formed { cluster, founders, secret, .. } = change;
-    for (address, Description { founder, changes, .. }) in described {
+    for (address, Description { founder, changes, .. }) in descriptions {
         if !founders.iter().any(|known| known.member == founder.member) {
             let message = format!(
                 "{address} (member {}) is not a member of the existing cluster {cluster}; \
@@ -197,8 +200,8 @@ fn cluster(change: &Change) -> ClusterId {
 }
 
 /// Creates a bootstrap record. The replication factor is kept even if it exceeds the peer count, to leave room for growth.
-fn new_change(described: &[(String, Description)], replicas: u8, partitions: u16) -> Change {
-    let founders: Vec<Founder> = described.iter().map(|(_, description)| description.founder.clone()).collect();
+fn new_change(descriptions: &[(String, Description)], replicas: u8, partitions: u16) -> Change {
+    let founders: Vec<Founder> = descriptions.iter().map(|(_, description)| description.founder.clone()).collect();
     Change::Formed {
         cluster: ClusterId(rand::random()),
         secret: rand::random(),

@@ -12,12 +12,12 @@ use std::path::PathBuf;
 /// Field names and types used without a key file.
 const KEYS_DEFAULT: &str = "name string\nage int\nheight float\nstreet string\nlevel int\ncity string\nscore float\nyear int\n\
                             phone string\nprice float\ncount int\ncolour string\n";
-/// Maximum string length in characters, chosen so that a record of `RECORD_BYTES_ENOUGH` plus one more string still fits in a
+/// Maximum string length in characters, chosen so that a record of `RECORD_BYTES_SOFT_MAX` plus one more string still fits in a
 /// document.
 const STRING_CHARS_MAX: usize = DOCUMENT_BYTES_MAX / 8;
 /// A record of this size gets no more fields, so it is storable with any options. The margin allows for the packed encoding, which
 /// is larger than the text when there are many small fields.
-const RECORD_BYTES_ENOUGH: usize = DOCUMENT_BYTES_MAX / 4;
+const RECORD_BYTES_SOFT_MAX: usize = DOCUMENT_BYTES_MAX / 4;
 /// Percentage of fields that hold a nested map, while the depth allows it.
 const NESTED_PERCENT: u32 = 30;
 
@@ -168,11 +168,11 @@ pub fn generate(config: &Config, number: u64, rng: &mut impl Rng) -> String {
 }
 
 fn push_map(line: &mut String, config: &Config, depth: usize, rng: &mut impl Rng) {
-    let most = config.members.min(config.keys.len());
-    let count = rng.random_range(0..=most);
+    let max_members = config.members.min(config.keys.len());
+    let count = rng.random_range(0..=max_members);
     line.push('{');
     for (nth, at) in index::sample(rng, config.keys.len(), count).into_iter().enumerate() {
-        if line.len() >= RECORD_BYTES_ENOUGH {
+        if line.len() >= RECORD_BYTES_SOFT_MAX {
             break;
         }
         if nth > 0 {
@@ -238,11 +238,11 @@ pub fn run(args: &Args) -> Result<(), GenError> {
             (path.display().to_string(), File::create(path).and_then(|file| write_lines(&config, args.lines, seed, file)))
         }
     };
-    outcome(written, to)
+    ignore_broken_pipe(written, to)
 }
 
 /// Converts a write error, treating a broken pipe as success.
-fn outcome(written: io::Result<()>, to: String) -> Result<(), GenError> {
+fn ignore_broken_pipe(written: io::Result<()>, to: String) -> Result<(), GenError> {
     match written {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         written => written.map_err(|error| GenError::Output { to, error }),

@@ -1,6 +1,6 @@
 //! `henge get`: reads a whole value.
 
-use super::key_path::whole_key;
+use super::key_path::parse_key;
 use super::layout::plural;
 use super::request_flags::ReadFlags;
 use super::{Exit, Global, output};
@@ -30,7 +30,7 @@ pub struct Args {
 }
 
 /// The target and output options of a read.
-pub(super) struct Reading<'a> {
+pub(super) struct ReadCommand<'a> {
     pub(super) key: Bytes,
     /// In the client's syntax; empty for the whole key.
     pub(super) path: String,
@@ -40,28 +40,28 @@ pub(super) struct Reading<'a> {
 
 /// Connects and reads.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
-    let reading = reading(&args)?;
+    let command = command(&args)?;
     // Validate the context before connecting.
-    reading.flags.context()?;
-    read(reading, &global.connect().await?, global.json).await
+    command.flags.context()?;
+    read(command, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
-pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
-    read(reading(&args)?, client, json).await
+pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+    read(command(&args)?, client, json).await
 }
 
-fn reading(args: &Args) -> Result<Reading<'_>, Exit> {
-    let key = whole_key(&args.key)?;
-    Ok(Reading { key, path: String::new(), output: args.output.clone(), flags: &args.flags })
+fn command(args: &Args) -> Result<ReadCommand<'_>, Exit> {
+    let key = parse_key(&args.key)?;
+    Ok(ReadCommand { key, path: String::new(), output: args.output.clone(), flags: &args.flags })
 }
 
 /// Performs the read and prints the result.
-pub(super) async fn read(reading: Reading<'_>, client: &Client, json: bool) -> Result<(), Exit> {
-    let flags = reading.flags;
+pub(super) async fn read(command: ReadCommand<'_>, client: &Client, json: bool) -> Result<(), Exit> {
+    let flags = command.flags;
     let get = Get {
-        key: reading.key.clone(),
-        path: reading.path.clone(),
+        key: command.key.clone(),
+        path: command.path.clone(),
         r: flags.r,
         session: flags.context()?,
         last_writer_wins: flags.lww,
@@ -69,38 +69,38 @@ pub(super) async fn read(reading: Reading<'_>, client: &Client, json: bool) -> R
         wants_context: true,
     };
     match client.get(get).await? {
-        Read::Found(found) => show_found(&reading, &found, json),
-        Read::Missing(missing) => show_missing(&reading, &missing, json),
+        Read::Found(found) => show_found(&command, &found, json),
+        Read::Missing(missing) => show_missing(&command, &missing, json),
     }
 }
 
-fn show_found(reading: &Reading, found: &Found, json: bool) -> Result<(), Exit> {
-    if let (Some(file), Some(value), true) = (&reading.output, &found.value, found.conflicts.is_empty()) {
-        let refused = |error| Exit::new(Exit::REFUSED, format!("cannot write {}: {error}", file.display()));
-        std::fs::write(file, output::value_bytes(value, false)).map_err(refused)?;
+fn show_found(command: &ReadCommand, found: &Found, json: bool) -> Result<(), Exit> {
+    if let (Some(file), Some(value), true) = (&command.output, &found.value, found.conflicts.is_empty()) {
+        let write_error = |error| Exit::new(Exit::REFUSED, format!("cannot write {}: {error}", file.display()));
+        std::fs::write(file, output::value_bytes(value, false)).map_err(write_error)?;
     }
     if json {
-        output::print_line(found_json(reading, found))?;
+        output::print_line(found_json(command, found))?;
     } else if found.conflicts.is_empty() {
-        if let (Some(value), None) = (&found.value, &reading.output) {
+        if let (Some(value), None) = (&found.value, &command.output) {
             output::print_value(value)?;
         }
     } else {
         show_conflicts(found)?;
     }
-    if reading.flags.print_context && !json {
+    if command.flags.print_context && !json {
         output::print_line(Sealed::to_text(&found.context))?;
     }
     if found.hidden > 0 {
-        output::remark_at_terminal(format!("{} not shown", plural(found.hidden, "older sibling")));
+        output::eprint_if_terminal(format!("{} not shown", plural(found.hidden, "older sibling")));
     }
     if found.stood_in > 0 {
-        output::remark_at_terminal(format!(
+        output::eprint_if_terminal(format!(
             "{} of {} responses came from fallback nodes or incomplete replicas; newer versions may exist",
             found.stood_in, found.answered
         ));
     }
-    if found.conflicts.is_empty() { Ok(()) } else { Err(in_conflict(reading, found)) }
+    if found.conflicts.is_empty() { Ok(()) } else { Err(conflict_exit(command, found)) }
 }
 
 /// Prints one block for the conflict-free part of the value and one per sibling.
@@ -110,9 +110,9 @@ fn show_conflicts(found: &Found) -> Result<(), Exit> {
         output::print_value(value)?;
     }
     for Conflict { path, values } in &found.conflicts {
-        let place = if path.is_empty() { String::new() } else { format!("{path}: ") };
+        let location = if path.is_empty() { String::new() } else { format!("{path}: ") };
         for (nth, value) in (1..).zip(values) {
-            output::print_line(format!("--- {place}sibling {nth} of {}", values.len()))?;
+            output::print_line(format!("--- {location}sibling {nth} of {}", values.len()))?;
             output::print_value(value)?;
             let is_bytes = matches!(value, Value::Bytes(_) | Value::Typed(_));
             if is_bytes && !output::value_bytes(value, false).ends_with(b"\n") {
@@ -123,23 +123,23 @@ fn show_conflicts(found: &Found) -> Result<(), Exit> {
     Ok(())
 }
 
-fn in_conflict(reading: &Reading, found: &Found) -> Exit {
-    let key = output::key_text(&reading.key);
+fn conflict_exit(command: &ReadCommand, found: &Found) -> Exit {
+    let key = output::key_text(&command.key);
     let paths = found.conflicts.len();
-    let context = if reading.flags.print_context { "printed above" } else { "from --print-context" };
-    let file = reading.output.as_ref().map_or(String::new(), |file| format!("{} was not written; ", file.display()));
-    let place = match found.conflicts.first() {
+    let context = if command.flags.print_context { "printed above" } else { "from --print-context" };
+    let file = command.output.as_ref().map_or(String::new(), |file| format!("{} was not written; ", file.display()));
+    let location = match found.conflicts.first() {
         Some(conflict) if conflict.path.is_empty() => String::new(),
         _ => format!(" at {}", plural(paths, "path")),
     };
-    let message = format!("{key} has siblings{place}; {file}write with the --context {context}, or read with --lww");
+    let message = format!("{key} has siblings{location}; {file}write with the --context {context}, or read with --lww");
     Exit::new(Exit::SIBLINGS, message)
 }
 
-fn found_json(reading: &Reading, found: &Found) -> String {
+fn found_json(command: &ReadCommand, found: &Found) -> String {
     let summary = json!({
-        "key": output::key_text(&reading.key),
-        "path": reading.path,
+        "key": output::key_text(&command.key),
+        "path": command.path,
         "found": true,
         "kind": match &found.value { Some(Value::Bytes(_) | Value::Typed(_)) => "bytes", Some(Value::Json(_)) => "json",
             Some(Value::Counter(_)) => "counter", Some(Value::Set(_)) => "set", None => "conflict",
@@ -167,18 +167,18 @@ fn raw(value: &impl serde::Serialize) -> Box<RawValue> {
     to_raw_value(value).expect("maps with string keys serialize")
 }
 
-fn show_missing(reading: &Reading, missing: &Missing, json: bool) -> Result<(), Exit> {
-    let (key, context) = (output::key_text(&reading.key), Sealed::to_text(&missing.context));
+fn show_missing(command: &ReadCommand, missing: &Missing, json: bool) -> Result<(), Exit> {
+    let (key, context) = (output::key_text(&command.key), Sealed::to_text(&missing.context));
     if json {
         output::print_line(json!({
-            "key": key, "path": reading.path, "found": false, "answered": missing.answered, "context": context,
+            "key": key, "path": command.path, "found": false, "answered": missing.answered, "context": context,
         }))?;
         return Err(Exit::silent(Exit::NOT_FOUND));
     }
-    if reading.flags.print_context {
+    if command.flags.print_context {
         output::print_line(context)?;
     }
-    let message = match reading.path.as_str() {
+    let message = match command.path.as_str() {
         "" if key.contains('.') => format!("{key} not found (use `query KEY.path` to read a document path)"),
         "" => format!("{key} not found"),
         path => format!("path {path} not found in {key}"),

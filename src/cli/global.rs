@@ -35,13 +35,13 @@ impl Global {
 
 /// Reads a shared secret. Exit code 2 if the file is unreadable or the secret is invalid.
 pub(super) fn read_secret(file: &Path) -> Result<Secret, Exit> {
-    let refused = |reason: String| Exit::new(Exit::USAGE, format!("cannot use secret file {}: {reason}", file.display()));
-    let contents = read_short(file).map_err(|error| refused(error.to_string()))?;
-    Secret::new(&contents).map_err(|error| refused(error.to_string()))
+    let invalid = |reason: String| Exit::new(Exit::USAGE, format!("cannot use secret file {}: {reason}", file.display()));
+    let contents = read_credential(file).map_err(|error| invalid(error.to_string()))?;
+    Secret::new(&contents).map_err(|error| invalid(error.to_string()))
 }
 
 /// Reads a bounded prefix of a secret file. The bound leaves room for surrounding whitespace and guards against endless devices.
-pub(super) fn read_short(file: &Path) -> std::io::Result<Vec<u8>> {
+pub(super) fn read_credential(file: &Path) -> std::io::Result<Vec<u8>> {
     use std::io::Read;
     let mut contents = Vec::new();
     let explain = |error: std::io::Error| match error.kind() {

@@ -10,7 +10,7 @@ pub(super) fn print(error: &clap::Error) {
     match error.kind() {
         // Printing through clap strips the styles unless the terminal supports them.
         ErrorKind::DisplayHelp => drop(clap::Command::new("henge").override_help(wrapped(&error.render())).print_help()),
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => output::remark(wrapped(&error.render())),
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => output::eprint_line(wrapped(&error.render())),
         _ => drop(error.print()),
     }
 }

@@ -37,16 +37,16 @@ pub struct Args {
 
 /// Connects and increments the counter.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
-    let place = KeyPath::read(&args.key, args.path.as_deref())?;
-    add(place, &args, &global.connect().await?, global.json).await
+    let target = KeyPath::parse(&args.key, args.path.as_deref())?;
+    increment(target, &args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
-pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
-    add(KeyPath::read(&args.key, args.path.as_deref())?, &args, client, json).await
+pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+    increment(KeyPath::parse(&args.key, args.path.as_deref())?, &args, client, json).await
 }
 
-async fn add(place: KeyPath, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
+async fn increment(target: KeyPath, args: &Args, client: &Client, json: bool) -> Result<(), Exit> {
     let flags = &args.flags;
     let update = Update {
         context: flags.context()?,
@@ -54,25 +54,25 @@ async fn add(place: KeyPath, args: &Args, client: &Client, json: bool) -> Result
         deadline_ms: flags.deadline_ms(),
         strict: flags.strict,
         ttl_ms: args.ttl.unwrap_or(0),
-        ..Update::increment(place.key.clone(), &place.path, args.amount)
+        ..Update::increment(target.key.clone(), &target.path, args.amount)
     };
     if args.path.is_none() {
         dotted_key::check(&args.key, Access::Increment, client).await?;
     }
-    let done = client.update(update).await?;
+    let receipt = client.update(update).await?;
     if !json {
-        receipt::show("incremented", &place.key, &done, flags, client, false)?;
+        receipt::show("incremented", &target.key, &receipt, flags, client, false)?;
     }
-    show_sum(&place, &done, flags, client, json).await
+    show_counter(&target, &receipt, flags, client, json).await
 }
 
 /// Reads and prints the counter. The increment has been applied even if this read fails.
-async fn show_sum(place: &KeyPath, done: &Receipt, flags: &WriteFlags, client: &Client, json: bool) -> Result<(), Exit> {
+async fn show_counter(target: &KeyPath, receipt: &Receipt, flags: &WriteFlags, client: &Client, json: bool) -> Result<(), Exit> {
     let get = Get {
-        key: place.key.clone(),
-        path: place.path.clone(),
+        key: target.key.clone(),
+        path: target.path.clone(),
         r: Quorum::Default,
-        session: done.context.clone(),
+        session: receipt.context.clone(),
         last_writer_wins: false,
         deadline_ms: flags.deadline_ms(),
         wants_context: false,
@@ -87,8 +87,8 @@ async fn show_sum(place: &KeyPath, done: &Receipt, flags: &WriteFlags, client: &
     };
     if json {
         output::print_line(json!({
-            "key": output::key_text(&place.key), "path": place.path, "value": value.as_ref().map(output::value_json),
-            "acks": done.acks.len(), "context": Sealed::to_text(&done.context),
+            "key": output::key_text(&target.key), "path": target.path, "value": value.as_ref().map(output::value_json),
+            "acks": receipt.acks.len(), "context": Sealed::to_text(&receipt.context),
         }))?;
     }
     match value {

@@ -9,20 +9,20 @@ use crate::message::Body;
 use crate::vclock::{DocumentError, Path, leaves_from_json, strip_bom};
 use bytes::Bytes;
 
-/// Converts an argument to JSON. `at` is the target path, which counts towards the depth limit. Exit code 2 for malformed JSON, 4
+/// Converts an argument to JSON. `path` is the target path, which counts towards the depth limit. Exit code 2 for malformed JSON, 4
 /// if a limit is exceeded.
-pub(super) fn typed_json(text: &str, at: &Path) -> Result<Bytes, Exit> {
-    match leaves_from_json(text.as_bytes(), at) {
+pub(super) fn argument_json(text: &str, path: &Path) -> Result<Bytes, Exit> {
+    match leaves_from_json(text.as_bytes(), path) {
         Ok(_) => Ok(Bytes::copy_from_slice(strip_bom(text.as_bytes()))),
         Err(DocumentError::Syntax { .. }) if !looks_like_json(text.as_bytes()) => {
             warn_if_almost_json(text.as_bytes(), "a string");
             Ok(serde_json::Value::from(text).to_string().into())
         }
-        Err(error) => Err(refused(&error)),
+        Err(error) => Err(invalid_value(&error)),
     }
 }
 
-/// Interprets piped input: JSON becomes a document and other input stays raw bytes. Exit codes match [`typed_json`].
+/// Interprets piped input: JSON becomes a document and other input stays raw bytes. Exit codes match [`argument_json`].
 pub(super) fn piped_body(bytes: Bytes) -> Result<Body, Exit> {
     let is_json = |text: &str| leaves_from_json(text.as_bytes(), &Path::ROOT).is_ok();
     if let Some(text) = decode_utf16(&bytes).filter(|text| is_json(text)) {
@@ -32,12 +32,12 @@ pub(super) fn piped_body(bytes: Bytes) -> Result<Body, Exit> {
         Ok(_) => Ok(Body::Json(bytes.slice_ref(strip_bom(&bytes)))),
         Err(DocumentError::Syntax { .. }) if !looks_like_json(&bytes) => {
             if bytes.is_empty() {
-                output::remark("warning: standard input is empty; storing an empty value");
+                output::eprint_line("warning: standard input is empty; storing an empty value");
             }
             warn_if_almost_json(&bytes, "bytes");
             Ok(Body::Bytes(bytes))
         }
-        Err(error) => Err(refused(&error)),
+        Err(error) => Err(invalid_value(&error)),
     }
 }
 
@@ -48,7 +48,9 @@ fn warn_if_almost_json(bytes: &[u8], stored_as: &str) {
     let content: String = text.split_inclusive('\n').filter(is_content).collect();
     if looks_like_json(content.as_bytes()) && leaves_from_json(content.as_bytes(), &Path::ROOT).is_ok() {
         let cause = if content.len() < text.len() { "has comments or a code fence" } else { "is not UTF-8" };
-        output::remark(format!("warning: the value resembles JSON but {cause}, so it is stored as {stored_as}, not as a document"));
+        output::eprint_line(format!(
+            "warning: the value resembles JSON but {cause}, so it is stored as {stored_as}, not as a document"
+        ));
     }
 }
 
@@ -63,11 +65,11 @@ fn decode_utf16(bytes: &[u8]) -> Option<String> {
     char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
-/// Accepts only valid JSON, for a merge patch. Exit codes match [`typed_json`].
+/// Accepts only valid JSON, for a merge patch. Exit codes match [`argument_json`].
 pub(super) fn strict_json(text: &str) -> Result<Bytes, Exit> {
     match leaves_from_json(text.as_bytes(), &Path::ROOT) {
         Ok(_) => Ok(Bytes::copy_from_slice(strip_bom(text.as_bytes()))),
-        Err(error) => Err(refused(&error)),
+        Err(error) => Err(invalid_value(&error)),
     }
 }
 
@@ -76,7 +78,7 @@ fn looks_like_json(bytes: &[u8]) -> bool {
     matches!(first, Some(b'{' | b'[' | b'"')) && std::str::from_utf8(bytes).is_ok()
 }
 
-fn refused(error: &DocumentError) -> Exit {
+fn invalid_value(error: &DocumentError) -> Exit {
     match error {
         DocumentError::Syntax { .. } => {
             Exit::new(Exit::USAGE, format!("the value is {error}; nothing was written; to store non-JSON text, use put --raw"))
@@ -104,14 +106,14 @@ mod tests {
             (r#"say "hi""#, r#""say \"hi\"""#),
             ("", r#""""#),
         ] {
-            assert_eq!(typed_json(text, &Path::ROOT).unwrap(), json, "{text}");
+            assert_eq!(argument_json(text, &Path::ROOT).unwrap(), json, "{text}");
         }
     }
 
     #[test]
     fn malformed_json_is_rejected_with_its_column() {
         for text in [r#"{"a": }"#, "[1, 2", r#""open"#, "  {a: 1}"] {
-            let exit = typed_json(text, &Path::ROOT).unwrap_err();
+            let exit = argument_json(text, &Path::ROOT).unwrap_err();
             assert_eq!(exit.code, Exit::USAGE);
             assert!(exit.message.unwrap().contains("column"), "{text}");
         }

@@ -19,7 +19,7 @@ pub(super) struct KeyPath {
 
 impl KeyPath {
     /// Parses `KEY.path`, or a literal key and a separate path. Exit code 2 if either is invalid.
-    pub(super) fn read(key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
+    pub(super) fn parse(key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
         let (key, path) = match path {
             Some(path) => (key.to_string(), path),
             None => split(key).map_err(|reason| Exit::new(Exit::USAGE, format!("{key:?} is not KEY.path: {reason}")))?,
@@ -27,7 +27,7 @@ impl KeyPath {
         if let Err(error) = Path::parse(path) {
             return Err(Exit::new(Exit::USAGE, format!("invalid path {path:?}: {error}")));
         }
-        Ok(KeyPath { key: whole_key(&key)?, path: path.to_string() })
+        Ok(KeyPath { key: parse_key(&key)?, path: path.to_string() })
     }
 
     /// The `KEY.path` argument that parses to this key and path.
@@ -36,19 +36,19 @@ impl KeyPath {
         if self.path.is_empty() { key } else { format!("{key}.{}", self.path) }
     }
 
-    /// Like [`KeyPath::read`], but requires a non-empty path.
-    pub(super) fn read_with_path(key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
-        let read = KeyPath::read(key, path)?;
-        if read.path.is_empty() {
+    /// Like [`KeyPath::parse`], but requires a non-empty path.
+    pub(super) fn parse_with_path(key: &str, path: Option<&str>) -> Result<KeyPath, Exit> {
+        let parsed = KeyPath::parse(key, path)?;
+        if parsed.path.is_empty() {
             let message = format!("{key:?} has no path; use KEY.path, or pass the path as a separate argument");
             return Err(Exit::new(Exit::USAGE, message));
         }
-        Ok(read)
+        Ok(parsed)
     }
 }
 
 /// Validates a literal key. Exit code 2 if it is empty or too long.
-pub(super) fn whole_key(key: &str) -> Result<Bytes, Exit> {
+pub(super) fn parse_key(key: &str) -> Result<Bytes, Exit> {
     match key.len() {
         0 => Err(Exit::new(Exit::USAGE, "a key must not be empty")),
         1..=KEY_BYTES_MAX => Ok(Bytes::copy_from_slice(key.as_bytes())),
@@ -83,9 +83,9 @@ fn split(text: &str) -> Result<(String, &str), String> {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Option<(String, String)> {
-        let read = KeyPath::read(text, None).ok()?;
-        Some((String::from_utf8(read.key.to_vec()).unwrap(), read.path))
+    fn parse(text: &str) -> Option<(String, String)> {
+        let parsed = KeyPath::parse(text, None).ok()?;
+        Some((String::from_utf8(parsed.key.to_vec()).unwrap(), parsed.path))
     }
 
     #[test]
@@ -100,24 +100,24 @@ mod tests {
             (r"a.\e", "a", r"\e"),
             ("käse.größe", "käse", "größe"),
         ] {
-            assert_eq!(read(text), Some((key.to_string(), path.to_string())), "{text}");
-            assert_eq!(KeyPath::read(text, None).unwrap().to_argument(), text);
+            assert_eq!(parse(text), Some((key.to_string(), path.to_string())), "{text}");
+            assert_eq!(KeyPath::parse(text, None).unwrap().to_argument(), text);
         }
     }
 
     #[test]
     fn empty_segments_and_invalid_escapes_are_rejected() {
         for text in ["", ".a", "a.", "a..b", "a.b.", r"a\b", r"a\", r"a.b\"] {
-            assert_eq!(read(text), None, "{text}");
+            assert_eq!(parse(text), None, "{text}");
         }
     }
 
     #[test]
     fn key_is_literal_when_the_path_is_separate() {
-        let both = KeyPath::read(r"a.b\c", Some("d.e")).unwrap();
+        let both = KeyPath::parse(r"a.b\c", Some("d.e")).unwrap();
         assert_eq!((&both.key[..], both.path.as_str()), (&br"a.b\c"[..], "d.e"));
-        assert!(KeyPath::read_with_path("a", None).is_err());
-        assert!(KeyPath::read("k", Some("a..b")).is_err());
-        assert!(whole_key(&"x".repeat(KEY_BYTES_MAX)).is_ok() && whole_key(&"x".repeat(KEY_BYTES_MAX + 1)).is_err());
+        assert!(KeyPath::parse_with_path("a", None).is_err());
+        assert!(KeyPath::parse("k", Some("a..b")).is_err());
+        assert!(parse_key(&"x".repeat(KEY_BYTES_MAX)).is_ok() && parse_key(&"x".repeat(KEY_BYTES_MAX + 1)).is_err());
     }
 }

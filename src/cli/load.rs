@@ -53,44 +53,44 @@ pub struct Args {
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
     let (source, bar) = open(&args)?;
     let client = global.connect().await?;
-    let begun = Instant::now();
-    let ticking = tokio::spawn(tick(bar.clone(), source.clone()));
+    let started = Instant::now();
+    let progress_task = tokio::spawn(update_progress(bar.clone(), source.clone()));
     let workers = usize::from(args.in_flight);
     let exit = if args.verify {
         let verify = Arc::new(Verify::new(client, source.clone(), args.r, args.paths as usize));
-        each(workers, |_| work_verifying(verify.clone())).await?;
-        each(workers, |nth| work_on_paths(verify.clone(), nth, workers)).await?;
-        ticking.abort();
+        run_workers(workers, |_| verify_records(verify.clone())).await?;
+        run_workers(workers, |nth| verify_paths(verify.clone(), nth, workers)).await?;
+        progress_task.abort();
         bar.finish_and_clear();
-        tell_verified(&verify, begun.elapsed(), global.json)?
+        report_verify(&verify, started.elapsed(), global.json)?
     } else {
-        let patience = Duration::from_secs(args.patience.into());
-        let load = Arc::new(Load::new(client, source.clone(), args.w, patience));
-        each(workers, |_| work_loading(load.clone())).await?;
-        ticking.abort();
+        let retry_timeout = Duration::from_secs(args.patience.into());
+        let load = Arc::new(Load::new(client, source.clone(), args.w, retry_timeout));
+        run_workers(workers, |_| load_records(load.clone())).await?;
+        progress_task.abort();
         bar.finish_and_clear();
-        tell_loaded(&load, begun.elapsed(), global.json)?
+        report_load(&load, started.elapsed(), global.json)?
     };
     exit.map_or(Ok(()), Err)
 }
 
-async fn work_loading(load: Arc<Load>) {
+async fn load_records(load: Arc<Load>) {
     load.work().await;
 }
 
-async fn work_verifying(verify: Arc<Verify>) {
+async fn verify_records(verify: Arc<Verify>) {
     verify.work().await;
 }
 
-async fn work_on_paths(verify: Arc<Verify>, nth: usize, of: usize) {
-    verify.work_on_paths(nth, of).await;
+async fn verify_paths(verify: Arc<Verify>, nth: usize, workers: usize) {
+    verify.verify_paths(nth, workers).await;
 }
 
 /// Runs `workers` tasks concurrently and waits for all of them.
-async fn each<F: Future<Output = ()> + Send + 'static>(workers: usize, worker: impl Fn(usize) -> F) -> Result<(), Exit> {
-    let running: Vec<_> = (0..workers).map(|nth| tokio::spawn(worker(nth))).collect();
-    for one in running {
-        one.await.map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))?;
+async fn run_workers<F: Future<Output = ()> + Send + 'static>(workers: usize, worker: impl Fn(usize) -> F) -> Result<(), Exit> {
+    let tasks: Vec<_> = (0..workers).map(|nth| tokio::spawn(worker(nth))).collect();
+    for task in tasks {
+        task.await.map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))?;
     }
     Ok(())
 }
@@ -101,14 +101,14 @@ fn open(args: &Args) -> Result<(Arc<Source>, ProgressBar), Exit> {
     }
     let unreadable = |error| Exit::new(Exit::USAGE, format!("cannot read {}: {error}", args.file.display()));
     let file = std::fs::File::open(&args.file).map_err(unreadable)?;
-    let about = file.metadata().map_err(unreadable)?;
-    if about.is_dir() {
+    let metadata = file.metadata().map_err(unreadable)?;
+    if metadata.is_dir() {
         return Err(Exit::new(
             Exit::USAGE,
             format!("{} is a directory; expected a file with one record per line", args.file.display()),
         ));
     }
-    Ok((Source::start(file), bar(about.is_file().then_some(about.len()))))
+    Ok((Source::start(file), bar(metadata.is_file().then_some(metadata.len()))))
 }
 
 /// A progress bar on standard error; nothing is drawn unless that is a terminal.
@@ -124,7 +124,7 @@ fn bar(bytes: Option<u64>) -> ProgressBar {
     }
 }
 
-async fn tick(bar: ProgressBar, source: Arc<Source>) {
+async fn update_progress(bar: ProgressBar, source: Arc<Source>) {
     loop {
         bar.set_position(source.progress.bytes.load(Relaxed));
         bar.set_message(format!("{} lines", source.progress.lines.load(Relaxed)));
@@ -133,81 +133,83 @@ async fn tick(bar: ProgressBar, source: Arc<Source>) {
 }
 
 /// Reports malformed input lines on stderr.
-fn tell_input(source: &Source) {
+fn report_bad_lines(source: &Source) {
     let (bad, count) = source.bad_lines();
     for BadLine { number, column, reason } in &bad {
-        output::remark(format!("line {number}, column {column}: {reason}"));
+        output::eprint_line(format!("line {number}, column {column}: {reason}"));
     }
     if count > bad.len() as u64 {
-        output::remark(format!("and {}", plural(count - bad.len() as u64, "more malformed line")));
+        output::eprint_line(format!("and {}", plural(count - bad.len() as u64, "more malformed line")));
     }
 }
 
-fn summary(lines: u64, counts: &[(u64, &str)], took: Duration) -> String {
-    format!("{}: {}; {:.1} s", plural(lines, "line"), nonzero(counts).as_deref().unwrap_or("no records"), took.as_secs_f64())
+fn summary(lines: u64, counts: &[(u64, &str)], elapsed: Duration) -> String {
+    format!("{}: {}; {:.1} s", plural(lines, "line"), nonzero(counts).as_deref().unwrap_or("no records"), elapsed.as_secs_f64())
 }
 
 fn bad_json(bad: &[BadLine]) -> serde_json::Value {
     bad.iter().map(|bad| json!({ "line": bad.number, "column": bad.column, "reason": bad.reason })).collect()
 }
 
-fn tell_loaded(load: &Load, took: Duration, json: bool) -> Result<Option<Exit>, Exit> {
+fn report_load(load: &Load, elapsed: Duration, json: bool) -> Result<Option<Exit>, Exit> {
     let (counts, source) = (&load.counts, &load.source);
-    let [acked, again, retried, refused, unacked] =
-        [&counts.acked, &counts.issued_again, &counts.retried, &counts.refused, &counts.unacked].map(|count| count.load(Relaxed));
-    let (lines, (bad, bad_count), failed) = (source.progress.lines.load(Relaxed), source.bad_lines(), source.failed());
-    let refusals = load.refused();
+    let [acked, resent, retried, rejected, unacked] =
+        [&counts.acked, &counts.resent, &counts.retried, &counts.rejected, &counts.unacked].map(|count| count.load(Relaxed));
+    let (lines, (bad, bad_count), input_error) = (source.progress.lines.load(Relaxed), source.bad_lines(), source.input_error());
+    let rejections = load.rejected();
     if json {
-        let refusals: Vec<_> =
-            refusals.iter().map(|one| json!({ "line": one.number, "key": one.key, "reason": one.reason })).collect();
+        let rejections: Vec<_> =
+            rejections.iter().map(|record| json!({ "line": record.number, "key": record.key, "reason": record.reason })).collect();
         output::print_line(json!({
-            "lines": lines, "acked": acked, "issued_again": again, "retried": retried, "refused": refused, "unacked": unacked,
-            "bad": bad_count, "bad_lines": bad_json(&bad), "refused_lines": refusals, "seconds": took.as_secs_f64(),
-            "given_up": load.is_given_up(), "input_error": failed,
+            "lines": lines, "acked": acked, "issued_again": resent, "retried": retried, "refused": rejected, "unacked": unacked,
+            "bad": bad_count, "bad_lines": bad_json(&bad), "refused_lines": rejections, "seconds": elapsed.as_secs_f64(),
+            "given_up": load.is_aborted(), "input_error": input_error,
         }))?;
     } else {
-        tell_input(source);
-        refusals.iter().for_each(|one| output::remark(format!("line {}, key {}: {}", one.number, one.key, one.reason)));
-        let per_second = acked as f64 / took.as_secs_f64().max(0.001);
+        report_bad_lines(source);
+        rejections
+            .iter()
+            .for_each(|record| output::eprint_line(format!("line {}, key {}: {}", record.number, record.key, record.reason)));
+        let per_second = acked as f64 / elapsed.as_secs_f64().max(0.001);
         let counts = [
             (acked, "acknowledged"),
-            (again, "resent after an unknown outcome"),
+            (resent, "resent after an unknown outcome"),
             (retried, "retried"),
-            (refused, "rejected"),
+            (rejected, "rejected"),
             (bad_count, "malformed"),
             (unacked, "unacknowledged"),
         ];
-        output::print_line(format!("{}, {per_second:.0}/s", summary(lines, &counts, took)))?;
+        output::print_line(format!("{}, {per_second:.0}/s", summary(lines, &counts, elapsed)))?;
     }
-    Ok(if let Some(error) = failed {
+    Ok(if let Some(error) = input_error {
         Some(Exit::new(Exit::USAGE, format!("cannot read the input at line {}: {error}", lines + 1)))
-    } else if load.is_given_up() || unacked > 0 {
-        let rest = if load.is_given_up() { " and the rest of the file skipped" } else { "" };
+    } else if load.is_aborted() || unacked > 0 {
+        let rest = if load.is_aborted() { " and the rest of the file skipped" } else { "" };
         let message =
             format!("{} unacknowledged{rest}: the cluster stayed down; rerun the load when it is up", plural(unacked, "line"));
         Some(Exit::new(Exit::UNAVAILABLE, message))
     } else {
-        (bad_count + refused > 0).then(|| Exit::new(Exit::REFUSED, format!("{} not loaded", plural(bad_count + refused, "line"))))
+        (bad_count + rejected > 0).then(|| Exit::new(Exit::REFUSED, format!("{} not loaded", plural(bad_count + rejected, "line"))))
     })
 }
 
-fn tell_verified(verify: &Verify, took: Duration, json: bool) -> Result<Option<Exit>, Exit> {
+fn report_verify(verify: &Verify, elapsed: Duration, json: bool) -> Result<Option<Exit>, Exit> {
     let (differing, first) = verify.differences();
     let (lines, (bad, bad_count)) = (verify.source.progress.lines.load(Relaxed), verify.source.bad_lines());
     let (equal, paths) = (verify.equal.load(Relaxed), verify.sampled());
     if json {
         output::print_line(json!({
             "lines": lines, "equal": equal, "paths": paths, "different": differing, "differences": first, "bad": bad_count,
-            "bad_lines": bad_json(&bad), "seconds": took.as_secs_f64(), "input_error": verify.source.failed(),
+            "bad_lines": bad_json(&bad), "seconds": elapsed.as_secs_f64(), "input_error": verify.source.input_error(),
         }))?;
     } else {
-        tell_input(&verify.source);
-        first.iter().for_each(output::remark);
+        report_bad_lines(&verify.source);
+        first.iter().for_each(output::eprint_line);
         let counts =
             [(paths as u64, "paths sampled"), (equal, "reads matched"), (differing, "mismatched"), (bad_count, "malformed")];
-        output::print_line(summary(lines, &counts, took))?;
+        output::print_line(summary(lines, &counts, elapsed))?;
     }
-    Ok(match verify.source.failed() {
+    Ok(match verify.source.input_error() {
         Some(error) => Some(Exit::new(Exit::USAGE, format!("cannot read the input: {error}"))),
         None => nonzero(&[(differing, "mismatched"), (bad_count, "malformed")])
             .map(|counts| Exit::new(Exit::REFUSED, format!("verification failed: {counts}"))),

@@ -85,7 +85,7 @@ impl Parser<'_> {
     fn json_line(mut self) -> Result<Line, Failure> {
         let (begin, mut key, mut has_value) = (self.at, None, false);
         self.expect('{', "expected '{'")?;
-        while !self.closes('}') {
+        while !self.consume_close('}') {
             let at = self.at;
             let name = self.string("expected \"key\" or \"value\" in quotes")?;
             self.expect(':', &format!("expected ':' after \"{name}\""))?;
@@ -139,7 +139,7 @@ impl Parser<'_> {
         self.expect('{', "expected '{'")?;
         self.json.push('{');
         let mut names = BTreeSet::new();
-        while !self.closes('}') {
+        while !self.consume_close('}') {
             let begin = self.at;
             let name = self.string("expected the next name in quotes, or '}'")?;
             if !names.is_empty() {
@@ -163,7 +163,7 @@ impl Parser<'_> {
         self.expect('[', "expected '['")?;
         self.json.push('[');
         let mut first = true;
-        while !self.closes(']') {
+        while !self.consume_close(']') {
             if !first {
                 self.json.push(',');
             }
@@ -181,7 +181,7 @@ impl Parser<'_> {
         let rest = &self.text[self.at..];
         let text = &rest[..rest.find(|c| !is_part(c)).unwrap_or(rest.len())];
         if !is_json_number(text) {
-            return Err((self.at, format!("{} is not a valid JSON number; quote it if it is a string", shown(text))));
+            return Err((self.at, format!("{} is not a valid JSON number; quote it if it is a string", abbreviate(text))));
         }
         self.json.push_str(text);
         self.at += text.len();
@@ -195,24 +195,24 @@ impl Parser<'_> {
             "true" | "True" => "true",
             "false" | "False" => "false",
             "null" | "None" => "null",
-            _ => return Err((self.at, format!("{} is not a valid value; quote it if it is a string", shown(word)))),
+            _ => return Err((self.at, format!("{} is not a valid value; quote it if it is a string", abbreviate(word)))),
         });
         self.at += word.len();
         Ok(())
     }
 
     /// Parses a single- or double-quoted string.
-    fn string(&mut self, otherwise: &str) -> Result<String, Failure> {
+    fn string(&mut self, message: &str) -> Result<String, Failure> {
         self.skip_space();
         let begin = self.at;
-        let quote = match self.take() {
+        let quote = match self.next_char() {
             Some(quote @ ('\'' | '"')) => quote,
-            _ => return Err((begin, otherwise.into())),
+            _ => return Err((begin, message.into())),
         };
         let mut text = String::new();
         loop {
             let at = self.at;
-            match self.take() {
+            match self.next_char() {
                 None => return Err((begin, "unterminated string".into())),
                 Some(c) if c == quote => return Ok(text),
                 Some('\\') => text.push(self.escape(at)?),
@@ -224,7 +224,7 @@ impl Parser<'_> {
     /// Parses the escape whose backslash is at `begin`: JSON's escapes, `\'`, and Python's `\x` and `\U`.
     fn escape(&mut self, begin: usize) -> Result<char, Failure> {
         let bad = |reason: &str| (begin, reason.to_string());
-        let code = match self.take() {
+        let code = match self.next_char() {
             Some(c @ ('\'' | '"' | '\\' | '/')) => return Ok(c),
             Some('n') => return Ok('\n'),
             Some('t') => return Ok('\t'),
@@ -238,7 +238,7 @@ impl Parser<'_> {
                 if !(0xd800..0xdc00).contains(&code) {
                     code
                 } else {
-                    let pair = if self.take() == Some('\\') && self.take() == Some('u') { self.hex(4) } else { None };
+                    let pair = if self.next_char() == Some('\\') && self.next_char() == Some('u') { self.hex(4) } else { None };
                     let low = pair.filter(|low| (0xdc00..0xe000).contains(low));
                     let low = low.ok_or_else(|| bad("unpaired surrogate; expected a following \\uDC00 to \\uDFFF"))?;
                     0x1_0000 + ((code - 0xd800) << 10) + (low - 0xdc00)
@@ -250,7 +250,7 @@ impl Parser<'_> {
     }
 
     fn hex(&mut self, digits: usize) -> Option<u32> {
-        (0..digits).try_fold(0, |code: u32, _| Some(code.checked_mul(16)? + self.take()?.to_digit(16)?))
+        (0..digits).try_fold(0, |code: u32, _| Some(code.checked_mul(16)? + self.next_char()?.to_digit(16)?))
     }
 
     /// Consumes the separator after a member. A closing bracket is accepted but not consumed.
@@ -266,18 +266,18 @@ impl Parser<'_> {
     }
 
     /// Consumes the closing bracket if it is next.
-    fn closes(&mut self, close: char) -> bool {
+    fn consume_close(&mut self, close: char) -> bool {
         self.skip_space();
-        let closes = self.peek() == Some(close);
-        self.at += usize::from(closes);
-        closes
+        let is_close = self.peek() == Some(close);
+        self.at += usize::from(is_close);
+        is_close
     }
 
-    fn expect(&mut self, wanted: char, otherwise: &str) -> Result<(), Failure> {
+    fn expect(&mut self, expected: char, message: &str) -> Result<(), Failure> {
         self.skip_space();
         match self.peek() {
-            Some(c) if c == wanted => self.at += c.len_utf8(),
-            _ => return Err((self.at, otherwise.into())),
+            Some(c) if c == expected => self.at += c.len_utf8(),
+            _ => return Err((self.at, message.into())),
         }
         Ok(())
     }
@@ -294,7 +294,7 @@ impl Parser<'_> {
         self.text[self.at..].chars().next()
     }
 
-    fn take(&mut self) -> Option<char> {
+    fn next_char(&mut self) -> Option<char> {
         let next = self.peek()?;
         self.at += next.len_utf8();
         Some(next)
@@ -319,7 +319,7 @@ fn check_key(key: &str, begin: usize) -> Result<(), Failure> {
 }
 
 /// Truncates a token for an error message.
-fn shown(word: &str) -> String {
+fn abbreviate(word: &str) -> String {
     let begin: String = word.chars().take(24).collect();
     if begin.len() < word.len() { format!("{begin}…") } else { begin }
 }
@@ -331,12 +331,12 @@ fn is_json_number(text: &str) -> bool {
         Some((mantissa, exponent)) => (mantissa, Some(exponent.strip_prefix(['+', '-']).unwrap_or(exponent))),
         None => (unsigned, None),
     };
-    let (whole, fraction) = match mantissa.split_once('.') {
-        Some((whole, fraction)) => (whole, Some(fraction)),
+    let (integer, fraction) = match mantissa.split_once('.') {
+        Some((integer, fraction)) => (integer, Some(fraction)),
         None => (mantissa, None),
     };
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    digits(whole) && (whole == "0" || !whole.starts_with('0')) && fraction.is_none_or(digits) && exponent.is_none_or(digits)
+    digits(integer) && (integer == "0" || !integer.starts_with('0')) && fraction.is_none_or(digits) && exponent.is_none_or(digits)
 }
 
 #[cfg(test)]

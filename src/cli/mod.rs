@@ -115,7 +115,7 @@ pub fn main() -> u8 {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            output::remark(format!("henge: cannot start the async runtime: {error}"));
+            output::eprint_line(format!("henge: cannot start the async runtime: {error}"));
             return Exit::UNAVAILABLE;
         }
     };
@@ -123,7 +123,7 @@ pub fn main() -> u8 {
         Ok(()) => 0,
         Err(exit) => {
             if let Some(message) = exit.message {
-                output::remark(format!("henge: {message}"));
+                output::eprint_line(format!("henge: {message}"));
             }
             exit.code
         }

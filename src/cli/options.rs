@@ -1,8 +1,8 @@
 //! Peer configuration. In order of precedence: flags, environment variables, the configuration file, defaults.
 //!
-//! Each option is declared once, in [`Told`], with its flag and `HENGE_…` variable. Its key in the file is the flag's name.
+//! Each option is declared once, in [`PeerOptions`], with its flag and `HENGE_…` variable. Its key in the file is the flag's name.
 
-use super::size::{parse_size, show_size};
+use super::size::{format_size, parse_size};
 use super::{Exit, Global, cgroup};
 use crate::limits;
 use crate::message::SyncMode;
@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 /// Peer options from one configuration source.
 #[derive(clap::Args, Deserialize, Serialize, Clone, PartialEq, Default, Debug)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
-pub struct Told {
+pub struct PeerOptions {
     /// Data directory; created if missing
     #[arg(long, env = "HENGE_DIR", value_name = "DIR", help_heading = "Storage")]
     pub dir: Option<PathBuf>,
@@ -41,24 +41,24 @@ pub struct Told {
     /// Share of the data, relative to other peers [default: 1]
     #[arg(long, env = "HENGE_WEIGHT", value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::WEIGHT_MAX)))]
     #[arg(help_heading = "Membership")]
-    #[serde(deserialize_with = "weight")]
+    #[serde(deserialize_with = "deserialize_weight")]
     pub weight: Option<u16>,
     /// Bootstrap a single-peer cluster, unless this peer already belongs to a cluster
     #[arg(long, env = "HENGE_FOUND", num_args = 0..=1, default_missing_value = "true", help_heading = "Membership")]
     pub found: Option<bool>,
     /// When to sync the write-ahead log: always, interval:MS, never [default: always]
     #[arg(long, env = "HENGE_SYNC", value_name = "MODE", value_parser = parse_sync, help_heading = "Storage")]
-    #[serde(serialize_with = "put_sync", deserialize_with = "take_sync")]
+    #[serde(serialize_with = "serialize_sync", deserialize_with = "deserialize_sync")]
     pub sync: Option<SyncMode>,
     /// Memory limit for the whole process, including the key index and value cache, for example 4GiB [default: 1GiB, less under a
     /// cgroup limit]
     #[arg(long, env = "HENGE_MEMORY", value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
-    #[serde(serialize_with = "put_memory", deserialize_with = "take_memory")]
+    #[serde(serialize_with = "serialize_memory", deserialize_with = "deserialize_memory")]
     pub memory: Option<u64>,
     /// Evict a partition's keys from memory after it has been idle this long [default: 600]
     #[arg(long, env = "HENGE_UNLOAD_AFTER", value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     #[arg(help_heading = "Storage")]
-    #[serde(deserialize_with = "take_seconds")]
+    #[serde(deserialize_with = "deserialize_seconds")]
     pub unload_after: Option<u32>,
     /// Address of the HTTP listener
     #[arg(long, env = "HENGE_HTTP", value_name = "HOST:PORT", help_heading = "HTTP and Redis frontends")]
@@ -106,9 +106,9 @@ pub enum LogFormat {
 
 /// The effective configuration and the source of each value.
 #[derive(Clone, PartialEq, Debug)]
-pub struct InForce {
+pub struct EffectiveOptions {
     /// The merged options. Unset options without a default are `None`.
-    pub told: Told,
+    pub options: PeerOptions,
     /// The source of each option, sorted by name.
     pub sources: Vec<(String, Source)>,
 }
@@ -126,9 +126,9 @@ pub enum Source {
     Default,
 }
 
-impl Told {
-    fn defaults() -> Told {
-        Told {
+impl PeerOptions {
+    fn defaults() -> PeerOptions {
+        PeerOptions {
             listen: Some("127.0.0.1:7401".to_string()),
             zone: Some("default".to_string()),
             weight: Some(1),
@@ -141,15 +141,15 @@ impl Told {
             log: Some(LogFormat::Text),
             log_filter: Some("info".to_string()),
             slow_ms: Some(limits::SLOW_REQUEST_MS_DEFAULT),
-            ..Told::default()
+            ..PeerOptions::default()
         }
     }
 
     /// Parses a configuration file. Exit code 2 if it is unreadable or has an unknown option or invalid value.
-    pub fn from_file(file: &Path) -> Result<Told, Exit> {
-        let refused = |reason: String| Exit::new(Exit::USAGE, format!("configuration file {}: {reason}", file.display()));
-        let text = std::fs::read_to_string(file).map_err(|error| refused(format!("read failed: {error}")))?;
-        toml::from_str(&text).map_err(|error| refused(error.to_string().trim_end().to_string()))
+    pub fn from_file(file: &Path) -> Result<PeerOptions, Exit> {
+        let invalid = |reason: String| Exit::new(Exit::USAGE, format!("configuration file {}: {reason}", file.display()));
+        let text = std::fs::read_to_string(file).map_err(|error| invalid(format!("read failed: {error}")))?;
+        toml::from_str(&text).map_err(|error| invalid(error.to_string().trim_end().to_string()))
     }
 
     /// The number of options that are set.
@@ -167,22 +167,31 @@ impl Told {
     }
 }
 
-impl InForce {
+impl EffectiveOptions {
     /// Merges flags and environment variables over the file, and the file over the defaults. `matches` must belong to the
-    /// subcommand that produced `told`.
-    pub fn settle(told: Told, global: &Global, matches: &ArgMatches, file: Option<&Path>) -> Result<InForce, Exit> {
-        let typed = Told { secret_file: global.secret_file.clone(), ..told };
-        let filed = file.map_or_else(|| Ok(Told::default()), Told::from_file)?;
-        InForce::overlay(&typed, &filed, |name| matches.value_source(name) == Some(ValueSource::EnvVariable))
+    /// subcommand that produced `options`.
+    pub fn resolve(
+        options: PeerOptions,
+        global: &Global,
+        matches: &ArgMatches,
+        file: Option<&Path>,
+    ) -> Result<EffectiveOptions, Exit> {
+        let from_args = PeerOptions { secret_file: global.secret_file.clone(), ..options };
+        let from_file = file.map_or_else(|| Ok(PeerOptions::default()), PeerOptions::from_file)?;
+        EffectiveOptions::overlay(&from_args, &from_file, |name| matches.value_source(name) == Some(ValueSource::EnvVariable))
     }
 
-    fn overlay(typed: &Told, filed: &Told, is_from_environment: impl Fn(&str) -> bool) -> Result<InForce, Exit> {
-        let (typed, filed) = (typed.map()?, filed.map()?);
-        let mut all = Told::defaults().map()?;
+    fn overlay(
+        from_args: &PeerOptions,
+        from_file: &PeerOptions,
+        is_from_environment: impl Fn(&str) -> bool,
+    ) -> Result<EffectiveOptions, Exit> {
+        let (from_args, from_file) = (from_args.map()?, from_file.map()?);
+        let mut merged = PeerOptions::defaults().map()?;
         let mut sources = Vec::new();
-        for (name, value) in &mut all {
-            let (typed, filed) = (&typed[name], &filed[name]);
-            let source = match (typed, filed) {
+        for (name, value) in &mut merged {
+            let (from_args, from_file) = (&from_args[name], &from_file[name]);
+            let source = match (from_args, from_file) {
                 (Value::Null, Value::Null) => Source::Default,
                 (Value::Null, _) => Source::File,
                 _ if is_from_environment(&name.replace('-', "_")) => Source::Environment,
@@ -190,25 +199,25 @@ impl InForce {
             };
             match source {
                 Source::Default => {}
-                Source::File => *value = filed.clone(),
-                Source::Flag | Source::Environment => *value = typed.clone(),
+                Source::File => *value = from_file.clone(),
+                Source::Flag | Source::Environment => *value = from_args.clone(),
             }
             sources.push((name.clone(), source));
         }
-        let told = serde_json::from_value(Value::Object(all)).expect("options round-trip through JSON");
-        Ok(InForce { told, sources })
+        let options = serde_json::from_value(Value::Object(merged)).expect("options round-trip through JSON");
+        Ok(EffectiveOptions { options, sources })
     }
 
     /// The name, value (if set) and source of each option.
     pub fn rows(&self) -> Result<Vec<(String, Option<String>, Source)>, Exit> {
-        let map = self.told.map()?;
-        let shown = |value: &Value| match value {
+        let map = self.options.map()?;
+        let render = |value: &Value| match value {
             Value::Null => None,
             Value::String(text) => Some(text.clone()),
             Value::Array(items) => Some(items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")),
             other => Some(other.to_string()),
         };
-        Ok(self.sources.iter().map(|(name, source)| (name.clone(), shown(&map[name]), *source)).collect())
+        Ok(self.sources.iter().map(|(name, source)| (name.clone(), render(&map[name]), *source)).collect())
     }
 }
 
@@ -237,16 +246,16 @@ pub fn parse_sync(text: &str) -> Result<SyncMode, String> {
 }
 
 /// The inverse of [`parse_sync`].
-pub fn show_sync(sync: SyncMode) -> String {
+pub fn format_sync(sync: SyncMode) -> String {
     crate::gateway::json::sync_text(sync)
 }
 
-fn put_sync<S: serde::Serializer>(sync: &Option<SyncMode>, out: S) -> Result<S::Ok, S::Error> {
-    sync.map(show_sync).serialize(out)
+fn serialize_sync<S: serde::Serializer>(sync: &Option<SyncMode>, serializer: S) -> Result<S::Ok, S::Error> {
+    sync.map(format_sync).serialize(serializer)
 }
 
-fn take_sync<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<SyncMode>, D::Error> {
-    let text = Option::<String>::deserialize(from)?;
+fn deserialize_sync<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<SyncMode>, D::Error> {
+    let text = Option::<String>::deserialize(deserializer)?;
     text.map(|text| parse_sync(&text).map_err(|reason| D::Error::custom(format!("invalid sync {text:?}: {reason}")))).transpose()
 }
 
@@ -254,23 +263,23 @@ fn take_sync<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<SyncMod
 pub fn parse_memory(text: &str) -> Result<u64, String> {
     let bytes = parse_size(text)?;
     match bytes < limits::MEMORY_BYTES_MIN {
-        true => Err(format!("a peer needs at least {}", show_size(limits::MEMORY_BYTES_MIN))),
+        true => Err(format!("a peer needs at least {}", format_size(limits::MEMORY_BYTES_MIN))),
         false => Ok(bytes),
     }
 }
 
-fn put_memory<S: serde::Serializer>(memory: &Option<u64>, out: S) -> Result<S::Ok, S::Error> {
-    memory.map(show_size).serialize(out)
+fn serialize_memory<S: serde::Serializer>(memory: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
+    memory.map(format_size).serialize(serializer)
 }
 
-fn take_memory<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    let text = Option::<String>::deserialize(from)?;
+fn deserialize_memory<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    let text = Option::<String>::deserialize(deserializer)?;
     text.map(|text| parse_memory(&text).map_err(|reason| D::Error::custom(format!("invalid memory {text:?}: {reason}"))))
         .transpose()
 }
 
-fn weight<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u16>, D::Error> {
-    match Option::<u16>::deserialize(from)? {
+fn deserialize_weight<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u16>, D::Error> {
+    match Option::<u16>::deserialize(deserializer)? {
         Some(weight) if !(1..=limits::WEIGHT_MAX).contains(&weight) => {
             Err(D::Error::custom(format!("invalid weight {weight}: expected a number from 1 to {}", limits::WEIGHT_MAX)))
         }
@@ -278,8 +287,8 @@ fn weight<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u16>, D::E
     }
 }
 
-fn take_seconds<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
-    match Option::<u32>::deserialize(from)? {
+fn deserialize_seconds<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    match Option::<u32>::deserialize(deserializer)? {
         Some(0) => Err(D::Error::custom("unload-after must be at least 1 second")),
         seconds => Ok(seconds),
     }

@@ -32,14 +32,14 @@ pub(super) fn print_line(line: impl std::fmt::Display) -> Result<(), Exit> {
 }
 
 /// Prints a diagnostic on standard error, ignoring write errors.
-pub(super) fn remark(line: impl std::fmt::Display) {
+pub(super) fn eprint_line(line: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
 /// Prints a diagnostic only if standard error is a terminal.
-pub(super) fn remark_at_terminal(line: impl std::fmt::Display) {
+pub(super) fn eprint_if_terminal(line: impl std::fmt::Display) {
     if std::io::stderr().is_terminal() {
-        remark(line);
+        eprint_line(line);
     }
 }
 
@@ -59,9 +59,9 @@ pub(super) fn value_bytes(value: &Value, indented: bool) -> Vec<u8> {
 
 /// Prints a value and a newline on standard output. Raw bytes get the newline only on a terminal.
 pub(super) fn print_value(value: &Value) -> Result<(), Exit> {
-    let at_terminal = std::io::stdout().is_terminal();
-    let mut out = value_bytes(value, at_terminal);
-    if !matches!(value, Value::Bytes(_) | Value::Typed(_)) || (at_terminal && !out.ends_with(b"\n")) {
+    let is_terminal = std::io::stdout().is_terminal();
+    let mut out = value_bytes(value, is_terminal);
+    if !matches!(value, Value::Bytes(_) | Value::Typed(_)) || (is_terminal && !out.ends_with(b"\n")) {
         out.push(b'\n');
     }
     print(&out)
@@ -73,9 +73,9 @@ pub(super) fn value_json(value: &Value) -> serde_json::Value {
     as_json(&ValueShown::new(value))
 }
 
-fn as_json(shown: &impl serde::Serialize) -> serde_json::Value {
+fn as_json(value: &impl serde::Serialize) -> serde_json::Value {
     // Cannot fail: the value holds only string-keyed maps, numbers and strings.
-    serde_json::to_value(shown).expect("values serialize to JSON")
+    serde_json::to_value(value).expect("values serialize to JSON")
 }
 
 /// Decodes a key for display, replacing invalid UTF-8.

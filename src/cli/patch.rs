@@ -1,8 +1,8 @@
 //! `henge patch`: updates part of a document.
 
 use super::dotted_key::{self, Access};
-use super::input_value::{strict_json, typed_json};
-use super::key_path::{KeyPath, whole_key};
+use super::input_value::{argument_json, strict_json};
+use super::key_path::{KeyPath, parse_key};
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, Global, output, receipt};
 use crate::client::{Client, Read};
@@ -43,7 +43,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
 }
 
 /// Runs the command with an existing client.
-pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     write(request(&args)?, &args, client, json).await
 }
 
@@ -57,8 +57,8 @@ async fn write(update: Update, args: &Args, client: &Client, json: bool) -> Resu
     if update.context.is_empty() {
         refuse_bytes(&key, client).await?;
     }
-    let done = client.update(update).await?;
-    receipt::show("patched", &key, &done, &args.flags, client, json)
+    let receipt = client.update(update).await?;
+    receipt::show("patched", &key, &receipt, &args.flags, client, json)
 }
 
 /// A patch would replace opaque bytes whole, even JSON text that `put --file` or a Redis client has stored.
@@ -78,17 +78,17 @@ async fn refuse_bytes(key: &[u8], client: &Client) -> Result<(), Exit> {
 
 fn request(args: &Args) -> Result<Update, Exit> {
     let (key, patch) = match (&args.merge, args.rest.as_slice()) {
-        (Some(json), _) => (whole_key(&args.key)?, PatchBody::Merge { json: strict_json(json)? }),
-        (None, [value]) => set(KeyPath::read_with_path(&args.key, None)?, value)?,
-        (None, [path, value]) => set(KeyPath::read_with_path(&args.key, Some(path))?, value)?,
+        (Some(json), _) => (parse_key(&args.key)?, PatchBody::Merge { json: strict_json(json)? }),
+        (None, [value]) => set(KeyPath::parse_with_path(&args.key, None)?, value)?,
+        (None, [path, value]) => set(KeyPath::parse_with_path(&args.key, Some(path))?, value)?,
         (None, _) => return Err(Exit::new(Exit::USAGE, "a patch needs a value, or --merge JSON; see henge patch --help")),
     };
     let (context, w, deadline_ms) = (args.flags.context()?, args.flags.w, args.flags.deadline_ms());
     Ok(Update { key, patch, context, w, deadline_ms, retry: None, strict: args.flags.strict, ttl_ms: args.ttl.unwrap_or(0) })
 }
 
-fn set(place: KeyPath, value: &str) -> Result<(bytes::Bytes, PatchBody), Exit> {
-    // `KeyPath::read` has already validated the path.
-    let at = Path::parse(&place.path).map_err(|error| Exit::new(Exit::USAGE, error.to_string()))?;
-    Ok((place.key, PatchBody::Set { path: place.path, json: typed_json(value, &at)? }))
+fn set(target: KeyPath, value: &str) -> Result<(bytes::Bytes, PatchBody), Exit> {
+    // `KeyPath::parse` has already validated the path.
+    let at = Path::parse(&target.path).map_err(|error| Exit::new(Exit::USAGE, error.to_string()))?;
+    Ok((target.key, PatchBody::Set { path: target.path, json: argument_json(value, &at)? }))
 }

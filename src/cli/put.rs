@@ -1,7 +1,7 @@
 //! `henge put`: writes a whole value.
 
-use super::input_value::{piped_body, typed_json};
-use super::key_path::whole_key;
+use super::input_value::{argument_json, piped_body};
+use super::key_path::parse_key;
 use super::request_flags::{WriteFlags, parse_ttl};
 use super::{Exit, Global, dotted_key, output, receipt};
 use crate::client::Client;
@@ -49,7 +49,7 @@ pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
 }
 
 /// Runs the command with an existing client. Rejects `-`, because the caller owns standard input.
-pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.value.as_deref() == Some("-") {
         return Err(Exit::new(Exit::USAGE, "the shell cannot read a value from standard input; use '\"-\"' for a literal dash"));
     }
@@ -59,21 +59,21 @@ pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<()
 async fn write(put: Put, flags: &WriteFlags, client: &Client, json: bool) -> Result<(), Exit> {
     let key = put.key.clone();
     dotted_key::warn_if_path(&output::key_text(&key), client).await;
-    let done = client.put(put).await?;
-    receipt::show("put", &key, &done, flags, client, json)
+    let receipt = client.put(put).await?;
+    receipt::show("put", &key, &receipt, flags, client, json)
 }
 
 /// Builds the request, validating the input before any peer is contacted.
 fn request(args: &Args) -> Result<Put, Exit> {
-    let key = whole_key(&args.key)?;
+    let key = parse_key(&args.key)?;
     let body = match (&args.file, args.value.as_deref().unwrap_or_default()) {
         (Some(file), _) => body_of(args, read_file(file)?)?,
         (None, "-") => {
             let bytes = read_bounded(std::io::stdin().lock(), "standard input")?;
-            if is_kept(args) { body_of(args, bytes)? } else { piped_body(bytes)? }
+            if is_verbatim(args) { body_of(args, bytes)? } else { piped_body(bytes)? }
         }
-        (None, text) if is_kept(args) => body_of(args, Bytes::copy_from_slice(text.as_bytes()))?,
-        (None, text) => Body::Json(typed_json(text, &Path::ROOT)?),
+        (None, text) if is_verbatim(args) => body_of(args, Bytes::copy_from_slice(text.as_bytes()))?,
+        (None, text) => Body::Json(argument_json(text, &Path::ROOT)?),
     };
     let (context, w, deadline_ms) = (args.flags.context()?, args.flags.w, args.flags.deadline_ms());
     Ok(Put {
@@ -90,7 +90,7 @@ fn request(args: &Args) -> Result<Put, Exit> {
 }
 
 /// True if JSON auto-detection is disabled.
-fn is_kept(args: &Args) -> bool {
+fn is_verbatim(args: &Args) -> bool {
     args.raw || args.content_type.is_some()
 }
 
@@ -110,8 +110,8 @@ fn read_bounded(source: impl Read, name: &str) -> Result<Bytes, Exit> {
     let mut bytes = Vec::new();
     source.take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| unreadable(name, &error))?;
     if bytes.len() > VALUE_BYTES_MAX {
-        let most = output::bytes_text(VALUE_BYTES_MAX as u64);
-        let message = format!("{name} exceeds the value size limit of {most}; nothing was written; split it over several keys");
+        let limit = output::bytes_text(VALUE_BYTES_MAX as u64);
+        let message = format!("{name} exceeds the value size limit of {limit}; nothing was written; split it over several keys");
         return Err(Exit::new(Exit::REFUSED, message));
     }
     Ok(bytes.into())

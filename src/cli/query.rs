@@ -1,7 +1,7 @@
 //! `henge query`: reads a document path.
 
 use super::dotted_key::{self, Access};
-use super::get::{self, Reading};
+use super::get::{self, ReadCommand};
 use super::key_path::KeyPath;
 use super::request_flags::ReadFlags;
 use super::{Exit, Global};
@@ -28,19 +28,19 @@ pub struct Args {
 
 /// Connects and reads.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
-    reading(&args)?.flags.context()?;
-    run_on(args, &global.connect().await?, global.json).await
+    command(&args)?.flags.context()?;
+    run_with_client(args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
-pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.path.is_none() {
         dotted_key::check(&args.key, Access::Existing, client).await?;
     }
-    get::read(reading(&args)?, client, json).await
+    get::read(command(&args)?, client, json).await
 }
 
-fn reading(args: &Args) -> Result<Reading<'_>, Exit> {
-    let KeyPath { key, path } = KeyPath::read(&args.key, args.path.as_deref())?;
-    Ok(Reading { key, path, output: args.output.clone(), flags: &args.flags })
+fn command(args: &Args) -> Result<ReadCommand<'_>, Exit> {
+    let KeyPath { key, path } = KeyPath::parse(&args.key, args.path.as_deref())?;
+    Ok(ReadCommand { key, path, output: args.output.clone(), flags: &args.flags })
 }

@@ -1,7 +1,7 @@
 //! Output for acknowledged writes.
 
 use super::layout::{nonzero, plural};
-use super::options::show_sync;
+use super::options::format_sync;
 use super::request_flags::WriteFlags;
 use super::{Exit, output};
 use crate::client::Client;
@@ -10,35 +10,42 @@ use crate::message::{Ack, Receipt, SyncMode};
 use crate::ring::MemberId;
 use crate::vclock::Sealed;
 
-/// Prints a write receipt as JSON, in verbose form, or as one line on a terminal. `did` is the command's verb in the past tense.
-pub(super) fn show(did: &str, key: &[u8], receipt: &Receipt, flags: &WriteFlags, client: &Client, json: bool) -> Result<(), Exit> {
+/// Prints a write receipt as JSON, in verbose form, or as one line on a terminal. `action` is the command's verb in the past tense.
+pub(super) fn show(
+    action: &str,
+    key: &[u8],
+    receipt: &Receipt,
+    flags: &WriteFlags,
+    client: &Client,
+    json: bool,
+) -> Result<(), Exit> {
     if json {
         let names = client.known_ring().map(|table| Names::of(&table)).unwrap_or_default();
         return output::print_line(receipt_json(key, receipt, &names));
     }
-    let sync = weakest_sync(&receipt.acks).map_or(String::new(), |sync| format!(", sync {}", show_sync(sync)));
-    let stood_in = match receipt.stood_in.len() {
+    let sync = weakest_sync(&receipt.acks).map_or(String::new(), |sync| format!(", sync {}", format_sync(sync)));
+    let fallback = match receipt.stood_in.len() {
         0 => String::new(),
         count => format!(" (including {})", plural(count, "fallback node")),
     };
-    let line = format!("{did} {}: stored by {}{stood_in}{sync}", output::key_text(key), plural(receipt.acks.len(), "replica"));
+    let line = format!("{action} {}: stored by {}{fallback}{sync}", output::key_text(key), plural(receipt.acks.len(), "replica"));
     if flags.verbose {
-        output::remark(line);
+        output::eprint_line(line);
         for ack in &receipt.acks {
-            let stood_in = receipt.stood_in.iter().find(|stood_in| stood_in.member == ack.member);
-            let for_whom = stood_in.map_or(String::new(), |stood_in| {
-                let names: Vec<String> = stood_in.owed.iter().map(|owner| name_of(client, *owner)).collect();
+            let fallback = receipt.stood_in.iter().find(|fallback| fallback.member == ack.member);
+            let hint_note = fallback.map_or(String::new(), |fallback| {
+                let names: Vec<String> = fallback.owed.iter().map(|owner| member_name(client, *owner)).collect();
                 format!(", hint for {}", names.join(" and "))
             });
-            output::remark(format!("  {} (sync {}{for_whom})", name_of(client, ack.member), show_sync(ack.sync)));
+            output::eprint_line(format!("  {} (sync {}{hint_note})", member_name(client, ack.member), format_sync(ack.sync)));
         }
-        output::remark(format!("  coordinated by {}", name_of(client, receipt.coordinator.member)));
+        output::eprint_line(format!("  coordinated by {}", member_name(client, receipt.coordinator.member)));
         if let Some(counts) = nonzero(&[(receipt.dots.len() as u64, "written"), (receipt.covered.len() as u64, "superseded")]) {
-            output::remark(format!("  versions: {counts}"));
+            output::eprint_line(format!("  versions: {counts}"));
         }
-        output::remark(format!("  context {}", Sealed::to_text(&receipt.context)));
+        output::eprint_line(format!("  context {}", Sealed::to_text(&receipt.context)));
     } else {
-        output::remark_at_terminal(line);
+        output::eprint_if_terminal(line);
     }
     if flags.print_context {
         output::print_line(Sealed::to_text(&receipt.context))?;
@@ -47,9 +54,9 @@ pub(super) fn show(did: &str, key: &[u8], receipt: &Receipt, flags: &WriteFlags,
 }
 
 /// A member's name, or its abbreviated id if it is not in the ring.
-fn name_of(client: &Client, member: MemberId) -> String {
-    let known = client.known_ring();
-    let founder = known.as_ref().and_then(|table| table.members.iter().find(|founder| founder.member == member));
+fn member_name(client: &Client, member: MemberId) -> String {
+    let ring = client.known_ring();
+    let founder = ring.as_ref().and_then(|table| table.members.iter().find(|founder| founder.member == member));
     founder.map_or_else(|| format!("{member:?}"), |founder| founder.name.clone())
 }
 

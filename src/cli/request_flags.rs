@@ -121,8 +121,8 @@ mod tests {
         assert_eq!(parse_quorum("quorum"), Ok(Quorum::Default));
         assert_eq!(parse_quorum("all"), Ok(Quorum::All));
         assert_eq!(parse_quorum("2"), Ok(Quorum::Exactly(2)));
-        for wrong in ["0", "8", "255", "-1", "", "two"] {
-            assert!(parse_quorum(wrong).is_err(), "{wrong}");
+        for invalid in ["0", "8", "255", "-1", "", "two"] {
+            assert!(parse_quorum(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -133,8 +133,8 @@ mod tests {
         assert_eq!(parse_ttl("15m"), Ok(900_000));
         assert_eq!(parse_ttl("12h"), Ok(43_200_000));
         assert_eq!(parse_ttl("36500d"), Ok(TTL_MS_MAX));
-        for wrong in ["", "30", "0s", "s", "-1s", "1.5s", "36501d", "99999999999999999999d", "5 m", "5w"] {
-            assert!(parse_ttl(wrong).is_err(), "{wrong}");
+        for invalid in ["", "30", "0s", "s", "-1s", "1.5s", "36501d", "99999999999999999999d", "5 m", "5w"] {
+            assert!(parse_ttl(invalid).is_err(), "{invalid}");
         }
     }
 

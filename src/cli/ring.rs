@@ -1,6 +1,6 @@
 //! `henge ring`: shows members and partition ownership.
 
-use super::key_path::whole_key;
+use super::key_path::parse_key;
 use super::layout::plural;
 use super::{Exit, Global, output};
 use crate::client::Client;
@@ -24,16 +24,16 @@ pub struct Args {
 
 /// Connects and prints the ring.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
-    run_on(args, &global.connect().await?, global.json).await
+    run_with_client(args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
-pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     let table = client.ring_table().await?;
     let partitions = u16::try_from(table.owners.len()).ok().filter(|count| count.is_power_of_two());
     let partitions = partitions.ok_or_else(|| Exit::new(Exit::REFUSED, "the peer's ring is malformed; check its version"))?;
     match (&args.key, args.partition) {
-        (Some(key), _) => show_owners(&table, partition_of(&whole_key(key)?, partitions).0, json),
+        (Some(key), _) => show_owners(&table, partition_of(&parse_key(key)?, partitions).0, json),
         (None, Some(partition)) if partition < partitions => show_owners(&table, partition, json),
         (None, Some(partition)) => {
             let message = format!("partition {partition} does not exist; expected 0 to {}", partitions - 1);
@@ -72,8 +72,8 @@ fn show_ring(table: &RingTable, json: bool) -> Result<(), Exit> {
         plural(table.owners.len(), "partition"),
         table.replicas
     ))?;
-    let mut shown = Table::new();
-    shown.load_preset(UTF8_FULL_CONDENSED).set_header([
+    let mut rendered = Table::new();
+    rendered.load_preset(UTF8_FULL_CONDENSED).set_header([
         "peer",
         "address",
         "member",
@@ -83,18 +83,18 @@ fn show_ring(table: &RingTable, json: bool) -> Result<(), Exit> {
         "share",
         "first owner of",
     ]);
-    let all: usize = shares.iter().map(|(_, (owned, _))| owned).sum();
+    let total: usize = shares.iter().map(|(_, (owned, _))| owned).sum();
     for (founder, (owned, first)) in shares {
-        shown.add_row([
+        rendered.add_row([
             founder.name.clone(),
             founder.address.clone(),
             founder.member.to_string().chars().take(8).collect(),
             founder.zone.clone(),
             founder.weight.to_string(),
             owned.to_string(),
-            format!("{:.1} %", 100.0 * owned as f64 / all.max(1) as f64),
+            format!("{:.1} %", 100.0 * owned as f64 / total.max(1) as f64),
             first.to_string(),
         ]);
     }
-    output::print_line(shown)
+    output::print_line(rendered)
 }

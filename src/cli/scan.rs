@@ -33,24 +33,24 @@ pub struct Args {
 
 /// Connects and lists.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
-    run_on(args, &global.connect().await?, global.json).await
+    run_with_client(args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
-pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     let session = args.flags.context()?;
-    let mut left = args.limit.unwrap_or(u64::MAX);
+    let mut remaining = args.limit.unwrap_or(u64::MAX);
     let mut after = Bytes::from(args.after.clone());
-    while left > 0 {
+    while remaining > 0 {
         let list = List {
             prefix: Bytes::from(args.prefix.clone()),
             after: after.clone(),
-            limit: left.min(SCAN_PAGE_KEYS_MAX as u64) as u32,
+            limit: remaining.min(SCAN_PAGE_KEYS_MAX as u64) as u32,
             r: args.flags.r,
             deadline_ms: args.flags.deadline_ms(),
         };
         let page = client.list(list).await?;
-        left = left.saturating_sub(page.keys.len() as u64);
+        remaining = remaining.saturating_sub(page.keys.len() as u64);
         show_page(&args, page.keys, session.clone(), client, json).await?;
         if !page.more {
             break;
@@ -77,17 +77,17 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, session: Bytes, client: &Clien
         return output::print(&out);
     }
     // Fetch in concurrent chunks: sequential round trips would be slow, and a whole page of values could be large.
-    for some in keys.chunks(VALUES_AT_ONCE) {
-        let asked: Vec<_> = some
+    for chunk in keys.chunks(CONCURRENT_READS) {
+        let tasks: Vec<_> = chunk
             .iter()
             .map(|key| {
                 let (client, get) = (client.clone(), get(args, key.clone(), session.clone()));
                 tokio::spawn(async move { client.get(get).await })
             })
             .collect();
-        for (key, answer) in some.iter().zip(asked) {
-            let answer = answer.await.map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))??;
-            show_value(key, answer, &mut out, json);
+        for (key, response) in chunk.iter().zip(tasks) {
+            let response = response.await.map_err(|error| Exit::new(Exit::UNAVAILABLE, error.to_string()))??;
+            show_value(key, response, &mut out, json);
         }
         output::print(&out)?;
         out.clear();
@@ -96,7 +96,7 @@ async fn show_page(args: &Args, keys: Vec<Bytes>, session: Bytes, client: &Clien
 }
 
 /// Maximum concurrent value reads.
-const VALUES_AT_ONCE: usize = 32;
+const CONCURRENT_READS: usize = 32;
 
 fn get(args: &Args, key: Bytes, session: Bytes) -> Get {
     let (r, deadline_ms) = (args.flags.r, args.flags.deadline_ms());
@@ -104,8 +104,8 @@ fn get(args: &Args, key: Bytes, session: Bytes) -> Get {
 }
 
 /// Appends the line for one key. Skips keys deleted since the page was listed.
-fn show_value(key: &[u8], answer: Read, out: &mut Vec<u8>, json: bool) {
-    let Read::Found(found) = answer else { return };
+fn show_value(key: &[u8], response: Read, out: &mut Vec<u8>, json: bool) {
+    let Read::Found(found) = response else { return };
     if json {
         let summary = json!({ "key": output::key_text(key), "context": Sealed::to_text(&found.context) });
         out.extend(super::get::with_values(&summary, &found).bytes());

@@ -1,7 +1,7 @@
 //! `henge serve`: runs one peer.
 
-use super::global::{read_secret, read_short};
-use super::options::{InForce, LogFormat, Told};
+use super::global::{read_credential, read_secret};
+use super::options::{EffectiveOptions, LogFormat, PeerOptions};
 use super::reexec::{Reexec, is_restart};
 use super::signals::{StartupGuard, ignore_reload_signals};
 use super::{Exit, Global, cgroup};
@@ -24,7 +24,7 @@ use tracing_subscriber::prelude::*;
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
-    told: Told,
+    options: PeerOptions,
     /// TOML configuration file; flags and environment variables override it
     #[arg(long, env = "HENGE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
@@ -48,9 +48,9 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<()
     ignore_reload_signals(|message| tracing::info!("{message}"))?;
     let startup = StartupGuard::arm()?;
     let reexec = Reexec::prepare();
-    let InForce { told, .. } = InForce::settle(args.told, global, matches, args.config.as_deref())?;
-    let (mut config, options, gateways) = prepare(&told)?;
-    start_tracing(&told)?;
+    let EffectiveOptions { options, .. } = EffectiveOptions::resolve(args.options, global, matches, args.config.as_deref())?;
+    let (mut config, serve_options, gateways) = prepare(&options)?;
+    start_tracing(&options)?;
     if let Some(limit) = cgroup::memory_limit().filter(|limit| *limit <= config.memory_bytes as u64) {
         tracing::warn!(
             limit,
@@ -62,47 +62,47 @@ pub async fn run(args: Args, matches: &ArgMatches, global: &Global) -> Result<()
     if !is_restart() {
         config.quarantine = args.quarantine;
         if let (Some(member), Some(from)) = (&args.replace, &args.from) {
-            config.replace = Some(ask_for_members(member, from, config.secret.clone()).await?);
+            config.replace = Some(fetch_replacement(member, from, config.secret.clone()).await?);
         }
     }
     let ready = || {
         drop(startup);
         notify_ready();
     };
-    let ended = serve_with(config, options, gateways, ready).await;
-    if let Err(ServeError::StartAnew { .. }) = &ended {
+    let result = serve_with(config, serve_options, gateways, ready).await;
+    if let Err(ServeError::StartAnew { .. }) = &result {
         reexec.exec();
     }
-    ended.map_err(|error| Exit::new(code(&error), error.to_string()))
+    result.map_err(|error| Exit::new(exit_code(&error), error.to_string()))
 }
 
 /// Builds the server configuration and frontends, reading any referenced files. Exit code 2 if an option is missing or invalid.
-pub(super) fn prepare(told: &Told) -> Result<(Config, ServeOptions, Vec<Gateway>), Exit> {
-    let Some(dir) = told.dir.clone() else {
+pub(super) fn prepare(options: &PeerOptions) -> Result<(Config, ServeOptions, Vec<Gateway>), Exit> {
+    let Some(dir) = options.dir.clone() else {
         return Err(Exit::new(Exit::USAGE, "no data directory; set --dir, HENGE_DIR, or `dir` in the --config file"));
     };
-    log_filter(told)?;
+    log_filter(options)?;
     let config = Config {
-        name: name(told, &dir)?,
+        name: name(options, &dir)?,
         dir,
-        listen: told.listen.clone().unwrap_or_default(),
-        advertise: told.advertise.as_deref().map(|address| dial_address("--advertise", address)).transpose()?,
-        zone: label("--zone", told.zone.as_deref().unwrap_or_default(), limits::ZONE_BYTES_MAX)?,
-        weight: told.weight.unwrap_or(1),
-        secret: told.secret_file.as_deref().map(read_secret).transpose()?,
-        found: told.found.unwrap_or_default(),
+        listen: options.listen.clone().unwrap_or_default(),
+        advertise: options.advertise.as_deref().map(|address| dial_address("--advertise", address)).transpose()?,
+        zone: label("--zone", options.zone.as_deref().unwrap_or_default(), limits::ZONE_BYTES_MAX)?,
+        weight: options.weight.unwrap_or(1),
+        secret: options.secret_file.as_deref().map(read_secret).transpose()?,
+        found: options.found.unwrap_or_default(),
         quarantine: false,
         replace: None,
-        sync: told.sync.unwrap_or_default(),
-        hedges: !told.no_hedge.unwrap_or_default(),
-        slow_request: Duration::from_millis(told.slow_ms.unwrap_or(limits::SLOW_REQUEST_MS_DEFAULT)),
-        memory_bytes: usize::try_from(told.memory.unwrap_or(limits::MEMORY_BYTES_DEFAULT)).unwrap_or(usize::MAX),
-        unload_after: told
+        sync: options.sync.unwrap_or_default(),
+        hedges: !options.no_hedge.unwrap_or_default(),
+        slow_request: Duration::from_millis(options.slow_ms.unwrap_or(limits::SLOW_REQUEST_MS_DEFAULT)),
+        memory_bytes: usize::try_from(options.memory.unwrap_or(limits::MEMORY_BYTES_DEFAULT)).unwrap_or(usize::MAX),
+        unload_after: options
             .unload_after
             .map_or(Duration::from_millis(limits::UNLOAD_AFTER_MS), |seconds| Duration::from_secs(seconds.into())),
         stop_at_eof: false,
     };
-    Ok((config, ServeOptions { seeds: seeds(told)? }, gateways(told)?))
+    Ok((config, ServeOptions { seeds: seeds(options)? }, gateways(options)?))
 }
 
 /// The items of a list option. Blank ones are dropped: templates produce empty variables and trailing commas.
@@ -111,8 +111,8 @@ fn items(list: &Option<Vec<String>>) -> impl Iterator<Item = &str> {
 }
 
 /// The validated `--seeds`, without duplicates.
-fn seeds(told: &Told) -> Result<Vec<String>, Exit> {
-    let seeds: BTreeSet<&str> = items(&told.seeds).collect();
+fn seeds(options: &PeerOptions) -> Result<Vec<String>, Exit> {
+    let seeds: BTreeSet<&str> = items(&options.seeds).collect();
     if seeds.len() > limits::MEMBERS_MAX {
         return Err(Exit::new(Exit::USAGE, format!("--seeds takes at most {} addresses", limits::MEMBERS_MAX)));
     }
@@ -133,26 +133,28 @@ fn notify_ready() {
 }
 
 /// The configured HTTP and RESP frontends.
-fn gateways(told: &Told) -> Result<Vec<Gateway>, Exit> {
-    let token = told.client_token_file.as_deref().map(read_token).transpose()?;
-    let insecure = told.insecure.unwrap_or_default();
+fn gateways(options: &PeerOptions) -> Result<Vec<Gateway>, Exit> {
+    let token = options.client_token_file.as_deref().map(read_token).transpose()?;
+    let insecure = options.insecure.unwrap_or_default();
     let host = |host: &str| host.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --http-allowed-hosts: {error}")));
-    let hosts = items(&told.http_allowed_hosts).map(host).collect::<Result<Vec<http::AllowedHost>, Exit>>()?;
-    let http =
-        told.http.clone().map(|listen| http::gateway_with_hosts(listen, insecure, http::Options { token: token.clone() }, hosts));
-    let resp = told.resp.clone().map(|listen| resp::gateway(listen, insecure, resp::Options { token }));
+    let hosts = items(&options.http_allowed_hosts).map(host).collect::<Result<Vec<http::AllowedHost>, Exit>>()?;
+    let http = options
+        .http
+        .clone()
+        .map(|listen| http::gateway_with_hosts(listen, insecure, http::Options { token: token.clone() }, hosts));
+    let resp = options.resp.clone().map(|listen| resp::gateway(listen, insecure, resp::Options { token }));
     Ok(http.into_iter().chain(resp).collect())
 }
 
 /// Reads a client token. Exit code 2 if the file is unreadable or the token is invalid.
 fn read_token(file: &Path) -> Result<Token, Exit> {
-    let refused = |reason: String| Exit::new(Exit::USAGE, format!("cannot use token file {}: {reason}", file.display()));
-    let contents = read_short(file).map_err(|error| refused(error.to_string()))?;
-    Token::new(&contents).map_err(|error| refused(error.to_string()))
+    let invalid = |reason: String| Exit::new(Exit::USAGE, format!("cannot use token file {}: {reason}", file.display()));
+    let contents = read_credential(file).map_err(|error| invalid(error.to_string()))?;
+    Token::new(&contents).map_err(|error| invalid(error.to_string()))
 }
 
 /// Fetches the member list from a running peer and looks up the member to replace.
-async fn ask_for_members(member: &str, from: &str, secret: Option<Secret>) -> Result<Replacement, Exit> {
+async fn fetch_replacement(member: &str, from: &str, secret: Option<Secret>) -> Result<Replacement, Exit> {
     let client = Client::connect(&[from.to_string()], Options { secret, ..Options::default() }).await?;
     let description =
         client.describe_at(from).await.map_err(|failure| Exit::new(Exit::UNAVAILABLE, format!("{from}: {}", failure.message)))?;
@@ -164,11 +166,11 @@ async fn ask_for_members(member: &str, from: &str, secret: Option<Secret>) -> Re
         return Err(Exit::new(Exit::REFUSED, message));
     }
     let names = DisplayNames::new(founders);
-    let is_meant = |founder: &&Founder| {
+    let is_match = |founder: &&Founder| {
         [&founder.name, &names.of(founder.member), &founder.address, &founder.member.to_string()].contains(&&member.to_string())
     };
-    let meant: Vec<&Founder> = founders.iter().filter(is_meant).collect();
-    match meant.as_slice() {
+    let matching: Vec<&Founder> = founders.iter().filter(is_match).collect();
+    match matching.as_slice() {
         [founder] if founder.member == description.founder.member => {
             Err(Exit::new(Exit::REFUSED, format!("cannot replace {member}: it is running at {from}")))
         }
@@ -180,7 +182,7 @@ async fn ask_for_members(member: &str, from: &str, secret: Option<Secret>) -> Re
         _ => {
             let known: Vec<String> =
                 founders.iter().map(|founder| format!("{} ({})", names.of(founder.member), founder.address)).collect();
-            let message = format!("{member} matches {} members; set --replace to one of: {}", meant.len(), known.join(", "));
+            let message = format!("{member} matches {} members; set --replace to one of: {}", matching.len(), known.join(", "));
             Err(Exit::new(Exit::USAGE, message))
         }
     }
@@ -188,7 +190,7 @@ async fn ask_for_members(member: &str, from: &str, secret: Option<Secret>) -> Re
 
 /// Maps a server error to an exit code. A peer that halts itself exits with 1 so that its supervisor sees a failure; invalid
 /// configuration gives 2.
-pub(super) fn code(error: &ServeError) -> u8 {
+pub(super) fn exit_code(error: &ServeError) -> u8 {
     match error {
         ServeError::Halted { .. } | ServeError::StartAnew { .. } | ServeError::Threads { .. } => 1,
         ServeError::Address { .. }
@@ -201,29 +203,29 @@ pub(super) fn code(error: &ServeError) -> u8 {
 }
 
 /// Sets up logging to stderr. Exit code 2 if the filter is invalid.
-fn start_tracing(told: &Told) -> Result<(), Exit> {
+fn start_tracing(options: &PeerOptions) -> Result<(), Exit> {
     use std::io::IsTerminal;
     // Reporting a failed write would panic when standard error is a closed pipe or on a full disk.
     let events = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false).log_internal_errors(false);
-    let events = match told.log {
+    let events = match options.log {
         Some(LogFormat::Json) => events.json().boxed(),
         _ => events.with_ansi(std::io::stderr().is_terminal()).boxed(),
     };
-    tracing_subscriber::registry().with(log_filter(told)?).with(events).init();
+    tracing_subscriber::registry().with(log_filter(options)?).with(events).init();
     Ok(())
 }
 
-fn log_filter(told: &Told) -> Result<Targets, Exit> {
-    let filter = told.log_filter.as_deref().unwrap_or("info");
+fn log_filter(options: &PeerOptions) -> Result<Targets, Exit> {
+    let filter = options.log_filter.as_deref().unwrap_or("info");
     filter.parse().map_err(|error| Exit::new(Exit::USAGE, format!("invalid --log-filter {filter:?}: {error}")))
 }
 
 /// The peer's name. A default that is too long is shortened; an explicit name is refused.
-fn name(told: &Told, dir: &Path) -> Result<String, Exit> {
-    let given = |name: &Option<String>| name.clone().filter(|name| !name.is_empty());
-    let mut default = given(&told.default_name).unwrap_or_else(|| name_of(dir));
+fn name(options: &PeerOptions, dir: &Path) -> Result<String, Exit> {
+    let non_empty = |name: &Option<String>| name.clone().filter(|name| !name.is_empty());
+    let mut default = non_empty(&options.default_name).unwrap_or_else(|| dir_name(dir));
     default.truncate(default.floor_char_boundary(limits::MEMBER_NAME_BYTES_MAX));
-    label("--name", &given(&told.name).unwrap_or(default), limits::MEMBER_NAME_BYTES_MAX)
+    label("--name", &non_empty(&options.name).unwrap_or(default), limits::MEMBER_NAME_BYTES_MAX)
 }
 
 /// Refuses a name or zone that the member list would reject later.
@@ -238,7 +240,7 @@ fn label(flag: &str, text: &str, bytes_max: usize) -> Result<String, Exit> {
 }
 
 /// The last component of the data directory's path.
-fn name_of(dir: &Path) -> String {
-    let whole = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
-    whole.file_name().map_or_else(|| "peer".to_string(), |name| name.to_string_lossy().into_owned())
+fn dir_name(dir: &Path) -> String {
+    let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
+    absolute.file_name().map_or_else(|| "peer".to_string(), |name| name.to_string_lossy().into_owned())
 }

@@ -65,15 +65,19 @@ enum ShellCommand {
 /// Connects and runs commands until `exit` or the end of input.
 pub async fn run(_: Args, global: &Global) -> Result<(), Exit> {
     let client = global.connect().await?;
-    if std::io::stdin().is_terminal() { converse(&client, global.json).await } else { obey(&client, global.json).await }
+    if std::io::stdin().is_terminal() {
+        run_interactive(&client, global.json).await
+    } else {
+        run_script(&client, global.json).await
+    }
 }
 
 /// Runs piped commands without a prompt.
-async fn obey(client: &Client, json: bool) -> Result<(), Exit> {
+async fn run_script(client: &Client, json: bool) -> Result<(), Exit> {
     for line in std::io::stdin().lock().lines() {
         let line = line.map_err(|error| Exit::new(Exit::USAGE, format!("cannot read standard input: {error}")))?;
         let line = line.trim_start_matches('\u{feff}');
-        if !line.trim_start().starts_with('#') && !perform(line, client, json).await? {
+        if !line.trim_start().starts_with('#') && !execute(line, client, json).await? {
             break;
         }
     }
@@ -81,7 +85,7 @@ async fn obey(client: &Client, json: bool) -> Result<(), Exit> {
 }
 
 /// Runs interactively, with line editing and history.
-async fn converse(client: &Client, json: bool) -> Result<(), Exit> {
+async fn run_interactive(client: &Client, json: bool) -> Result<(), Exit> {
     let failed = |error: ReadlineError| Exit::new(Exit::USAGE, format!("cannot use this terminal: {error}"));
     let mut editor = DefaultEditor::new().map_err(failed)?;
     let history = history_file();
@@ -89,7 +93,7 @@ async fn converse(client: &Client, json: bool) -> Result<(), Exit> {
         // The file does not exist on first use.
         let _ = editor.load_history(file);
     }
-    output::remark("Type HELP to list commands, and EXIT or Ctrl-D to quit.");
+    output::eprint_line("Type HELP to list commands, and EXIT or Ctrl-D to quit.");
     loop {
         // Blocking the event loop is safe here: no request is in flight.
         match editor.readline("henge> ") {
@@ -97,7 +101,7 @@ async fn converse(client: &Client, json: bool) -> Result<(), Exit> {
                 if !line.trim().is_empty() {
                     let _ = editor.add_history_entry(line.as_str());
                 }
-                if !perform(&line, client, json).await? {
+                if !execute(&line, client, json).await? {
                     break;
                 }
             }
@@ -109,29 +113,29 @@ async fn converse(client: &Client, json: bool) -> Result<(), Exit> {
     if let Some(file) = &history
         && let Err(error) = editor.save_history(file)
     {
-        output::remark(format!("cannot save history to {}: {error}", file.display()));
+        output::eprint_line(format!("cannot save history to {}: {error}", file.display()));
     }
     Ok(())
 }
 
 /// Executes one line and returns false on `exit`. Command errors are printed and do not end the shell. Fails only if standard
 /// output is closed.
-async fn perform(line: &str, client: &Client, json: bool) -> Result<bool, Exit> {
-    let mut words = match lexer::words(line) {
-        Ok(words) => words,
+async fn execute(line: &str, client: &Client, json: bool) -> Result<bool, Exit> {
+    let mut argv = match lexer::split(line) {
+        Ok(argv) => argv,
         Err(reason) => {
-            output::remark(format!("{reason}; nothing was done"));
+            output::eprint_line(format!("{reason}; nothing was done"));
             return Ok(true);
         }
     };
-    let Some(command) = words.first_mut() else { return Ok(true) };
+    let Some(command) = argv.first_mut() else { return Ok(true) };
     *command = command.to_lowercase();
     if command == "help"
-        && let Some(about) = words.get_mut(1)
+        && let Some(topic) = argv.get_mut(1)
     {
-        *about = about.to_lowercase();
+        *topic = topic.to_lowercase();
     }
-    let line = match ShellLine::try_parse_from(&words) {
+    let line = match ShellLine::try_parse_from(&argv) {
         Ok(line) => line,
         Err(error) => {
             help::print(&error);
@@ -139,23 +143,23 @@ async fn perform(line: &str, client: &Client, json: bool) -> Result<bool, Exit> 
         }
     };
     let json = json || line.json;
-    let done = match line.command {
-        ShellCommand::Put(args) => put::run_on(args, client, json).await,
-        ShellCommand::Get(args) => get::run_on(args, client, json).await,
-        ShellCommand::Query(args) => query::run_on(args, client, json).await,
-        ShellCommand::Why(args) => why::run_on(args, client, json).await,
-        ShellCommand::Patch(args) => patch::run_on(args, client, json).await,
-        ShellCommand::Delete(args) => del::run_on(args, client, json).await,
-        ShellCommand::Incr(args) => incr::run_on(args, client, json).await,
-        ShellCommand::Expire(args) => expire::run_on(args, client, json).await,
-        ShellCommand::Scan(args) => scan::run_on(args, client, json).await,
-        ShellCommand::Status(args) => status::run_on(args, client, json).await,
+    let result = match line.command {
+        ShellCommand::Put(args) => put::run_with_client(args, client, json).await,
+        ShellCommand::Get(args) => get::run_with_client(args, client, json).await,
+        ShellCommand::Query(args) => query::run_with_client(args, client, json).await,
+        ShellCommand::Why(args) => why::run_with_client(args, client, json).await,
+        ShellCommand::Patch(args) => patch::run_with_client(args, client, json).await,
+        ShellCommand::Delete(args) => del::run_with_client(args, client, json).await,
+        ShellCommand::Incr(args) => incr::run_with_client(args, client, json).await,
+        ShellCommand::Expire(args) => expire::run_with_client(args, client, json).await,
+        ShellCommand::Scan(args) => scan::run_with_client(args, client, json).await,
+        ShellCommand::Status(args) => status::run_with_client(args, client, json).await,
         ShellCommand::Exit => return Ok(false),
     };
-    match done {
+    match result {
         Err(Exit { code: 0, message: None }) => Err(Exit::silent(0)),
         Err(Exit { message: Some(message), .. }) => {
-            output::remark(message);
+            output::eprint_line(message);
             Ok(true)
         }
         _ => Ok(true),
@@ -166,9 +170,9 @@ async fn perform(line: &str, client: &Client, json: bool) -> Result<bool, Exit> 
 fn history_file() -> Option<PathBuf> {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let state = set("XDG_STATE_HOME").or_else(|| Some(set("HOME")?.join(".local/state")))?;
-    let folder = state.join("henge");
-    std::fs::create_dir_all(&folder).ok()?;
-    Some(folder.join("shell-history"))
+    let dir = state.join("henge");
+    std::fs::create_dir_all(&dir).ok()?;
+    Some(dir.join("shell-history"))
 }
 
 #[cfg(test)]
@@ -190,7 +194,7 @@ mod tests {
             "exit",
             "quit",
         ] {
-            assert!(ShellLine::try_parse_from(lexer::words(line).unwrap()).is_ok(), "{line}");
+            assert!(ShellLine::try_parse_from(lexer::split(line).unwrap()).is_ok(), "{line}");
         }
         assert!(ShellLine::try_parse_from(["frobnicate"]).is_err());
     }

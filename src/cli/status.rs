@@ -29,11 +29,11 @@ struct Report {
 
 /// Connects and prints the cluster's status.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
-    run_on(args, &global.connect().await?, global.json).await
+    run_with_client(args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
-pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     let mut reports = collect(client, json).await?;
     // Natural order: peer-2 before peer-10.
     reports.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));

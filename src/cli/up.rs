@@ -2,9 +2,9 @@
 
 use super::form::{form, parse_partitions};
 use super::layout::plural;
-use super::options::{Told, parse_memory, parse_sync, show_sync};
+use super::options::{PeerOptions, format_sync, parse_memory, parse_sync};
 use super::signals::{StopSignals, ignore_reload_signals};
-use super::size::show_size;
+use super::size::format_size;
 use super::{Exit, Global, cgroup, output};
 use crate::client::{Client, Options};
 use crate::gateway::http::AllowedHost;
@@ -26,78 +26,78 @@ use tokio::time::{Instant, sleep, timeout};
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Number of peers
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100), help_heading = "Cluster")]
+    #[arg(is_oversized, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100), help_heading = "Cluster")]
     peers: u16,
     /// Peer i listens on 127.0.0.1 at this port + i, for HTTP at this port + 100 + i, and for Redis clients at this port + 200 + i
-    #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000), help_heading = "Network")]
+    #[arg(is_oversized, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000), help_heading = "Network")]
     base_port: u16,
     /// Parent of the peers' data directories
-    #[arg(long, value_name = "DIR", default_value = "henge-data", help_heading = "Storage")]
+    #[arg(is_oversized, value_name = "DIR", default_value = "henge-data", help_heading = "Storage")]
     dir: PathBuf,
     /// Replication factor (N) of a new cluster
-    #[arg(long, default_value_t = limits::REPLICAS_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
+    #[arg(is_oversized, default_value_t = limits::REPLICAS_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
     #[arg(help_heading = "Cluster")]
     replicas: u8,
     /// Number of partitions of a new cluster
-    #[arg(long, default_value_t = limits::PARTITIONS_DEFAULT, value_parser = parse_partitions, help_heading = "Cluster")]
+    #[arg(is_oversized, default_value_t = limits::PARTITIONS_DEFAULT, value_parser = parse_partitions, help_heading = "Cluster")]
     partitions: u16,
     /// When to sync the write-ahead logs: always, interval:MS, never
-    #[arg(long, default_value = "always", value_parser = parse_sync, help_heading = "Storage")]
+    #[arg(is_oversized, default_value = "always", value_parser = parse_sync, help_heading = "Storage")]
     sync: SyncMode,
     /// Memory limit per peer, for example 4GiB [default: 1GiB, less under a cgroup limit]
-    #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
+    #[arg(is_oversized, value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
     memory: Option<u64>,
     /// Disable hedged reads
-    #[arg(long, help_heading = "Network")]
+    #[arg(is_oversized, help_heading = "Network")]
     no_hedge: bool,
     /// Host names that the HTTP listener accepts besides localhost and IP addresses, such as a reverse proxy's; * accepts any
-    #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Network")]
+    #[arg(is_oversized, value_name = "NAME,...", value_delimiter = ',', help_heading = "Network")]
     http_allowed_hosts: Vec<AllowedHost>,
 }
 
 /// Timeout for the peers to connect to each other once all of them respond.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
 /// Polling interval during startup.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the peers may take to stop before they are killed.
 const STOP_DEADLINE: Duration = Duration::from_secs(15);
 
 /// Starts the peers, bootstraps the cluster, prints a summary and monitors the peers until Ctrl-C or SIGTERM.
 pub async fn run(mut args: Args, global: &Global) -> Result<(), Exit> {
     let mut stop_signals = StopSignals::install()?;
-    ignore_reload_signals(output::remark)?;
+    ignore_reload_signals(output::eprint_line)?;
     args.memory = args.memory.or_else(|| memory_share(args.peers));
     let options = global.options()?;
     let program = std::env::current_exe()
         .map_err(|error| Exit::new(Exit::UNAVAILABLE, format!("cannot locate the henge executable: {error}")))?;
-    let plan: Vec<Plan> = (1..=args.peers).map(|number| Plan::new(&args, global, &program, number)).collect();
-    check_ports(&plan)?;
-    make_folder(&args.dir)?;
+    let specs: Vec<PeerSpec> = (1..=args.peers).map(|number| PeerSpec::new(&args, global, &program, number)).collect();
+    check_ports(&specs)?;
+    create_data_dir(&args.dir)?;
     let mut peers = Vec::new();
-    for plan in plan {
-        let mut child = plan.start()?;
+    for spec in specs {
+        let mut child = spec.start()?;
         let pipe = child.stdin.take();
-        peers.push(Running { plan, child: Some(child), pipe });
+        peers.push(PeerProcess { spec, child: Some(child), pipe });
     }
-    let end = tokio::select! {
+    let result = tokio::select! {
         started = start(&args, &mut peers, options, global.json) => started,
         _ = stop_signals.next() => Ok(()),
     };
     // After a failed startup, the other peers' exit statuses would only repeat the error.
-    stop_all(&mut peers, end.is_ok()).await;
-    end
+    stop_all(&mut peers, result.is_ok()).await;
+    result
 }
 
 /// Each peer's share of the cgroup that they all run in. `None` if the usual default fits, or the peers inherit a setting.
 fn memory_share(peers: u16) -> Option<u64> {
-    let file = std::env::var_os("HENGE_CONFIG").and_then(|file| Told::from_file(Path::new(&file)).ok());
+    let file = std::env::var_os("HENGE_CONFIG").and_then(|file| PeerOptions::from_file(Path::new(&file)).ok());
     let is_inherited = std::env::var_os("HENGE_MEMORY").is_some() || file.is_some_and(|file| file.memory.is_some());
     let share = cgroup::default_memory(cgroup::memory_limit(), peers);
     (share < limits::MEMORY_BYTES_DEFAULT && !is_inherited).then_some(share)
 }
 
 /// A peer's launch configuration.
-struct Plan {
+struct PeerSpec {
     name: String,
     address: String,
     http: String,
@@ -107,16 +107,16 @@ struct Plan {
     arguments: Vec<String>,
 }
 
-struct Running {
-    plan: Plan,
+struct PeerProcess {
+    spec: PeerSpec,
     /// `None` once the process has exited.
     child: Option<Child>,
     /// The write end of the child's standard input, held separately because `Child::wait` would close it.
     pipe: Option<ChildStdin>,
 }
 
-impl Plan {
-    fn new(args: &Args, global: &Global, program: &Path, number: u16) -> Plan {
+impl PeerSpec {
+    fn new(args: &Args, global: &Global, program: &Path, number: u16) -> PeerSpec {
         let name = format!("peer-{number}");
         let [address, http, resp] = [0, 100, 200].map(|offset| format!("127.0.0.1:{}", args.base_port + offset + number));
         // An absolute path makes the printed restart command work from any directory.
@@ -126,10 +126,10 @@ impl Plan {
             arguments.extend([flag.to_string(), at.clone()]);
         }
         if args.sync != SyncMode::Always {
-            arguments.extend(["--sync".to_string(), show_sync(args.sync)]);
+            arguments.extend(["--sync".to_string(), format_sync(args.sync)]);
         }
         if let Some(memory) = args.memory {
-            arguments.extend(["--memory".to_string(), show_size(memory)]);
+            arguments.extend(["--memory".to_string(), format_size(memory)]);
         }
         if args.no_hedge {
             arguments.push("--no-hedge".to_string());
@@ -139,7 +139,7 @@ impl Plan {
             arguments.extend(["--secret-file".to_string(), file.display().to_string()]);
         }
         let log = args.dir.join(format!("{name}.log"));
-        Plan { name, address, http, resp, log, program: program.to_path_buf(), arguments }
+        PeerSpec { name, address, http, resp, log, program: program.to_path_buf(), arguments }
     }
 
     /// Spawns the peer. It stops when its standard input pipe closes, so it does not outlive this process, even after a crash.
@@ -168,53 +168,58 @@ impl Plan {
 }
 
 /// Bootstraps the cluster, prints a summary and monitors the peers. Returns only on error.
-async fn start(args: &Args, peers: &mut [Running], options: Options, json: bool) -> Result<(), Exit> {
-    let addresses: Vec<String> = peers.iter().map(|peer| peer.plan.address.clone()).collect();
+async fn start(args: &Args, peers: &mut [PeerProcess], options: Options, json: bool) -> Result<(), Exit> {
+    let addresses: Vec<String> = peers.iter().map(|peer| peer.spec.address.clone()).collect();
     for peer in &mut *peers {
-        answer(peer, &options).await?;
+        wait_until_listening(peer, &options).await?;
     }
     let deadline = Instant::now() + READY_DEADLINE;
     let formed = form(&addresses, args.replicas, args.partitions, options.clone()).await?;
-    check_as_formed(&formed.change, &addresses)?;
+    check_membership(&formed.change, &addresses)?;
     let client = Client::connect(&addresses, options).await?;
-    let statuses = all_linked(&client, peers, &addresses, deadline).await?;
+    let statuses = wait_until_linked(&client, peers, &addresses, deadline).await?;
     let shown = if json { show_json(&statuses, peers) } else { show(args, &statuses, formed.new) };
     // The cluster is useful without its banner.
     if let Err(Exit { message: Some(message), .. }) = shown {
-        output::remark(message);
+        output::eprint_line(message);
     }
     watch(peers).await;
     Ok(())
 }
 
 /// Waits until a peer has replayed its WAL and responds. If it exits instead, the error includes its last log line.
-async fn answer(peer: &mut Running, options: &Options) -> Result<(), Exit> {
+async fn wait_until_listening(peer: &mut PeerProcess, options: &Options) -> Result<(), Exit> {
     loop {
         check_alive(peer)?;
-        let connected = Client::connect(std::slice::from_ref(&peer.plan.address), options.clone()).await;
+        let connected = Client::connect(std::slice::from_ref(&peer.spec.address), options.clone()).await;
         match connected {
             Ok(_) => return check_alive(peer),
-            Err(crate::client::ClientError::Unreachable { .. }) => sleep(LOOK_EVERY).await,
+            Err(crate::client::ClientError::Unreachable { .. }) => sleep(POLL_INTERVAL).await,
             Err(error) => return Err(error.into()),
         }
     }
 }
 
 /// Checks that every member runs at its bootstrap address; the others would never find a missing or moved peer.
-fn check_as_formed(change: &Change, addresses: &[String]) -> Result<(), Exit> {
+fn check_membership(change: &Change, addresses: &[String]) -> Result<(), Exit> {
     let Change::Formed { founders, .. } = change;
-    let Some(away) = founders.iter().find(|founder| !addresses.contains(&founder.address)) else { return Ok(()) };
+    let Some(absent) = founders.iter().find(|founder| !addresses.contains(&founder.address)) else { return Ok(()) };
     let (count, first) = (founders.len(), founders.first().map_or("", |founder| founder.address.as_str()));
     let message = format!(
         "the cluster in this directory was formed with {count} peers starting at {first}, so {} at {} would be missing; \
          use the original --peers and --base-port",
-        away.name, away.address
+        absent.name, absent.address
     );
     Err(Exit::new(Exit::REFUSED, message))
 }
 
 /// Waits until every peer has a link to every other.
-async fn all_linked(client: &Client, peers: &mut [Running], addresses: &[String], deadline: Instant) -> Result<Vec<Status>, Exit> {
+async fn wait_until_linked(
+    client: &Client,
+    peers: &mut [PeerProcess],
+    addresses: &[String],
+    deadline: Instant,
+) -> Result<Vec<Status>, Exit> {
     loop {
         let mut statuses = Vec::new();
         let mut missing = String::new();
@@ -226,8 +231,8 @@ async fn all_linked(client: &Client, peers: &mut [Running], addresses: &[String]
             }
         }
         let linked = |status: &Status| status.links.len() + 1 >= addresses.len() && status.links.iter().all(|link| link.up);
-        if let Some(alone) = statuses.iter().find(|status| !linked(status)) {
-            missing = format!("{} is not connected to all peers", alone.member.name);
+        if let Some(unlinked) = statuses.iter().find(|status| !linked(status)) {
+            missing = format!("{} is not connected to all peers", unlinked.member.name);
         }
         if missing.is_empty() {
             return Ok(statuses);
@@ -237,36 +242,36 @@ async fn all_linked(client: &Client, peers: &mut [Running], addresses: &[String]
                 format!("startup timed out after {} s: {missing}; see the peers' log files in --dir", READY_DEADLINE.as_secs());
             return Err(Exit::new(Exit::UNAVAILABLE, message));
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-fn check_alive(peer: &mut Running) -> Result<(), Exit> {
-    let ended = peer.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
-    let Some(status) = ended else { return Ok(()) };
+fn check_alive(peer: &mut PeerProcess) -> Result<(), Exit> {
+    let exited = peer.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
+    let Some(status) = exited else { return Ok(()) };
     peer.child = None;
-    let said = last_line(&peer.plan.log).unwrap_or_else(|| "no log output".to_string());
-    Err(Exit::new(Exit::UNAVAILABLE, format!("{} did not start ({}): {said}", peer.plan.name, describe(status))))
+    let last_log_line = last_line(&peer.spec.log).unwrap_or_else(|| "no log output".to_string());
+    Err(Exit::new(Exit::UNAVAILABLE, format!("{} did not start ({}): {last_log_line}", peer.spec.name, describe(status))))
 }
 
 /// Reports each child's exit with a restart command. Never returns, because manually restarted peers are not children and may still
 /// be running.
-async fn watch(peers: &mut [Running]) {
-    let watching = peers.iter_mut().map(|Running { plan, child, .. }| async move {
+async fn watch(peers: &mut [PeerProcess]) {
+    let watchers = peers.iter_mut().map(|PeerProcess { spec, child, .. }| async move {
         let Some(running) = child else { return };
         let status = running.wait().await;
         *child = None;
-        let how = status.map_or_else(|error| error.to_string(), describe);
-        output::remark(format!(
-            "\n{} exited ({how}); its log is {}; restart it with:\n  {}",
-            plan.name,
-            plan.log.display(),
-            plan.serve_line()
+        let cause = status.map_or_else(|error| error.to_string(), describe);
+        output::eprint_line(format!(
+            "\n{} exited ({cause}); its log is {}; restart it with:\n  {}",
+            spec.name,
+            spec.log.display(),
+            spec.serve_line()
         ));
     });
-    let mut all: Vec<_> = watching.map(Box::pin).collect();
+    let mut all: Vec<_> = watchers.map(Box::pin).collect();
     std::future::poll_fn(|context| {
-        all.retain_mut(|one| one.as_mut().poll(context).is_pending());
+        all.retain_mut(|watcher| watcher.as_mut().poll(context).is_pending());
         std::task::Poll::<()>::Pending
     })
     .await;
@@ -282,23 +287,26 @@ fn describe(status: ExitStatus) -> String {
 }
 
 /// Stops all children by closing their standard input, and kills any still running after `STOP_DEADLINE`.
-async fn stop_all(peers: &mut [Running], tell: bool) {
+async fn stop_all(peers: &mut [PeerProcess], report_failures: bool) {
     peers.iter_mut().for_each(|peer| drop(peer.pipe.take()));
-    let running: Vec<_> = peers.iter_mut().filter_map(|peer| Some((&peer.plan, peer.child.as_mut()?))).collect();
+    let running: Vec<_> = peers.iter_mut().filter_map(|peer| Some((&peer.spec, peer.child.as_mut()?))).collect();
     if running.is_empty() {
         return;
     }
-    output::remark(format!("stopping {}", plural(running.len(), "peer")));
+    output::eprint_line(format!("stopping {}", plural(running.len(), "peer")));
     let deadline = Instant::now() + STOP_DEADLINE;
-    for (plan, child) in running {
+    for (spec, child) in running {
         match timeout(deadline.saturating_duration_since(Instant::now()), child.wait()).await {
-            Ok(Ok(status)) if status.success() || !tell => {}
-            Ok(Ok(status)) => {
-                output::remark(format!("{} did not stop cleanly ({}); see {}", plan.name, describe(status), plan.log.display()))
-            }
-            Ok(Err(error)) => output::remark(format!("cannot wait for {}: {error}", plan.name)),
+            Ok(Ok(status)) if status.success() || !report_failures => {}
+            Ok(Ok(status)) => output::eprint_line(format!(
+                "{} did not stop cleanly ({}); see {}",
+                spec.name,
+                describe(status),
+                spec.log.display()
+            )),
+            Ok(Err(error)) => output::eprint_line(format!("cannot wait for {}: {error}", spec.name)),
             Err(_) => {
-                output::remark(format!("{} did not stop in time; killing it (acknowledged writes are safe)", plan.name));
+                output::eprint_line(format!("{} did not stop in time; killing it (acknowledged writes are safe)", spec.name));
                 let _ = child.kill().await;
             }
         }
@@ -306,8 +314,9 @@ async fn stop_all(peers: &mut [Running], tell: bool) {
 }
 
 /// Every port has to be free before anything is started.
-fn check_ports(plan: &[Plan]) -> Result<(), Exit> {
-    for (name, address) in plan.iter().flat_map(|peer| [&peer.address, &peer.http, &peer.resp].map(|address| (&peer.name, address)))
+fn check_ports(specs: &[PeerSpec]) -> Result<(), Exit> {
+    for (name, address) in
+        specs.iter().flat_map(|peer| [&peer.address, &peer.http, &peer.resp].map(|address| (&peer.name, address)))
     {
         if let Err(error) = TcpListener::bind(address) {
             let message = format!(
@@ -319,7 +328,7 @@ fn check_ports(plan: &[Plan]) -> Result<(), Exit> {
     Ok(())
 }
 
-fn make_folder(dir: &Path) -> Result<(), Exit> {
+fn create_data_dir(dir: &Path) -> Result<(), Exit> {
     let failed =
         |error| Exit::new(Exit::REFUSED, format!("cannot create directory {}: {error}; choose another --dir", dir.display()));
     data_dir::create(dir).map_err(failed)
@@ -327,8 +336,8 @@ fn make_folder(dir: &Path) -> Result<(), Exit> {
 
 /// Opens a peer's log file for appending, or truncates it if it is too large.
 fn open_log(path: &Path) -> Result<File, Exit> {
-    let long = std::fs::metadata(path).is_ok_and(|found| found.len() > EVENT_LOG_BYTES_MAX);
-    let opened = match long {
+    let is_oversized = std::fs::metadata(path).is_ok_and(|found| found.len() > EVENT_LOG_BYTES_MAX);
+    let opened = match is_oversized {
         true => File::create(path),
         false => OpenOptions::new().create(true).append(true).open(path),
     };
@@ -374,12 +383,12 @@ fn show(args: &Args, statuses: &[Status], new: bool) -> Result<(), Exit> {
             member.partitions.to_string(),
             member.keys.to_string(),
             format!("{up}/{}", links.len()),
-            show_sync(member.sync),
+            format_sync(member.sync),
         ]);
     }
     output::print_line(table)?;
-    let what = if new { "formed" } else { "back" };
-    output::print_line(format!("The cluster is {what}: {}, data in {}.", plural(statuses.len(), "peer"), args.dir.display()))?;
+    let state = if new { "formed" } else { "back" };
+    output::print_line(format!("The cluster is {state}: {}, data in {}.", plural(statuses.len(), "peer"), args.dir.display()))?;
     let peer = match args.base_port {
         7400 => String::new(),
         base => format!(" --peer 127.0.0.1:{}", base + 1),
@@ -393,11 +402,11 @@ fn show(args: &Args, statuses: &[Status], new: bool) -> Result<(), Exit> {
     output::print_line("\nCtrl-C stops all peers; the same command starts them again with their data.")
 }
 
-fn show_json(statuses: &[Status], peers: &[Running]) -> Result<(), Exit> {
-    for (Status { member, links, .. }, Running { plan, .. }) in statuses.iter().zip(peers) {
+fn show_json(statuses: &[Status], peers: &[PeerProcess]) -> Result<(), Exit> {
+    for (Status { member, links, .. }, PeerProcess { spec, .. }) in statuses.iter().zip(peers) {
         let up = links.iter().filter(|link| link.up).count();
         let line = serde_json::json!({
-            "name": member.name, "address": member.address, "http": plan.http, "resp": plan.resp, "member": member.member.to_string(),
+            "name": member.name, "address": member.address, "http": spec.http, "resp": spec.resp, "member": member.member.to_string(),
             "start": member.start.0, "partitions": member.partitions, "keys": member.keys, "links_up": up,
         });
         output::print_line(line)?;

@@ -28,20 +28,20 @@ pub struct Args {
 
 /// Connects and prints the explanation.
 pub async fn run(args: Args, global: &Global) -> Result<(), Exit> {
-    KeyPath::read(&args.key, args.path.as_deref())?;
-    run_on(args, &global.connect().await?, global.json).await
+    KeyPath::parse(&args.key, args.path.as_deref())?;
+    run_with_client(args, &global.connect().await?, global.json).await
 }
 
 /// Runs the command with an existing client.
-pub(super) async fn run_on(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
+pub(super) async fn run_with_client(args: Args, client: &Client, json: bool) -> Result<(), Exit> {
     if args.path.is_none() {
         dotted_key::check(&args.key, Access::Existing, client).await?;
     }
-    ask(KeyPath::read(&args.key, args.path.as_deref())?, args.deadline, client, json).await
+    explain(KeyPath::parse(&args.key, args.path.as_deref())?, args.deadline, client, json).await
 }
 
-async fn ask(asked: KeyPath, deadline_s: u32, client: &Client, json: bool) -> Result<(), Exit> {
-    let why = Why { key: asked.key, path: asked.path, deadline_ms: deadline_s * 1_000 };
+async fn explain(target: KeyPath, deadline_s: u32, client: &Client, json: bool) -> Result<(), Exit> {
+    let why = Why { key: target.key, path: target.path, deadline_ms: deadline_s * 1_000 };
     let explained = match client.request(Request::Why(why)).await {
         Reply::Explained(explained) => explained,
         Reply::Failed(failure) => return Err(failure.into()),
@@ -54,30 +54,30 @@ async fn ask(asked: KeyPath, deadline_s: u32, client: &Client, json: bool) -> Re
     } else {
         output::print_line(render(&explained))?;
     }
-    if explained.versions.is_empty() { Err(Exit::silent(Exit::NOT_FOUND)) } else { Ok(()) }
+    if explained.versions.is_empty() { Err(Exit::unresponsive(Exit::NOT_FOUND)) } else { Ok(()) }
 }
 
 fn render(explained: &Explained) -> String {
-    let mut text = place(explained);
-    text.push_str(&format!("\n{}\n", replicas(explained)));
+    let mut text = placement_text(explained);
+    text.push_str(&format!("\n{}\n", replica_table(explained)));
     for (replica, held) in explained.replicas.iter().filter_map(|replica| Some((replica, replica.held.as_ref()?))) {
         if !held.owed.is_empty() {
-            let owed = names(explained, &held.owed);
-            text.push_str(&format!("{} holds a pending hint for {owed}.\n", replica.name));
+            let targets = names(explained, &held.owed);
+            text.push_str(&format!("{} holds a pending hint for {targets}.\n", replica.name));
         }
     }
     text.push('\n');
-    text.push_str(&held(explained));
+    text.push_str(&versions_text(explained));
     text.push_str("\nRead results by the number of responding owners:\n");
-    for would in &explained.quorums {
-        text.push_str(&format!("  R={}: {}\n", would.r, would_say(explained, would)));
+    for quorum in &explained.quorums {
+        text.push_str(&format!("  R={}: {}\n", quorum.r, read_outcome_text(explained, quorum)));
     }
     text.pop();
     text
 }
 
 /// Describes the key's partition and the hash that selects it.
-fn place(explained: &Explained) -> String {
+fn placement_text(explained: &Explained) -> String {
     let key = output::key_text(&explained.key);
     let hashed = match explained.group == explained.key {
         true => "the key".to_string(),
@@ -88,7 +88,7 @@ fn place(explained: &Explained) -> String {
     format!("{key}{path} is in partition {partition} of {partitions}: the hash of {hashed} is {hash:016x}.")
 }
 
-fn replicas(explained: &Explained) -> Table {
+fn replica_table(explained: &Explained) -> Table {
     let mut table = layout::table();
     table.set_header(["peer", "address", "zone", "role", "state", "versions", "context"]);
     let holds = |replica: &Replica| replica.held.as_ref().is_some_and(|held| held.versions > 0 || held.context_intervals > 0);
@@ -115,15 +115,15 @@ fn replicas(explained: &Explained) -> Table {
     table
 }
 
-fn held(explained: &Explained) -> String {
-    let what = if explained.path.is_empty() { "the key".to_string() } else { format!("anything at {}", explained.path) };
+fn versions_text(explained: &Explained) -> String {
+    let subject = if explained.path.is_empty() { "the key".to_string() } else { format!("anything at {}", explained.path) };
     if explained.versions.is_empty() {
-        let silent = explained.replicas.iter().filter(|replica| replica.is_owner && replica.held.is_none()).count();
-        let unsure = match silent {
+        let unresponsive = explained.replicas.iter().filter(|replica| replica.is_owner && replica.held.is_none()).count();
+        let caveat = match unresponsive {
             0 => String::new(),
             count => format!("\n{} did not respond and may hold it.", plural(count, "owner")),
         };
-        return format!("No responding peer holds {what}: it was deleted or never written.{unsure}\n");
+        return format!("No responding peer holds {subject}: it was deleted or never written.{caveat}\n");
     }
     let mut table = layout::table();
     table.set_header(["version", "path", "value", "written", "held by", "status"]);
@@ -134,50 +134,50 @@ fn held(explained: &Explained) -> String {
             format!("{}, {} bytes", kind_text(version.kind), version.bytes),
             time_text(version.wall_ms),
             names(explained, &version.held_by),
-            fate_text(explained, version),
+            status_text(explained, version),
         ]);
     }
     let more = if explained.more == 0 { String::new() } else { format!("{} more versions are not listed.\n", explained.more) };
     format!("{table}\n{more}")
 }
 
-fn fate_text(explained: &Explained, version: &Judged) -> String {
-    let beside = version.beside.iter().map(|dot| dot_text(explained, *dot)).collect::<Vec<_>>().join(", ");
+fn status_text(explained: &Explained, version: &Judged) -> String {
+    let concurrent = version.beside.iter().map(|dot| dot_text(explained, *dot)).collect::<Vec<_>>().join(", ");
     match version.fate {
         Fate::Shown => {
             const AMOUNT: u8 = Kind::Amount as u8;
             const ELEMENT: u8 = Kind::Element as u8;
             const TERM: u8 = Kind::Term as u8;
-            let what = match version.kind {
+            let subject = match version.kind {
                 AMOUNT => "counter component",
                 ELEMENT => "set member",
                 TERM => return format!("resets the counter at {}", time_text(version.expiry_ms)),
                 _ => "current value",
             };
             let until = if version.expiry_ms == 0 { String::new() } else { format!(", until {}", time_text(version.expiry_ms)) };
-            format!("{what}{until}")
+            format!("{subject}{until}")
         }
         Fate::SiblingNewest => {
-            format!("concurrent with {beside}; newest sibling, shown by --lww")
+            format!("concurrent with {concurrent}; newest sibling, shown by --lww")
         }
-        Fate::SiblingOlder => format!("concurrent with {beside}; older sibling, hidden by --lww"),
+        Fate::SiblingOlder => format!("concurrent with {concurrent}; older sibling, hidden by --lww"),
         Fate::Expired => format!("expired at {}", time_text(version.expiry_ms)),
         Fate::Replaced => {
-            let gone_at = names(explained, &version.gone_at);
-            let by = if beside.is_empty() { "deleted".to_string() } else { format!("superseded by {beside}") };
-            let late = names(explained, &version.held_by);
-            format!("{by} on {gone_at}; stale on {late}")
+            let removed_on = names(explained, &version.gone_at);
+            let by = if concurrent.is_empty() { "deleted".to_string() } else { format!("superseded by {concurrent}") };
+            let stale_on = names(explained, &version.held_by);
+            format!("{by} on {removed_on}; stale on {stale_on}")
         }
     }
 }
 
-fn would_say(explained: &Explained, would: &Would) -> String {
-    let count = would.choices.len();
-    let is_short = would.choices.iter().any(|choice| choice.members.len() < usize::from(would.r));
+fn read_outcome_text(explained: &Explained, quorum: &Would) -> String {
+    let count = quorum.choices.len();
+    let is_short = quorum.choices.iter().any(|choice| choice.members.len() < usize::from(quorum.r));
     if is_short {
         return "unavailable: too few replicas are up".to_string();
     }
-    let say = |choice: &Choice| match (choice.says, choice.same) {
+    let describe = |choice: &Choice| match (choice.says, choice.same) {
         (Says::Unreachable, _) => "unavailable",
         (Says::Missing, true) => "not found",
         (Says::Missing, false) => "not found, although other replicas hold it",
@@ -185,20 +185,20 @@ fn would_say(explained: &Explained, would: &Would) -> String {
         (Says::Found, false) => "found, but stale or partial",
     };
     let mut kinds: Vec<(&str, Vec<&Choice>)> = Vec::new();
-    for choice in &would.choices {
-        match kinds.iter_mut().find(|kind| kind.0 == say(choice)) {
+    for choice in &quorum.choices {
+        match kinds.iter_mut().find(|kind| kind.0 == describe(choice)) {
             Some(kind) => kind.1.push(choice),
-            None => kinds.push((say(choice), vec![choice])),
+            None => kinds.push((describe(choice), vec![choice])),
         }
     }
     match kinds.as_slice() {
-        [(says, choices)] if count == 1 => format!("{says} (from {})", names(explained, &choices[0].members)),
-        [(says, _)] => format!("{says} (from any of them)"),
+        [(outcome, choices)] if count == 1 => format!("{outcome} (from {})", names(explained, &choices[0].members)),
+        [(outcome, _)] => format!("{outcome} (from any of them)"),
         kinds => {
             let from = |choices: &[&Choice]| {
                 choices.iter().map(|choice| names(explained, &choice.members)).collect::<Vec<_>>().join("; or ")
             };
-            kinds.iter().map(|(says, choices)| format!("{says} (from {})", from(choices))).collect::<Vec<_>>().join(", ")
+            kinds.iter().map(|(outcome, choices)| format!("{outcome} (from {})", from(choices))).collect::<Vec<_>>().join(", ")
         }
     }
 }

@@ -44,16 +44,16 @@ struct Shared {
     /// Wakes the writer when a request is queued or the channel closes.
     queued: Notify,
     /// Wakes blocked callers when the writer drains the queue.
-    taken: Notify,
+    drained: Notify,
 }
 
 #[derive(Default)]
 struct State {
     out: BytesMut,
-    next: u64,
+    next_id: u64,
     waiting: HashMap<u64, oneshot::Sender<Reply>>,
     received: u64,
-    ended: Option<ClientError>,
+    closed: Option<ClientError>,
     /// The reader and the writer. Either can block for as long as the peer is stalled, so ending the channel aborts them.
     tasks: Vec<JoinHandle<()>>,
 }
@@ -80,7 +80,7 @@ impl Channel {
             address: address.to_string(),
             state: Mutex::new(State::default()),
             queued: Notify::new(),
-            taken: Notify::new(),
+            drained: Notify::new(),
         });
         let tasks = vec![tokio::spawn(read_all(reader, shared.clone())), tokio::spawn(write_all(writer, shared.clone()))];
         shared.lock().tasks = tasks;
@@ -93,7 +93,7 @@ impl Channel {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.shared.lock().ended.is_none()
+        self.shared.lock().closed.is_none()
     }
 
     /// Total responses received on this channel.
@@ -101,32 +101,32 @@ impl Channel {
         self.shared.lock().received
     }
 
-    /// Sends a request and waits up to `patience` for the response. Dropping the future discards the response but does not cancel
+    /// Sends a request and waits up to `timeout` for the response. Dropping the future discards the response but does not cancel
     /// the request.
-    pub(super) async fn call(&self, request: &Request, patience: Duration) -> Result<Reply, CallError> {
-        let deadline = Instant::now() + patience;
+    pub(super) async fn call(&self, request: &Request, timeout: Duration) -> Result<Reply, CallError> {
+        let deadline = Instant::now() + timeout;
         let (received, is_full) = {
             let state = self.shared.lock();
             (state.received, state.out.len() >= limits::CLIENT_PAUSE_BYTES)
         };
-        if is_full && timeout_at(deadline, self.wait_for_room()).await.is_err() {
-            self.end_if_silent(received);
+        if is_full && timeout_at(deadline, self.wait_for_capacity()).await.is_err() {
+            self.close_if_stalled(received);
             return Err(CallError::NotSent);
         }
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         let pending = {
             let mut state = self.shared.lock();
-            if state.ended.is_some() {
+            if state.closed.is_some() {
                 return Err(CallError::NotSent);
             }
-            let id = state.next;
-            state.next += 1;
+            let id = state.next_id;
+            state.next_id += 1;
             encode(id, request, &mut state.out).map_err(CallError::TooLarge)?;
             state.waiting.insert(id, sender);
             PendingCall { shared: &self.shared, id }
         };
         self.shared.queued.notify_one();
-        match timeout_at(deadline, answer).await {
+        match timeout_at(deadline, response).await {
             Ok(Ok(reply)) => {
                 // The reader has removed the entry, so the guard need not take the lock.
                 std::mem::forget(pending);
@@ -134,16 +134,16 @@ impl Channel {
             }
             Ok(Err(_)) => Err(CallError::Lost),
             Err(_) => {
-                self.end_if_silent(received);
+                self.close_if_stalled(received);
                 Err(CallError::TimedOut)
             }
         }
     }
 
     /// Ends the channel if no call was answered during a whole timeout: the peer is stalled or unreachable.
-    fn end_if_silent(&self, received_before: u64) {
+    fn close_if_stalled(&self, received_before: u64) {
         if self.received() == received_before {
-            self.shared.end(ClientError::Lost { address: self.shared.address.clone() });
+            self.shared.close(ClientError::Lost { address: self.shared.address.clone() });
         }
     }
 
@@ -153,23 +153,23 @@ impl Channel {
     }
 
     /// Backpressure: waits until the send queue is below its limit.
-    async fn wait_for_room(&self) {
+    async fn wait_for_capacity(&self) {
         loop {
-            let taken = self.shared.taken.notified();
+            let drained = self.shared.drained.notified();
             {
                 let state = self.shared.lock();
-                if state.out.len() < limits::CLIENT_PAUSE_BYTES || state.ended.is_some() {
+                if state.out.len() < limits::CLIENT_PAUSE_BYTES || state.closed.is_some() {
                     return;
                 }
             }
-            taken.await;
+            drained.await;
         }
     }
 }
 
 impl Drop for Channel {
     fn drop(&mut self) {
-        self.shared.end(ClientError::Lost { address: self.shared.address.clone() });
+        self.shared.close(ClientError::Lost { address: self.shared.address.clone() });
     }
 }
 
@@ -180,22 +180,22 @@ impl Shared {
     }
 
     /// Closes the channel, failing all pending calls and stopping both tasks.
-    fn end(&self, why: ClientError) {
+    fn close(&self, reason: ClientError) {
         let (waiting, tasks) = {
             let mut state = self.lock();
-            state.ended.get_or_insert(why);
+            state.closed.get_or_insert(reason);
             (std::mem::take(&mut state.waiting), std::mem::take(&mut state.tasks))
         };
         drop(waiting);
         tasks.iter().for_each(JoinHandle::abort);
         self.queued.notify_one();
-        self.taken.notify_waiters();
+        self.drained.notify_waiters();
     }
 }
 
 /// Dispatches responses to their callers until the socket closes.
 async fn read_all(mut reader: Reader, shared: Arc<Shared>) {
-    let why = loop {
+    let reason = loop {
         match reader.receive().await {
             Ok((id, reply)) => {
                 let caller = {
@@ -208,13 +208,13 @@ async fn read_all(mut reader: Reader, shared: Arc<Shared>) {
                     let _ = caller.send(reply);
                 }
             }
-            Err(why) => break why,
+            Err(reason) => break reason,
         }
-        if shared.lock().ended.is_some() {
+        if shared.lock().closed.is_some() {
             return;
         }
     };
-    shared.end(why);
+    shared.close(reason);
 }
 
 /// Writes queued requests in batches until the channel closes. Dropping `writer` then shuts down the write half.
@@ -225,18 +225,18 @@ async fn write_all(mut writer: OwnedWriteHalf, shared: Arc<Shared>) {
         loop {
             {
                 let mut state = shared.lock();
-                if state.ended.is_some() {
+                if state.closed.is_some() {
                     return;
                 }
                 batch.clear();
                 std::mem::swap(&mut batch, &mut state.out);
             }
-            shared.taken.notify_waiters();
+            shared.drained.notify_waiters();
             if batch.is_empty() {
                 break;
             }
             if writer.write_all(&batch).await.is_err() {
-                return shared.end(ClientError::Lost { address: shared.address.clone() });
+                return shared.close(ClientError::Lost { address: shared.address.clone() });
             }
         }
     }

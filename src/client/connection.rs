@@ -18,14 +18,14 @@ pub struct Connection {
     reader: Reader,
     writer: OwnedWriteHalf,
     out: BytesMut,
-    next: u64,
+    next_id: u64,
 }
 
 /// The read half, which decodes responses from the stream.
 pub(super) struct Reader {
     address: String,
     socket: OwnedReadHalf,
-    inbox: BytesMut,
+    read_buffer: BytesMut,
 }
 
 /// Buffer space reserved per read: enough for several hundred small responses.
@@ -37,10 +37,10 @@ impl Connection {
     /// # Errors
     /// Fails if the address is unreachable within `options.connect_timeout`, refuses the handshake, or is not a henge peer.
     pub async fn open(address: &str, options: &Options) -> Result<Connection, ClientError> {
-        let Dialed { stream, inbox, attempt } = dial(address, options).await?;
+        let Dialed { stream, read_buffer, attempt } = dial(address, options).await?;
         let (socket, writer) = stream.into_split();
-        let reader = Reader { address: address.to_string(), socket, inbox };
-        Ok(Connection { attempt, reader, writer, out: BytesMut::new(), next: 0 })
+        let reader = Reader { address: address.to_string(), socket, read_buffer };
+        Ok(Connection { attempt, reader, writer, out: BytesMut::new(), next_id: 0 })
     }
 
     /// The address that was dialled.
@@ -58,9 +58,9 @@ impl Connection {
     /// # Errors
     /// Fails if the request exceeds the frame size limit. Nothing is queued and no ID is consumed.
     pub fn send(&mut self, request: &Request) -> Result<u64, WireError> {
-        encode(self.next, request, &mut self.out)?;
-        self.next += 1;
-        Ok(self.next - 1)
+        encode(self.next_id, request, &mut self.out)?;
+        self.next_id += 1;
+        Ok(self.next_id - 1)
     }
 
     /// Writes all queued requests, in one system call if possible. Buffers incoming responses while the write is blocked.
@@ -97,7 +97,7 @@ impl Connection {
     /// # Errors
     /// Fails if the buffered data is not a valid response.
     pub fn try_recv(&mut self) -> Result<Option<(u64, Reply)>, ClientError> {
-        self.reader.take()
+        self.reader.try_decode()
     }
 
     /// Sends one request and waits for its response. No other request may be in flight.
@@ -108,8 +108,8 @@ impl Connection {
         let sent = self.send(request);
         let id = sent.map_err(|error| ClientError::Protocol { address: self.address().to_string(), reason: error.to_string() })?;
         loop {
-            let (answered, reply) = self.recv().await?;
-            if answered == id {
+            let (response_id, reply) = self.recv().await?;
+            if response_id == id {
                 return Ok(reply);
             }
         }
@@ -123,8 +123,8 @@ impl Connection {
 impl Reader {
     pub(super) async fn receive(&mut self) -> Result<(u64, Reply), ClientError> {
         loop {
-            if let Some(answer) = self.take()? {
-                return Ok(answer);
+            if let Some(response) = self.try_decode()? {
+                return Ok(response);
             }
             self.fill().await?;
         }
@@ -132,19 +132,19 @@ impl Reader {
 
     /// Reads from the socket once. Safe to cancel.
     async fn fill(&mut self) -> Result<(), ClientError> {
-        self.inbox.reserve(READ_BYTES);
-        match self.socket.read_buf(&mut self.inbox).await {
+        self.read_buffer.reserve(READ_BYTES);
+        match self.socket.read_buf(&mut self.read_buffer).await {
             Ok(0) | Err(_) => Err(self.lost()),
             Ok(_) => Ok(()),
         }
     }
 
     /// Decodes the next response if it is fully buffered.
-    pub(super) fn take(&mut self) -> Result<Option<(u64, Reply)>, ClientError> {
+    pub(super) fn try_decode(&mut self) -> Result<Option<(u64, Reply)>, ClientError> {
         let protocol =
             |address: &str, error: WireError| ClientError::Protocol { address: address.to_string(), reason: error.to_string() };
-        let taken = take_frame(&mut self.inbox, limits::FRAME_BYTES_MAX);
-        let Some(frame) = taken.map_err(|error| protocol(&self.address, error))? else { return Ok(None) };
+        let decoded = take_frame(&mut self.read_buffer, limits::FRAME_BYTES_MAX);
+        let Some(frame) = decoded.map_err(|error| protocol(&self.address, error))? else { return Ok(None) };
         if let Some(message) = refusal(&frame) {
             return Err(ClientError::Refused { address: self.address.clone(), message });
         }

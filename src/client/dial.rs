@@ -15,38 +15,38 @@ use tokio::net::TcpStream;
 pub(super) struct Dialed {
     pub(super) stream: TcpStream,
     /// Bytes received after the handshake.
-    pub(super) inbox: BytesMut,
+    pub(super) read_buffer: BytesMut,
     /// The remote peer and its generation.
     pub(super) attempt: Attempt,
 }
 
 /// Connects and performs the handshake within `options.connect_timeout`.
 pub(super) async fn dial(address: &str, options: &Options) -> Result<Dialed, ClientError> {
-    let unreachable = |why: String| ClientError::Unreachable { tried: format!("{address}: {why}") };
+    let unreachable = |reason: String| ClientError::Unreachable { tried: format!("{address}: {reason}") };
     let opened = tokio::time::timeout(options.connect_timeout, async {
         let stream = TcpStream::connect(address).await.map_err(|error| unreachable(error.to_string()))?;
         crate::tcp::configure(&stream);
-        let mut dialing = Dialing { address, stream, inbox: BytesMut::new() };
-        let attempt = dialing.greet(options.secret.as_ref()).await?;
-        Ok(Dialed { stream: dialing.stream, inbox: dialing.inbox, attempt })
+        let mut handshake = Handshake { address, stream, read_buffer: BytesMut::new() };
+        let attempt = handshake.run(options.secret.as_ref()).await?;
+        Ok(Dialed { stream: handshake.stream, read_buffer: handshake.read_buffer, attempt })
     });
     opened.await.unwrap_or_else(|_| Err(unreachable(format!("no response within {} ms", options.connect_timeout.as_millis()))))
 }
 
-struct Dialing<'a> {
+struct Handshake<'a> {
     address: &'a str,
     stream: TcpStream,
-    inbox: BytesMut,
+    read_buffer: BytesMut,
 }
 
-impl Dialing<'_> {
-    async fn greet(&mut self, secret: Option<&Secret>) -> Result<Attempt, ClientError> {
+impl Handshake<'_> {
+    async fn run(&mut self, secret: Option<&Secret>) -> Result<Attempt, ClientError> {
         let ours = Hello { versions: Versions::OURS, has_secret: secret.is_some(), nonce: rand::random(), role: Role::Client };
         let mut out = BytesMut::new();
         encode_hello(&ours, &mut out).map_err(|error| self.protocol(error))?;
         self.write(&out).await?;
-        let answer = self.answer().await?;
-        let theirs = decode_hello(&answer).map_err(|error| self.protocol(error))?;
+        let response = self.read_frame().await?;
+        let theirs = decode_hello(&response).map_err(|error| self.protocol(error))?;
         let Role::Peer(identity) = theirs.role else { return Err(self.protocol("it says that it is a client")) };
         match secret {
             None if theirs.has_secret => return Err(self.refused("it asks for the cluster's secret; give --secret-file")),
@@ -54,7 +54,7 @@ impl Dialing<'_> {
                 return Err(self.refused("it has no secret, but --secret-file is given; leave that away, or check the address"));
             }
             None => {}
-            Some(secret) => self.prove(secret, Hellos { dialer: &ours.body(), acceptor: answer.body() }).await?,
+            Some(secret) => self.prove(secret, Hellos { dialer: &ours.body(), acceptor: response.body() }).await?,
         }
         Ok(Attempt { member: identity.member, start: identity.start })
     }
@@ -63,7 +63,7 @@ impl Dialing<'_> {
         let mut out = BytesMut::new();
         encode_proof(&prove(secret, Side::Dialer, hellos), &mut out).map_err(|error| self.protocol(error))?;
         self.write(&out).await?;
-        let proof = decode_proof(&self.answer().await?).map_err(|error| self.protocol(error))?;
+        let proof = decode_proof(&self.read_frame().await?).map_err(|error| self.protocol(error))?;
         match check(secret, Side::Acceptor, hellos, &proof) {
             true => Ok(()),
             false => Err(self.refused("it does not know our secret; check the address and --secret-file")),
@@ -77,17 +77,18 @@ impl Dialing<'_> {
     }
 
     /// Reads the next frame, turning a refusal into an error.
-    async fn answer(&mut self) -> Result<Frame, ClientError> {
+    async fn read_frame(&mut self) -> Result<Frame, ClientError> {
         loop {
-            let taken = take_frame(&mut self.inbox, limits::FRAME_BYTES_BEFORE_HELLO_MAX).map_err(|error| self.protocol(error))?;
-            if let Some(frame) = taken {
+            let decoded =
+                take_frame(&mut self.read_buffer, limits::FRAME_BYTES_BEFORE_HELLO_MAX).map_err(|error| self.protocol(error))?;
+            if let Some(frame) = decoded {
                 return match refusal(&frame) {
                     Some(message) => Err(self.refused(&message)),
                     None => Ok(frame),
                 };
             }
-            let lost = |why: String| ClientError::Unreachable { tried: format!("{}: {why}", self.address) };
-            match self.stream.read_buf(&mut self.inbox).await {
+            let lost = |reason: String| ClientError::Unreachable { tried: format!("{}: {reason}", self.address) };
+            match self.stream.read_buf(&mut self.read_buffer).await {
                 Ok(0) => return Err(lost("it closed the connection without a word".to_string())),
                 Ok(_) => {}
                 Err(error) => return Err(lost(error.to_string())),

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// A peer's address and its connection, if open.
-pub(super) struct Slot {
+pub(super) struct Endpoint {
     address: String,
     /// The member expected at this address, if known from the ring.
     member: Option<MemberId>,
@@ -21,12 +21,12 @@ pub(super) struct Slot {
 #[derive(Default)]
 struct State {
     channel: Option<Arc<Channel>>,
-    failed: Option<Failed>,
+    failed: Option<DialFailure>,
     latency: Latency,
     /// When the current wait began (a dial, or the first request since the last response), and the response count at that time.
-    owes: Option<(Instant, u64)>,
+    awaiting: Option<(Instant, u64)>,
     /// When the peer was last probed while avoided.
-    tried: Option<Instant>,
+    last_probe: Option<Instant>,
 }
 
 impl State {
@@ -35,29 +35,29 @@ impl State {
     }
 
     /// When the peer stopped responding. Closing the connection on a timeout does not reset this.
-    fn silent_since(&self) -> Option<Instant> {
-        let is_silent = |before: u64| self.channel.as_ref().is_none_or(|channel| channel.received() == before);
-        self.owes.filter(|(_, before)| is_silent(*before)).map(|(since, _)| since)
+    fn stalled_since(&self) -> Option<Instant> {
+        let is_stalled = |before: u64| self.channel.as_ref().is_none_or(|channel| channel.received() == before);
+        self.awaiting.filter(|(_, before)| is_stalled(*before)).map(|(since, _)| since)
     }
 
     fn is_avoided(&self) -> bool {
         let is_late = |since: Instant| since.elapsed() >= Duration::from_millis(self.latency.slow_ms());
-        self.silent_since().is_some_and(is_late) || (self.channel.is_none() && self.failed.is_some())
+        self.stalled_since().is_some_and(is_late) || (self.channel.is_none() && self.failed.is_some())
     }
 }
 
 /// The latest of a run of failed dials.
 #[derive(Clone)]
-struct Failed {
+struct DialFailure {
     when: Instant,
     error: ClientError,
     /// Backoff before the next dial; doubles with each failure.
-    pause: Duration,
+    backoff: Duration,
 }
 
-impl Slot {
-    pub(super) fn new(address: &str, member: Option<MemberId>) -> Slot {
-        Slot { address: address.to_string(), member, state: Mutex::default(), dialing: tokio::sync::Mutex::new(()) }
+impl Endpoint {
+    pub(super) fn new(address: &str, member: Option<MemberId>) -> Endpoint {
+        Endpoint { address: address.to_string(), member, state: Mutex::default(), dialing: tokio::sync::Mutex::new(()) }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -67,20 +67,20 @@ impl Slot {
     /// Returns the connection, dialling if needed. After a failed dial, fails fast during the backoff and while another caller
     /// redials, so that callers can try other peers.
     pub(super) async fn channel(&self, options: &Options) -> Result<Arc<Channel>, ClientError> {
-        if let Some(known) = self.known() {
-            return known;
+        if let Some(cached) = self.cached() {
+            return cached;
         }
         let _dialing = match (self.dialing.try_lock(), self.last_failure()) {
             (Ok(dialing), _) => dialing,
             (Err(_), Some(failed)) => return Err(failed.error),
             (Err(_), None) => self.dialing.lock().await,
         };
-        if let Some(known) = self.known() {
-            return known;
+        if let Some(cached) = self.cached() {
+            return cached;
         }
-        self.lock().owes.get_or_insert((Instant::now(), 0));
+        self.lock().awaiting.get_or_insert((Instant::now(), 0));
         // Boxed: this future is large and rarely needed, and would otherwise enlarge every request's future.
-        let opened = Box::pin(Channel::open(&self.address, options)).await.and_then(|channel| self.check(channel));
+        let opened = Box::pin(Channel::open(&self.address, options)).await.and_then(|channel| self.check_member(channel));
         let mut state = self.lock();
         match opened {
             Ok(channel) => {
@@ -89,16 +89,17 @@ impl Slot {
                 Ok(channel)
             }
             Err(error) => {
-                let longest = Duration::from_millis(limits::REDIAL_MS_MAX);
-                let pause = state.failed.as_ref().map_or(Duration::from_millis(limits::REDIAL_MS_MIN), |failed| failed.pause * 2);
-                let failed = Failed { when: Instant::now(), error: error.clone(), pause: pause.min(longest) };
-                *state = State { failed: Some(failed), tried: state.tried, ..State::default() };
+                let max_backoff = Duration::from_millis(limits::REDIAL_MS_MAX);
+                let backoff =
+                    state.failed.as_ref().map_or(Duration::from_millis(limits::REDIAL_MS_MIN), |failed| failed.backoff * 2);
+                let failed = DialFailure { when: Instant::now(), error: error.clone(), backoff: backoff.min(max_backoff) };
+                *state = State { failed: Some(failed), last_probe: state.last_probe, ..State::default() };
                 Err(error)
             }
         }
     }
 
-    fn known(&self) -> Option<Result<Arc<Channel>, ClientError>> {
+    fn cached(&self) -> Option<Result<Arc<Channel>, ClientError>> {
         let mut state = self.lock();
         if state.channel.as_ref().is_some_and(|channel| !channel.is_open()) {
             state.channel = None;
@@ -106,27 +107,27 @@ impl Slot {
         if let Some(channel) = &state.channel {
             return Some(Ok(channel.clone()));
         }
-        let failed = state.failed.as_ref().filter(|failed| failed.when.elapsed() < failed.pause)?;
+        let failed = state.failed.as_ref().filter(|failed| failed.when.elapsed() < failed.backoff)?;
         Some(Err(failed.error.clone()))
     }
 
     /// Records that a request is being sent.
-    pub(super) fn on_asked(&self) {
+    pub(super) fn on_request(&self) {
         let mut state = self.lock();
-        if state.silent_since().is_none() {
-            state.owes = Some((Instant::now(), state.received()));
+        if state.stalled_since().is_none() {
+            state.awaiting = Some((Instant::now(), state.received()));
         }
     }
 
     /// Records a response and its latency.
-    pub(super) fn on_answered(&self, took: Duration) {
+    pub(super) fn on_response(&self, elapsed: Duration) {
         let mut state = self.lock();
-        state.owes = None;
-        state.latency.note(took.as_millis() as u64);
+        state.awaiting = None;
+        state.latency.record(elapsed.as_millis() as u64);
     }
 
     /// How long to wait for a response before hedging.
-    pub(super) fn hedge_after(&self) -> Duration {
+    pub(super) fn hedge_delay(&self) -> Duration {
         Duration::from_millis(self.lock().latency.hedge_ms())
     }
 
@@ -136,13 +137,13 @@ impl Slot {
     }
 
     /// Whether an avoided peer is due for a background probe. If so, records the probe.
-    pub(super) fn is_to_be_tried(&self) -> bool {
+    pub(super) fn claim_probe(&self) -> bool {
         let mut state = self.lock();
-        let slow = Duration::from_millis(limits::SLOW_TRY_MS);
-        let pause = state.failed.as_ref().map_or(slow, |failed| failed.pause);
-        let is_due = state.is_avoided() && state.tried.is_none_or(|tried| tried.elapsed() >= pause);
+        let probe_interval = Duration::from_millis(limits::SLOW_PROBE_INTERVAL_MS);
+        let backoff = state.failed.as_ref().map_or(probe_interval, |failed| failed.backoff);
+        let is_due = state.is_avoided() && state.last_probe.is_none_or(|last_probe| last_probe.elapsed() >= backoff);
         if is_due {
-            state.tried = Some(Instant::now());
+            state.last_probe = Some(Instant::now());
         }
         is_due
     }
@@ -151,11 +152,11 @@ impl Slot {
         self.lock().channel.as_ref().is_some_and(|channel| channel.is_open())
     }
 
-    fn last_failure(&self) -> Option<Failed> {
+    fn last_failure(&self) -> Option<DialFailure> {
         self.lock().failed.clone()
     }
 
-    fn check(&self, channel: Channel) -> Result<Channel, ClientError> {
+    fn check_member(&self, channel: Channel) -> Result<Channel, ClientError> {
         match self.member {
             Some(member) if channel.attempt().member != member => {
                 let found = channel.attempt().member;

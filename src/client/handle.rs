@@ -1,8 +1,8 @@
 //! The cluster client: routing, failover and retries.
 
 use super::channel::{CallError, Channel};
-use super::endpoint::Slot;
-use super::request::{failed, is_write, key, name_first, retry_mut, settle_deadline};
+use super::endpoint::Endpoint;
+use super::request::{failed, is_write, key, resolve_deadline, retry_mut, set_first_attempt};
 use super::{ClientError, Options};
 use crate::hedging::Budget;
 use crate::limits;
@@ -37,36 +37,36 @@ pub enum Read {
 pub(super) struct Inner {
     pub(super) options: Options,
     /// The addresses passed to `connect`.
-    seeds: Vec<Arc<Slot>>,
+    seeds: Vec<Arc<Endpoint>>,
     /// Peers addressed directly through `request_at`.
-    named: Mutex<BTreeMap<String, Arc<Slot>>>,
+    by_address: Mutex<BTreeMap<String, Arc<Endpoint>>>,
     /// The cached ring; `None` until the cluster is formed.
-    view: RwLock<Option<Arc<View>>>,
+    view: RwLock<Option<Arc<RingView>>>,
     /// Locked during a background refresh of the ring; holds the earliest time for the next one.
     next_refresh: Arc<tokio::sync::Mutex<Instant>>,
     session: u64,
     number: AtomicU64,
     /// Round-robin counter for choosing among non-owners.
-    turn: AtomicU64,
+    rotation: AtomicU64,
     /// Limits the rate of hedged reads.
     pub(super) budget: Mutex<Budget>,
 }
 
-/// The ring and one slot per member, in table order.
-pub(super) struct View {
+/// The ring and one endpoint per member, in table order.
+pub(super) struct RingView {
     table: Arc<RingTable>,
-    slots: Vec<Arc<Slot>>,
+    endpoints: Vec<Arc<Endpoint>>,
 }
 
 /// How long to redial a coordinator that was lost with a write in flight. If it restarts promptly, it can still deduplicate the
 /// retry.
-const GONE_DEADLINE: Duration = Duration::from_millis(1_500);
+const RECONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Minimum time between ring refreshes while a member is unreachable.
 const RING_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Extra time for a response to arrive after the peer's own deadline.
-pub(super) const ANSWER_GRACE: Duration = Duration::from_millis(1_000);
+pub(super) const RESPONSE_GRACE: Duration = Duration::from_millis(1_000);
 
 impl Client {
     /// Connects to the first reachable peer in `addresses` (each `HOST:PORT`) and fetches the ring.
@@ -81,21 +81,21 @@ impl Client {
         }
         // `Duration::MAX` would overflow when it is added to the clock.
         let options = Options { deadline: options.deadline.min(Duration::from_secs(u32::MAX.into())), ..options };
-        let seeds = addresses.iter().map(|address| Arc::new(Slot::new(address, None))).collect();
+        let seeds = addresses.iter().map(|address| Arc::new(Endpoint::new(address, None))).collect();
         let inner = Inner {
             options,
             seeds,
-            named: Mutex::default(),
+            by_address: Mutex::default(),
             view: RwLock::new(None),
             next_refresh: Arc::new(Instant::now().into()),
             session: rand::random(),
             number: AtomicU64::new(1),
-            turn: AtomicU64::new(0),
+            rotation: AtomicU64::new(0),
             budget: Mutex::default(),
         };
         let client = Client { inner: Arc::new(inner) };
-        client.reach_one_seed().await?;
-        client.learn_ring().await;
+        client.connect_to_any_seed().await?;
+        client.fetch_ring().await;
         Ok(client)
     }
 
@@ -111,69 +111,72 @@ impl Client {
     ///   write.
     /// * `Overloaded` only once there is no time left to back off and retry.
     pub async fn request(&self, mut request: Request) -> Reply {
-        let give_up = Instant::now() + settle_deadline(&mut request, self.inner.options.deadline);
-        self.number(&mut request);
+        let deadline = Instant::now() + resolve_deadline(&mut request, self.inner.options.deadline);
+        self.assign_retry_id(&mut request);
         let mut view = self.view();
-        if view.is_none() && Box::pin(self.learn_ring()).await {
+        if view.is_none() && Box::pin(self.fetch_ring()).await {
             view = self.view();
         }
-        let (mut candidate, mut tried, mut renewed) = (0, String::new(), false);
-        let mut turned_down: Option<Failure> = None;
-        let turn = self.inner.turn.fetch_add(1, Ordering::Relaxed) as usize;
+        let (mut candidate, mut tried, mut ring_refreshed) = (0, String::new(), false);
+        let mut first_rejection: Option<Failure> = None;
+        let rotation = self.inner.rotation.fetch_add(1, Ordering::Relaxed) as usize;
         loop {
-            let Some((slot, owner)) = self.candidate(view.as_deref(), &request, candidate, turn) else {
-                return turned_down.map_or_else(|| failed(FailureKind::Unavailable, unreachable(&tried)), Reply::Failed);
+            let Some((endpoint, owner)) = self.candidate(view.as_deref(), &request, candidate, rotation) else {
+                return first_rejection.map_or_else(|| failed(FailureKind::Unavailable, unreachable(&tried)), Reply::Failed);
             };
             candidate += 1;
-            let second =
-                if self.inner.options.hedges && owner { self.better(view.as_deref(), &request, candidate, turn) } else { None };
+            let backup = if self.inner.options.hedges && owner {
+                self.next_healthy_owner(view.as_deref(), &request, candidate, rotation)
+            } else {
+                None
+            };
             // Skip a stalled owner if another is available.
-            if second.is_some() && slot.is_avoided() {
-                self.try_apart(&slot);
+            if backup.is_some() && endpoint.is_avoided() {
+                self.probe_in_background(&endpoint);
                 self.refresh_ring();
-                note(&mut tried, &no_answer(slot.address(), &CallError::TimedOut));
+                append_reason(&mut tried, &describe_call_error(endpoint.address(), &CallError::TimedOut));
                 continue;
             }
-            let channel = match self.dial(&slot, second.is_some()).await {
+            let channel = match self.dial(&endpoint, backup.is_some()).await {
                 Ok(channel) => channel,
-                Err(why) => {
+                Err(reason) => {
                     self.refresh_ring();
-                    note(&mut tried, &why);
+                    append_reason(&mut tried, &reason);
                     continue;
                 }
             };
-            let tried_at = match second {
-                Some(second) if matches!(request, Request::Get(_)) => {
-                    self.try_at_two((&slot, channel), &second, &request, give_up).await
+            let outcome = match backup {
+                Some(backup) if matches!(request, Request::Get(_)) => {
+                    self.send_hedged((&endpoint, channel), &backup, &request, deadline).await
                 }
-                _ => self.try_at(&slot, channel, &mut request, owner, give_up).await,
+                _ => self.send_to(&endpoint, channel, &mut request, owner, deadline).await,
             };
-            match tried_at {
-                Tried::Answered(Reply::Failed(failure)) if failure.kind == FailureKind::Overloaded => {
-                    if !pause(failure.retry_after_ms, give_up).await {
+            match outcome {
+                Outcome::Response(Reply::Failed(failure)) if failure.kind == FailureKind::Overloaded => {
+                    if !back_off(failure.retry_after_ms, deadline).await {
                         return Reply::Failed(failure);
                     }
                     candidate -= 1;
                 }
-                Tried::Answered(Reply::Failed(failure)) if failure.kind == FailureKind::NotFormed => {
-                    if renewed || !Box::pin(self.learn_ring()).await {
+                Outcome::Response(Reply::Failed(failure)) if failure.kind == FailureKind::NotFormed => {
+                    if ring_refreshed || !Box::pin(self.fetch_ring()).await {
                         return Reply::Failed(failure);
                     }
-                    (view, renewed, candidate) = (self.view(), true, 0);
+                    (view, ring_refreshed, candidate) = (self.view(), true, 0);
                 }
                 // The request had no effect, and the cause may be local to this peer (partitioned, shutting down, failing disk,
                 // less memory than the others), so try one more.
-                Tried::Answered(Reply::Failed(failure))
+                Outcome::Response(Reply::Failed(failure))
                     if matches!(failure.kind, FailureKind::Unavailable | FailureKind::Storage | FailureKind::OutOfMemory)
-                        && turned_down.is_none()
-                        && Instant::now() < give_up =>
+                        && first_rejection.is_none()
+                        && Instant::now() < deadline =>
                 {
-                    turned_down = Some(failure);
+                    first_rejection = Some(failure);
                 }
-                Tried::Answered(reply) => return reply,
-                Tried::Elsewhere(why) => {
-                    note(&mut tried, &why);
-                    if Instant::now() >= give_up {
+                Outcome::Response(reply) => return reply,
+                Outcome::FailOver(reason) => {
+                    append_reason(&mut tried, &reason);
+                    if Instant::now() >= deadline {
                         return failed(FailureKind::Unavailable, unreachable(&tried));
                     }
                 }
@@ -183,17 +186,17 @@ impl Client {
 
     /// Writes a whole value. Fails as described for [`Client::request`].
     pub async fn put(&self, put: Put) -> Result<Receipt, Failure> {
-        written(self.request(Request::Put(put)).await)
+        into_receipt(self.request(Request::Put(put)).await)
     }
 
     /// Deletes a key, or a subtree of its document. Fails as described for [`Client::request`].
     pub async fn remove(&self, remove: Remove) -> Result<Receipt, Failure> {
-        written(self.request(Request::Remove(remove)).await)
+        into_receipt(self.request(Request::Remove(remove)).await)
     }
 
     /// Changes some paths of a document. Fails as described for [`Client::request`].
     pub async fn update(&self, update: Update) -> Result<Receipt, Failure> {
-        written(self.request(Request::Update(update)).await)
+        into_receipt(self.request(Request::Update(update)).await)
     }
 
     /// Reads a key, or a subtree of its document. Fails as described for [`Client::request`].
@@ -221,7 +224,7 @@ impl Client {
     /// Fetches the current ring and updates the cached copy.
     pub async fn ring_table(&self) -> Result<Arc<RingTable>, Failure> {
         match self.request(Request::Ring).await {
-            Reply::Ring(table) => Ok(self.take_ring(table)),
+            Reply::Ring(table) => Ok(self.install_ring(table)),
             other => Err(unexpected(other)),
         }
     }
@@ -234,19 +237,19 @@ impl Client {
     /// Sends a request to the peer at `address`, without failover or retries. A write whose connection is lost in flight fails with
     /// `Unknown`.
     pub async fn request_at(&self, address: &str, mut request: Request) -> Reply {
-        let patience = settle_deadline(&mut request, self.inner.options.deadline) + ANSWER_GRACE;
-        self.number(&mut request);
-        let slot = self.named(address);
-        let channel = match slot.channel(&self.inner.options).await {
+        let timeout = resolve_deadline(&mut request, self.inner.options.deadline) + RESPONSE_GRACE;
+        self.assign_retry_id(&mut request);
+        let endpoint = self.by_address(address);
+        let channel = match endpoint.channel(&self.inner.options).await {
             Ok(channel) => channel,
             Err(error) => return failed(FailureKind::Unavailable, error.to_string()),
         };
-        match channel.call(&request, patience).await {
+        match channel.call(&request, timeout).await {
             Ok(reply) => reply,
             Err(CallError::TooLarge(error)) => failed(FailureKind::TooLarge, error.to_string()),
             Err(CallError::NotSent) => failed(FailureKind::Unavailable, format!("the connection to {address} was lost; try again")),
-            Err(error) if is_write(&request) => failed(FailureKind::Unknown, unknown(address, &error)),
-            Err(error) => failed(FailureKind::Unavailable, no_answer(address, &error)),
+            Err(error) if is_write(&request) => failed(FailureKind::Unknown, unknown_outcome(address, &error)),
+            Err(error) => failed(FailureKind::Unavailable, describe_call_error(address, &error)),
         }
     }
 
@@ -272,13 +275,13 @@ impl Client {
     }
 
     /// Tries the seeds in order until one completes a handshake.
-    async fn reach_one_seed(&self) -> Result<(), ClientError> {
+    async fn connect_to_any_seed(&self) -> Result<(), ClientError> {
         let mut tried = String::new();
         let mut refused = None;
-        for slot in &self.inner.seeds {
-            match slot.channel(&self.inner.options).await {
+        for endpoint in &self.inner.seeds {
+            match endpoint.channel(&self.inner.options).await {
                 Ok(_) => return Ok(()),
-                Err(ClientError::Unreachable { tried: why }) => note(&mut tried, &why),
+                Err(ClientError::Unreachable { tried: reason }) => append_reason(&mut tried, &reason),
                 Err(other) => refused = Some(other),
             }
         }
@@ -286,12 +289,12 @@ impl Client {
     }
 
     /// Fetches the ring from the first peer that has one. Returns whether it succeeded.
-    async fn learn_ring(&self) -> bool {
-        let members = self.view().map(|view| view.slots.clone()).unwrap_or_default();
-        for slot in self.inner.seeds.iter().chain(&members) {
-            let Ok(channel) = slot.channel(&self.inner.options).await else { continue };
+    async fn fetch_ring(&self) -> bool {
+        let members = self.view().map(|view| view.endpoints.clone()).unwrap_or_default();
+        for endpoint in self.inner.seeds.iter().chain(&members) {
+            let Ok(channel) = endpoint.channel(&self.inner.options).await else { continue };
             if let Ok(Reply::Ring(table)) = channel.call(&Request::Ring, self.inner.options.deadline).await {
-                self.take_ring(table);
+                self.install_ring(table);
                 return true;
             }
         }
@@ -306,17 +309,17 @@ impl Client {
         let client = self.clone();
         tokio::spawn(async move {
             let Inner { options, seeds, .. } = &*client.inner;
-            let mut sources: Vec<&Arc<Slot>> = view.slots.iter().chain(seeds).collect();
+            let mut sources: Vec<&Arc<Endpoint>> = view.endpoints.iter().chain(seeds).collect();
             // Random among equals: one peer's view may be stale.
-            sources.sort_by_cached_key(|slot| (slot.is_avoided(), !slot.is_open(), rand::random::<u32>()));
-            for slot in sources {
+            sources.sort_by_cached_key(|endpoint| (endpoint.is_avoided(), !endpoint.is_open(), rand::random::<u32>()));
+            for endpoint in sources {
                 // A seed's address may belong to another cluster by now.
-                if let Ok(channel) = slot.channel(options).await
+                if let Ok(channel) = endpoint.channel(options).await
                     && let Ok(Reply::Ring(table)) =
-                        channel.call(&Request::Ring, options.deadline.saturating_add(ANSWER_GRACE)).await
+                        channel.call(&Request::Ring, options.deadline.saturating_add(RESPONSE_GRACE)).await
                     && table.cluster == view.table.cluster
                 {
-                    client.take_ring(table);
+                    client.install_ring(table);
                     break;
                 }
             }
@@ -324,143 +327,151 @@ impl Client {
         });
     }
 
-    /// Installs a ring. A member whose ID and address are unchanged keeps its slot and connection.
-    fn take_ring(&self, table: RingTable) -> Arc<RingTable> {
+    /// Installs a ring. A member whose ID and address are unchanged keeps its endpoint and connection.
+    fn install_ring(&self, table: RingTable) -> Arc<RingTable> {
         let old = self.view();
-        let slot = |founder: &crate::ring::Founder| {
-            let kept = old.as_ref().and_then(|view| {
+        let endpoint = |founder: &crate::ring::Founder| {
+            let existing = old.as_ref().and_then(|view| {
                 let same = |known: &crate::ring::Founder| known.member == founder.member && known.address == founder.address;
-                view.table.members.iter().position(same).map(|at| view.slots[at].clone())
+                view.table.members.iter().position(same).map(|index| view.endpoints[index].clone())
             });
-            kept.unwrap_or_else(|| Arc::new(Slot::new(&founder.address, Some(founder.member))))
+            existing.unwrap_or_else(|| Arc::new(Endpoint::new(&founder.address, Some(founder.member))))
         };
-        let slots = table.members.iter().map(slot).collect();
+        let endpoints = table.members.iter().map(endpoint).collect();
         let table = Arc::new(table);
-        let view = Arc::new(View { table: table.clone(), slots });
+        let view = Arc::new(RingView { table: table.clone(), endpoints });
         *self.inner.view.write().unwrap_or_else(|poisoned| poisoned.into_inner()) = Some(view);
         table
     }
 
-    fn view(&self) -> Option<Arc<View>> {
+    fn view(&self) -> Option<Arc<RingView>> {
         self.inner.view.read().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
     }
 
-    fn named(&self, address: &str) -> Arc<Slot> {
-        let seed = self.inner.seeds.iter().find(|slot| slot.address() == address);
-        if let Some(slot) = seed {
-            return slot.clone();
+    fn by_address(&self, address: &str) -> Arc<Endpoint> {
+        let seed = self.inner.seeds.iter().find(|endpoint| endpoint.address() == address);
+        if let Some(endpoint) = seed {
+            return endpoint.clone();
         }
-        let mut named = self.inner.named.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        if !named.contains_key(address) {
+        let mut by_address = self.inner.by_address.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        if !by_address.contains_key(address) {
             // Addresses change over a client's lifetime; keep only those in use.
-            named.retain(|_, slot| slot.is_open() || Arc::strong_count(slot) > 1);
+            by_address.retain(|_, endpoint| endpoint.is_open() || Arc::strong_count(endpoint) > 1);
         }
-        named.entry(address.to_string()).or_insert_with(|| Arc::new(Slot::new(address, None))).clone()
+        by_address.entry(address.to_string()).or_insert_with(|| Arc::new(Endpoint::new(address, None))).clone()
     }
 
-    fn number(&self, request: &mut Request) {
+    fn assign_retry_id(&self, request: &mut Request) {
         if let Some(retry @ None) = retry_mut(request) {
             let number = self.inner.number.fetch_add(1, Ordering::Relaxed);
             *retry = Some(Retry { session: self.inner.session, number, first: None });
         }
     }
 
-    /// The `at`-th peer to try, and whether it owns the key. The order is owners, other members, seeds.
-    pub(super) fn candidate(&self, view: Option<&View>, request: &Request, at: usize, turn: usize) -> Option<(Arc<Slot>, bool)> {
-        let seed = |at: usize| Some((self.inner.seeds.get(at)?.clone(), false));
-        let Some(view) = view else { return seed(at) };
-        let count = view.slots.len();
-        if at >= count {
+    /// The `index`-th peer to try, and whether it owns the key. The order is owners, other members, seeds.
+    pub(super) fn candidate(
+        &self,
+        view: Option<&RingView>,
+        request: &Request,
+        index: usize,
+        rotation: usize,
+    ) -> Option<(Arc<Endpoint>, bool)> {
+        let seed = |index: usize| Some((self.inner.seeds.get(index)?.clone(), false));
+        let Some(view) = view else { return seed(index) };
+        let count = view.endpoints.len();
+        if index >= count {
             // The members may have moved since the ring was fetched, so the seeds are a last resort.
-            return seed(at - count);
+            return seed(index - count);
         }
         let owners = owners(&view.table, request);
-        let member = member_to_try(owners, count, at, turn)?;
-        Some((view.slots.get(member)?.clone(), at < owners.len()))
+        let member = member_to_try(owners, count, index, rotation)?;
+        Some((view.endpoints.get(member)?.clone(), index < owners.len()))
     }
 
     /// Makes one attempt at one peer. If a write's connection is lost, it is retried only at that peer, because only the first
     /// attempt's coordinator can deduplicate it.
-    pub(super) async fn try_at(
+    pub(super) async fn send_to(
         &self,
-        slot: &Slot,
+        endpoint: &Endpoint,
         channel: Arc<Channel>,
         request: &mut Request,
         owner: bool,
-        give_up: Instant,
-    ) -> Tried {
+        deadline: Instant,
+    ) -> Outcome {
         let first = channel.attempt();
-        let begun = Instant::now();
-        slot.on_asked();
-        let called = channel.call(request, self.patience(request, give_up)).await;
-        if called.is_ok() {
-            slot.on_answered(begun.elapsed());
+        let started = Instant::now();
+        endpoint.on_request();
+        let result = channel.call(request, self.call_timeout(request, deadline)).await;
+        if result.is_ok() {
+            endpoint.on_response(started.elapsed());
         }
-        match called {
-            Ok(reply) => Tried::Answered(reply),
-            Err(CallError::TooLarge(error)) => Tried::Answered(failed(FailureKind::TooLarge, error.to_string())),
-            Err(CallError::NotSent) => Tried::Elsewhere(format!("the connection to {} was lost", slot.address())),
-            Err(error) if !is_write(request) => Tried::Elsewhere(no_answer(slot.address(), &error)),
-            Err(CallError::Lost) if owner => Tried::Answered(Box::pin(self.retry_at(slot, request, first, give_up)).await),
-            Err(error) => Tried::Answered(failed(FailureKind::Unknown, unknown(slot.address(), &error))),
+        match result {
+            Ok(reply) => Outcome::Response(reply),
+            Err(CallError::TooLarge(error)) => Outcome::Response(failed(FailureKind::TooLarge, error.to_string())),
+            Err(CallError::NotSent) => Outcome::FailOver(format!("the connection to {} was lost", endpoint.address())),
+            Err(error) if !is_write(request) => Outcome::FailOver(describe_call_error(endpoint.address(), &error)),
+            Err(CallError::Lost) if owner => Outcome::Response(Box::pin(self.retry_at(endpoint, request, first, deadline)).await),
+            Err(error) => Outcome::Response(failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &error))),
         }
     }
 
     /// The timeout for one attempt. A read reserves part of its time for other peers.
-    fn patience(&self, request: &Request, give_up: Instant) -> Duration {
-        let left = give_up.saturating_duration_since(Instant::now());
-        if is_write(request) { left + ANSWER_GRACE } else { left / 2 + ANSWER_GRACE }
+    fn call_timeout(&self, request: &Request, deadline: Instant) -> Duration {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        if is_write(request) { remaining + RESPONSE_GRACE } else { remaining / 2 + RESPONSE_GRACE }
     }
 
     /// Retries a write at its original coordinator to learn the outcome. Gives up early if that peer stays unreachable, so that a
     /// caller that can reissue the write finds out soon.
-    async fn retry_at(&self, slot: &Slot, request: &mut Request, first: Attempt, give_up: Instant) -> Reply {
-        name_first(request, first);
-        let mut gone_at = give_up.min(Instant::now() + GONE_DEADLINE);
-        let mut wait_ms = limits::REDIAL_MS_MIN;
+    async fn retry_at(&self, endpoint: &Endpoint, request: &mut Request, first: Attempt, deadline: Instant) -> Reply {
+        set_first_attempt(request, first);
+        let mut reconnect_deadline = deadline.min(Instant::now() + RECONNECT_TIMEOUT);
+        let mut backoff_ms = limits::REDIAL_MS_MIN;
         loop {
-            if let Ok(channel) = slot.channel(&self.inner.options).await {
+            if let Ok(channel) = endpoint.channel(&self.inner.options).await {
                 if channel.attempt().member != first.member {
-                    return failed(FailureKind::Unknown, unknown(slot.address(), &CallError::Lost));
+                    return failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &CallError::Lost));
                 }
-                gone_at = give_up;
-                match channel.call(request, self.patience(request, give_up)).await {
+                reconnect_deadline = deadline;
+                match channel.call(request, self.call_timeout(request, deadline)).await {
                     // This retry had no effect, but the first attempt's outcome is still unknown.
-                    Ok(Reply::Failed(failure)) if says_nothing_of_first(failure.kind) => {}
+                    Ok(Reply::Failed(failure)) if is_inconclusive(failure.kind) => {}
                     Ok(reply) => return reply,
                     Err(CallError::TimedOut | CallError::TooLarge(_)) => break,
-                    Err(CallError::NotSent | CallError::Lost) => gone_at = give_up.min(Instant::now() + GONE_DEADLINE),
+                    Err(CallError::NotSent | CallError::Lost) => {
+                        reconnect_deadline = deadline.min(Instant::now() + RECONNECT_TIMEOUT)
+                    }
                 }
             }
-            if Instant::now() + Duration::from_millis(wait_ms) >= gone_at {
+            if Instant::now() + Duration::from_millis(backoff_ms) >= reconnect_deadline {
                 break;
             }
-            sleep(Duration::from_millis(wait_ms)).await;
-            wait_ms = (wait_ms * 2).min(limits::REDIAL_MS_MAX);
+            sleep(Duration::from_millis(backoff_ms)).await;
+            backoff_ms = (backoff_ms * 2).min(limits::REDIAL_MS_MAX);
         }
-        failed(FailureKind::Unknown, unknown(slot.address(), &CallError::Lost))
+        failed(FailureKind::Unknown, unknown_outcome(endpoint.address(), &CallError::Lost))
     }
 }
 
 /// Whether a retry can fail this way even though the first attempt was applied: the coordinator may have restarted and lack a
 /// quorum, or its disk or memory may have filled up since. An invalid request would have failed the first time too.
-fn says_nothing_of_first(kind: FailureKind) -> bool {
+fn is_inconclusive(kind: FailureKind) -> bool {
     use FailureKind::*;
     matches!(kind, Overloaded | Unavailable | Storage | OutOfMemory | NotFormed | TooManySiblings)
 }
 
 /// The outcome of one attempt.
-pub(super) enum Tried {
+pub(super) enum Outcome {
     /// A response for the caller.
-    Answered(Reply),
+    Response(Reply),
     /// The attempt had no effect, so another peer may be tried. Holds a human-readable reason.
-    Elsewhere(String),
+    FailOver(String),
 }
 
-impl Tried {
+impl Outcome {
     /// Whether the attempt succeeded.
-    pub(super) fn is_good(&self) -> bool {
-        !matches!(self, Tried::Elsewhere(_) | Tried::Answered(Reply::Failed(_)))
+    pub(super) fn is_success(&self) -> bool {
+        !matches!(self, Outcome::FailOver(_) | Outcome::Response(Reply::Failed(_)))
     }
 }
 
@@ -474,34 +485,34 @@ fn owners<'t>(table: &'t RingTable, request: &Request) -> &'t [u16] {
     table.owners.get(usize::from(partition_of(key, partitions).0)).map_or(&[], Vec::as_slice)
 }
 
-/// The `at`-th member to try: the owners in order, then the others, rotated by `turn`.
-fn member_to_try(owners: &[u16], members: usize, at: usize, turn: usize) -> Option<usize> {
-    if let Some(owner) = owners.get(at) {
+/// The `index`-th member to try: the owners in order, then the others, rotated by `rotation`.
+fn member_to_try(owners: &[u16], members: usize, index: usize, rotation: usize) -> Option<usize> {
+    if let Some(owner) = owners.get(index) {
         return Some(usize::from(*owner));
     }
-    let others = (0..members).map(|step| (turn.wrapping_add(step)) % members);
-    others.filter(|member| !owners.iter().any(|owner| usize::from(*owner) == *member)).nth(at - owners.len())
+    let others = (0..members).map(|step| (rotation.wrapping_add(step)) % members);
+    others.filter(|member| !owners.iter().any(|owner| usize::from(*owner) == *member)).nth(index - owners.len())
 }
 
 /// Backs off as an overloaded peer requests, with jitter so that clients do not retry together. Returns false, without waiting, if
 /// that would pass the deadline.
-async fn pause(retry_after_ms: u32, give_up: Instant) -> bool {
-    let hint = u64::from(if retry_after_ms == 0 { limits::RETRY_HINT_MS } else { retry_after_ms });
+async fn back_off(retry_after_ms: u32, deadline: Instant) -> bool {
+    let hint = u64::from(if retry_after_ms == 0 { limits::RETRY_AFTER_MS } else { retry_after_ms });
     let wait = Duration::from_millis(hint + rand::random::<u64>() % (hint / 2 + 1));
-    let fits = Instant::now() + wait < give_up;
+    let fits = Instant::now() + wait < deadline;
     if fits {
         sleep(wait).await;
     }
     fits
 }
 
-fn note(tried: &mut String, why: &str) {
+fn append_reason(tried: &mut String, reason: &str) {
     // The first few reasons are enough for an error message.
-    if tried.len() < 500 && !tried.contains(why) {
+    if tried.len() < 500 && !tried.contains(reason) {
         if !tried.is_empty() {
             tried.push_str("; ");
         }
-        tried.push_str(why);
+        tried.push_str(reason);
     }
 }
 
@@ -509,7 +520,7 @@ fn unreachable(tried: &str) -> String {
     format!("no peer could be asked ({tried}); nothing was done; check that the cluster runs and try again")
 }
 
-pub(super) fn no_answer(address: &str, error: &CallError) -> String {
+pub(super) fn describe_call_error(address: &str, error: &CallError) -> String {
     match error {
         CallError::TimedOut => format!("{address} did not answer in time"),
         CallError::TooLarge(error) => error.to_string(),
@@ -517,12 +528,12 @@ pub(super) fn no_answer(address: &str, error: &CallError) -> String {
     }
 }
 
-fn unknown(address: &str, error: &CallError) -> String {
-    let what = no_answer(address, error);
-    format!("{what} after the write was sent there; it may or may not take effect; read the key, or write it again")
+fn unknown_outcome(address: &str, error: &CallError) -> String {
+    let cause = describe_call_error(address, error);
+    format!("{cause} after the write was sent there; it may or may not take effect; read the key, or write it again")
 }
 
-fn written(reply: Reply) -> Result<Receipt, Failure> {
+fn into_receipt(reply: Reply) -> Result<Receipt, Failure> {
     match reply {
         Reply::Written(receipt) => Ok(receipt),
         other => Err(unexpected(other)),

@@ -1,8 +1,8 @@
 //! Hedged reads and avoidance of stalled peers.
 
 use super::channel::{CallError, Channel};
-use super::endpoint::Slot;
-use super::handle::{ANSWER_GRACE, Client, Tried, View, no_answer};
+use super::endpoint::Endpoint;
+use super::handle::{Client, Outcome, RESPONSE_GRACE, RingView, describe_call_error};
 use crate::hedging::Budget;
 use crate::message::Request;
 use std::sync::Arc;
@@ -10,89 +10,95 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often a slow read rechecks an exhausted hedge budget.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The client moves on to another owner after `connect_timeout / DIAL_SHARE`.
-const DIAL_SHARE: u32 = 8;
+/// The client moves on to another owner after `connect_timeout / DIAL_TIMEOUT_DIVISOR`.
+const DIAL_TIMEOUT_DIVISOR: u32 = 8;
 
 impl Client {
     /// The next owner that is not avoided.
-    pub(super) fn better(&self, view: Option<&View>, request: &Request, from: usize, turn: usize) -> Option<Arc<Slot>> {
-        let candidates = (from..).map_while(|at| self.candidate(view, request, at, turn));
-        candidates.take_while(|(_, owner)| *owner).map(|(slot, _)| slot).find(|slot| !slot.is_avoided())
+    pub(super) fn next_healthy_owner(
+        &self,
+        view: Option<&RingView>,
+        request: &Request,
+        from: usize,
+        rotation: usize,
+    ) -> Option<Arc<Endpoint>> {
+        let candidates = (from..).map_while(|index| self.candidate(view, request, index, rotation));
+        candidates.take_while(|(_, owner)| *owner).map(|(endpoint, _)| endpoint).find(|endpoint| !endpoint.is_avoided())
     }
 
     /// Returns the connection to a peer, or a human-readable error. A stalled peer accepts connections but never sends its hello,
     /// so if another owner is available this waits only briefly and lets the dial continue in the background.
-    pub(super) async fn dial(&self, slot: &Arc<Slot>, has_another: bool) -> Result<Arc<Channel>, String> {
-        if !has_another || slot.is_open() {
-            return slot.channel(&self.inner.options).await.map_err(|error| error.to_string());
+    pub(super) async fn dial(&self, endpoint: &Arc<Endpoint>, has_backup: bool) -> Result<Arc<Channel>, String> {
+        if !has_backup || endpoint.is_open() {
+            return endpoint.channel(&self.inner.options).await.map_err(|error| error.to_string());
         }
-        let (dialled, options) = (slot.clone(), self.inner.options.clone());
+        let (dialled, options) = (endpoint.clone(), self.inner.options.clone());
         let dialling = tokio::spawn(async move { dialled.channel(&options).await });
-        match tokio::time::timeout(self.inner.options.connect_timeout / DIAL_SHARE, dialling).await {
+        match tokio::time::timeout(self.inner.options.connect_timeout / DIAL_TIMEOUT_DIVISOR, dialling).await {
             Ok(Ok(dialled)) => dialled.map_err(|error| error.to_string()),
-            _ => Err(no_answer(slot.address(), &CallError::TimedOut)),
+            _ => Err(describe_call_error(endpoint.address(), &CallError::TimedOut)),
         }
     }
 
     /// Occasionally probes an avoided peer in the background. It gets no other requests, so its recovery would otherwise go
     /// unnoticed.
-    pub(super) fn try_apart(&self, slot: &Arc<Slot>) {
-        if !slot.is_to_be_tried() {
+    pub(super) fn probe_in_background(&self, endpoint: &Arc<Endpoint>) {
+        if !endpoint.claim_probe() {
             return;
         }
-        let (slot, options) = (slot.clone(), self.inner.options.clone());
+        let (endpoint, options) = (endpoint.clone(), self.inner.options.clone());
         // Wait as long as a write would: a timeout closes the connection and fails its other pending calls.
-        let patience = options.deadline + ANSWER_GRACE;
+        let timeout = options.deadline + RESPONSE_GRACE;
         tokio::spawn(async move {
-            if let Ok(channel) = slot.channel(&options).await {
+            if let Ok(channel) = endpoint.channel(&options).await {
                 // Only the arrival of a response matters, and the channel counts that.
-                let _ = channel.call(&Request::Describe, patience).await;
+                let _ = channel.call(&Request::Describe, timeout).await;
             }
         });
     }
 
     /// A hedged read: also queries `second` if the first owner is slow and the budget allows. The first success wins.
-    pub(super) async fn try_at_two(
+    pub(super) async fn send_hedged(
         &self,
-        first: (&Slot, Arc<Channel>),
-        second: &Slot,
+        first: (&Endpoint, Arc<Channel>),
+        second: &Endpoint,
         request: &Request,
-        give_up: Instant,
-    ) -> Tried {
-        let (slot, channel) = first;
-        self.budget().earn();
+        deadline: Instant,
+    ) -> Outcome {
+        let (endpoint, channel) = first;
+        self.budget().deposit();
         let mut copy = request.clone();
-        let asked = self.try_at(slot, channel, &mut copy, true, give_up);
-        tokio::pin!(asked);
-        if let Ok(tried) = tokio::time::timeout(slot.hedge_after(), &mut asked).await {
-            return tried;
+        let primary = self.send_to(endpoint, channel, &mut copy, true, deadline);
+        tokio::pin!(primary);
+        if let Ok(outcome) = tokio::time::timeout(endpoint.hedge_delay(), &mut primary).await {
+            return outcome;
         }
         // A fully stalled peer bypasses the budget: it has too many reads pending, and new requests avoid it anyway.
-        while !slot.is_avoided() && !self.budget().take() {
-            if let Ok(tried) = tokio::time::timeout(LOOK_AGAIN, &mut asked).await {
-                return tried;
+        while !endpoint.is_avoided() && !self.budget().take() {
+            if let Ok(outcome) = tokio::time::timeout(BUDGET_POLL_INTERVAL, &mut primary).await {
+                return outcome;
             }
         }
-        let mut also = Box::pin(async {
+        let mut hedged = Box::pin(async {
             let channel = second.channel(&self.inner.options).await.ok()?;
-            Some(self.try_at(second, channel, &mut request.clone(), true, give_up).await)
+            Some(self.send_to(second, channel, &mut request.clone(), true, deadline).await)
         });
         let (mut first_done, mut second_done) = (None, false);
         loop {
             tokio::select! {
-                tried = &mut asked, if first_done.is_none() => {
-                    if second_done || tried.is_good() {
-                        return tried;
+                outcome = &mut primary, if first_done.is_none() => {
+                    if second_done || outcome.is_success() {
+                        return outcome;
                     }
-                    first_done = Some(tried);
+                    first_done = Some(outcome);
                 }
-                tried = &mut also, if !second_done => {
+                outcome = &mut hedged, if !second_done => {
                     second_done = true;
-                    match (tried, first_done.take()) {
-                        (Some(tried), _) if tried.is_good() => return tried,
-                        (_, Some(tried)) => return tried,
+                    match (outcome, first_done.take()) {
+                        (Some(outcome), _) if outcome.is_success() => return outcome,
+                        (_, Some(outcome)) => return outcome,
                         (_, None) => {}
                     }
                 }

@@ -36,7 +36,7 @@ pub(super) fn retry_mut(request: &mut Request) -> Option<&mut Option<Retry>> {
 }
 
 /// Marks a write as a retry by recording the first attempt's coordinator.
-pub(super) fn name_first(request: &mut Request, first: Attempt) {
+pub(super) fn set_first_attempt(request: &mut Request, first: Attempt) {
     if let Some(Some(retry)) = retry_mut(request) {
         retry.first.get_or_insert(first);
     }
@@ -44,7 +44,7 @@ pub(super) fn name_first(request: &mut Request, first: Attempt) {
 
 /// Returns the request's timeout. If it is unset, stores `default` in the request so that the peer gives up no later than the
 /// client.
-pub(super) fn settle_deadline(request: &mut Request, default: Duration) -> Duration {
+pub(super) fn resolve_deadline(request: &mut Request, default: Duration) -> Duration {
     let field = match request {
         Request::Put(put) => &mut put.deadline_ms,
         Request::Remove(remove) => &mut remove.deadline_ms,

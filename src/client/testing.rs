@@ -14,34 +14,34 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::codec::Decoder;
 
 /// A mock peer's scripted reaction to a request.
-pub(super) enum Act {
+pub(super) enum Action {
     Reply(Reply),
     /// Closes the connection without responding.
-    Hang,
+    Disconnect,
     /// Drops the request.
     Ignore,
     /// Closes the connection without responding and stops listening.
-    Die,
+    Crash,
 }
 
 /// A mock peer. Consumes one scripted action per request other than `Ring`, and responds normally once the script is empty.
 #[derive(Clone)]
-pub(super) struct Played {
+pub(super) struct MockPeer {
     pub(super) founder: Founder,
     start: Start,
-    acts: Arc<Mutex<VecDeque<Act>>>,
-    heard: Arc<Mutex<Vec<Request>>>,
+    actions: Arc<Mutex<VecDeque<Action>>>,
+    received: Arc<Mutex<Vec<Request>>>,
     pub(super) table: Arc<Mutex<Option<RingTable>>>,
     pub(super) refuses: bool,
 }
 
-impl Played {
-    pub(super) fn hears(&self) -> Vec<Request> {
-        std::mem::take(&mut self.heard.lock().unwrap())
+impl MockPeer {
+    pub(super) fn take_received(&self) -> Vec<Request> {
+        std::mem::take(&mut self.received.lock().unwrap())
     }
 
-    pub(super) fn plays(&self, acts: impl IntoIterator<Item = Act>) {
-        *self.acts.lock().unwrap() = acts.into_iter().collect();
+    pub(super) fn script(&self, actions: impl IntoIterator<Item = Action>) {
+        *self.actions.lock().unwrap() = actions.into_iter().collect();
     }
 
     pub(super) fn attempt(&self) -> Attempt {
@@ -50,30 +50,30 @@ impl Played {
 
     pub(super) async fn serve(self, listener: TcpListener) {
         while let Ok((stream, _)) = listener.accept().await {
-            if self.talk(stream).await.is_none() {
+            if self.serve_connection(stream).await.is_none() {
                 return;
             }
         }
     }
 
     /// Serves one connection; these tests need only one at a time. Returns `None` if the peer dies.
-    async fn talk(&self, mut stream: TcpStream) -> Option<()> {
-        let (mut codec, mut inbox, mut greeted) = (FrameCodec::new(), BytesMut::new(), false);
+    async fn serve_connection(&self, mut stream: TcpStream) -> Option<()> {
+        let (mut codec, mut read_buffer, mut handshake_done) = (FrameCodec::new(), BytesMut::new(), false);
         codec.accept_hello();
         loop {
-            while let Some(frame) = codec.decode(&mut inbox).unwrap() {
+            while let Some(frame) = codec.decode(&mut read_buffer).unwrap() {
                 let mut out = BytesMut::new();
-                if !greeted {
+                if !handshake_done {
                     decode_hello(&frame).unwrap();
-                    greeted = true;
-                    self.greet(&mut out);
+                    handshake_done = true;
+                    self.write_hello(&mut out);
                 } else {
                     let request = decode_request(&frame).unwrap();
-                    match self.act(request) {
-                        Act::Reply(reply) => encode_reply(frame.id(), &reply, &mut out).unwrap(),
-                        Act::Hang => return Some(()),
-                        Act::Ignore => {}
-                        Act::Die => return None,
+                    match self.next_action(request) {
+                        Action::Reply(reply) => encode_reply(frame.id(), &reply, &mut out).unwrap(),
+                        Action::Disconnect => return Some(()),
+                        Action::Ignore => {}
+                        Action::Crash => return None,
                     }
                 }
                 stream.write_all(&out).await.unwrap();
@@ -81,13 +81,13 @@ impl Played {
                     return Some(());
                 }
             }
-            if stream.read_buf(&mut inbox).await.unwrap_or(0) == 0 {
+            if stream.read_buf(&mut read_buffer).await.unwrap_or(0) == 0 {
                 return Some(());
             }
         }
     }
 
-    pub(super) fn greet(&self, out: &mut BytesMut) {
+    pub(super) fn write_hello(&self, out: &mut BytesMut) {
         if self.refuses {
             return encode_refused(&Refused::secret_missing(true), out).unwrap();
         }
@@ -106,17 +106,17 @@ impl Played {
         encode_hello(&hello, out).unwrap();
     }
 
-    fn act(&self, request: Request) -> Act {
+    fn next_action(&self, request: Request) -> Action {
         if request == Request::Ring {
             let table = self.table.lock().unwrap().clone();
-            return Act::Reply(table.map_or_else(|| failed(FailureKind::NotFormed, 0), Reply::Ring));
+            return Action::Reply(table.map_or_else(|| failed(FailureKind::NotFormed, 0), Reply::Ring));
         }
-        self.heard.lock().unwrap().push(request.clone());
-        let planned = self.acts.lock().unwrap().pop_front();
-        planned.unwrap_or_else(|| Act::Reply(self.answer(&request)))
+        self.received.lock().unwrap().push(request.clone());
+        let scripted = self.actions.lock().unwrap().pop_front();
+        scripted.unwrap_or_else(|| Action::Reply(self.default_reply(&request)))
     }
 
-    fn answer(&self, request: &Request) -> Reply {
+    fn default_reply(&self, request: &Request) -> Reply {
         match request {
             Request::Get(_) => Reply::Missing(Missing { context: Bytes::new(), answered: 2 }),
             _ => Reply::Written(Receipt {
@@ -136,14 +136,20 @@ pub(super) fn failed(kind: FailureKind, retry_after_ms: u32) -> Reply {
 }
 
 /// Three mock peers with N = 2 and four partitions. Peers p and p + 1 (modulo 3) own partition p.
-pub(super) async fn three_peers() -> Vec<Played> {
+pub(super) async fn three_peers() -> Vec<MockPeer> {
     let mut peers = Vec::new();
     for number in 1..=3_u64 {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let founder = Founder { member: MemberId(number.into()), name: format!("p{number}"), address, zone: "z".into(), weight: 1 };
-        let peer =
-            Played { founder, start: Start(9), acts: Arc::default(), heard: Arc::default(), table: Arc::default(), refuses: false };
+        let peer = MockPeer {
+            founder,
+            start: Start(9),
+            actions: Arc::default(),
+            received: Arc::default(),
+            table: Arc::default(),
+            refuses: false,
+        };
         tokio::spawn(peer.clone().serve(listener));
         peers.push(peer);
     }

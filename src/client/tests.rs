@@ -1,6 +1,6 @@
 //! Tests of routing, failover and retries against mock peers.
 
-use super::testing::{Act, Played, failed, three_peers};
+use super::testing::{Action, MockPeer, failed, three_peers};
 use super::*;
 use crate::limits;
 use crate::message::*;
@@ -48,13 +48,13 @@ fn retry_of(request: &Request) -> Retry {
 }
 
 /// A client seeded with the third peer, which does not own the test key, so it must discover the owners.
-async fn client_of(peers: &[Played]) -> Client {
+async fn connect(peers: &[MockPeer]) -> Client {
     // Hedging depends on machine speed, so only the tests for it enable it.
     Client::connect(&[peers[2].founder.address.clone()], Options { hedges: false, ..Options::default() }).await.unwrap()
 }
 
 /// The long connect timeout keeps a slow machine from causing a failover.
-async fn hedging_client_of(peers: &[Played]) -> Client {
+async fn connect_with_hedging(peers: &[MockPeer]) -> Client {
     let options = Options { connect_timeout: Duration::from_secs(300), ..Options::default() };
     Client::connect(&[peers[2].founder.address.clone()], options).await.unwrap()
 }
@@ -62,47 +62,47 @@ async fn hedging_client_of(peers: &[Played]) -> Client {
 #[tokio::test]
 async fn a_request_goes_straight_to_the_first_owner_and_writes_are_numbered() {
     let peers = three_peers().await;
-    let client = client_of(&peers).await;
+    let client = connect(&peers).await;
     assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[0].attempt());
     client.put(put(0)).await.unwrap();
     assert!(matches!(client.get(get()).await, Ok(Read::Missing(_))));
-    let heard = peers[0].hears();
-    let [first, second] = [retry_of(&heard[0]), retry_of(&heard[1])];
+    let received = peers[0].take_received();
+    let [first, second] = [retry_of(&received[0]), retry_of(&received[1])];
     assert_eq!((first.session, first.number + 1, first.first), (second.session, second.number, None));
-    let Request::Get(get) = &heard[2] else { panic!("{heard:?}") };
+    let Request::Get(get) = &received[2] else { panic!("{received:?}") };
     assert_eq!(u64::from(get.deadline_ms), limits::REQUEST_DEADLINE_MS, "the peer gives up no later than the client");
-    assert!(peers[1].hears().is_empty() && peers[2].hears().is_empty());
+    assert!(peers[1].take_received().is_empty() && peers[2].take_received().is_empty());
 }
 
 #[tokio::test]
 async fn a_read_fails_over_when_its_connection_breaks() {
     let peers = three_peers().await;
-    let client = client_of(&peers).await;
-    peers[0].plays([Act::Hang]);
+    let client = connect(&peers).await;
+    peers[0].script([Action::Disconnect]);
     assert!(matches!(client.get(get()).await, Ok(Read::Missing(_))));
-    assert_eq!((peers[0].hears().len(), peers[1].hears().len(), peers[2].hears().len()), (1, 1, 0));
+    assert_eq!((peers[0].take_received().len(), peers[1].take_received().len(), peers[2].take_received().len()), (1, 1, 0));
 }
 
 #[tokio::test]
 async fn slow_reads_are_hedged_but_writes_are_not() {
     let peers = three_peers().await;
-    let client = hedging_client_of(&peers).await;
-    peers[0].plays([Act::Ignore]);
+    let client = connect_with_hedging(&peers).await;
+    peers[0].script([Action::Ignore]);
     assert!(matches!(client.get(get()).await, Ok(Read::Missing(_))));
-    assert_eq!((peers[0].hears().len(), peers[1].hears().len(), peers[2].hears().len()), (1, 1, 0));
+    assert_eq!((peers[0].take_received().len(), peers[1].take_received().len(), peers[2].take_received().len()), (1, 1, 0));
 
     let peers = three_peers().await;
-    let client = hedging_client_of(&peers).await;
-    peers[0].plays([Act::Ignore]);
+    let client = connect_with_hedging(&peers).await;
+    peers[0].script([Action::Ignore]);
     assert_eq!(client.put(put(300)).await.unwrap_err().kind, FailureKind::Unknown);
-    assert!(peers[1].hears().is_empty(), "a second coordinator would make a second write of it");
+    assert!(peers[1].take_received().is_empty(), "a second coordinator would make a second write of it");
 }
 
 #[tokio::test]
 async fn a_stalled_peer_is_avoided_until_a_background_probe_succeeds() {
     let peers = three_peers().await;
-    let client = hedging_client_of(&peers).await;
-    peers[0].plays([Act::Ignore, Act::Ignore]);
+    let client = connect_with_hedging(&peers).await;
+    peers[0].script([Action::Ignore, Action::Ignore]);
     assert!(matches!(client.get(get()).await, Ok(Read::Missing(_))));
     tokio::time::sleep(Duration::from_millis(limits::SLOW_MS_MAX)).await;
     for _ in 0..5 {
@@ -112,45 +112,48 @@ async fn a_stalled_peer_is_avoided_until_a_background_probe_succeeds() {
     while client.put(put(0)).await.unwrap().coordinator != peers[0].attempt() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let heard = peers[0].hears();
-    let [Request::Get(_), tried @ .., Request::Put(_)] = &heard[..] else { panic!("{heard:?}") };
-    assert!(tried.len() >= 2 && tried.iter().all(|request| *request == Request::Describe), "{heard:?}");
+    let received = peers[0].take_received();
+    let [Request::Get(_), tried @ .., Request::Put(_)] = &received[..] else { panic!("{received:?}") };
+    assert!(tried.len() >= 2 && tried.iter().all(|request| *request == Request::Describe), "{received:?}");
 }
 
 #[tokio::test]
 async fn a_read_fails_only_if_both_owners_fail() {
     let peers = three_peers().await;
-    let client = hedging_client_of(&peers).await;
-    let refused = || [Act::Reply(failed(FailureKind::Storage, 0))];
-    peers[0].plays(refused());
+    let client = connect_with_hedging(&peers).await;
+    let refused = || [Action::Reply(failed(FailureKind::Storage, 0))];
+    peers[0].script(refused());
     assert!(matches!(client.get(get()).await, Ok(Read::Missing(_))), "its disk fails, the other one's does not");
-    peers[0].plays(refused());
-    peers[1].plays(refused());
+    peers[0].script(refused());
+    peers[1].script(refused());
     assert_eq!(client.get(get()).await.unwrap_err().kind, FailureKind::Storage);
 }
 
 #[tokio::test]
 async fn an_interrupted_write_is_retried_at_its_original_coordinator() {
     let peers = three_peers().await;
-    let client = client_of(&peers).await;
-    peers[0].plays([Act::Hang, Act::Hang]);
+    let client = connect(&peers).await;
+    peers[0].script([Action::Disconnect, Action::Disconnect]);
     assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[0].attempt());
-    let tries: Vec<Retry> = peers[0].hears().iter().map(retry_of).collect();
+    let attempts: Vec<Retry> = peers[0].take_received().iter().map(retry_of).collect();
     assert_eq!(
-        tries.iter().map(|retry| retry.first).collect::<Vec<_>>(),
+        attempts.iter().map(|retry| retry.first).collect::<Vec<_>>(),
         [None, Some(peers[0].attempt()), Some(peers[0].attempt())]
     );
-    assert!(tries.iter().all(|retry| (retry.session, retry.number) == (tries[0].session, tries[0].number)), "it is one write");
-    assert!(peers[1].hears().is_empty(), "another coordinator would take it for a new write");
+    assert!(
+        attempts.iter().all(|retry| (retry.session, retry.number) == (attempts[0].session, attempts[0].number)),
+        "it is one write"
+    );
+    assert!(peers[1].take_received().is_empty(), "another coordinator would take it for a new write");
 }
 
 #[tokio::test]
 async fn a_write_whose_coordinator_is_gone_is_unknown_and_not_issued_elsewhere() {
     let peers = three_peers().await;
-    let client = client_of(&peers).await;
-    peers[0].plays([Act::Die]);
+    let client = connect(&peers).await;
+    peers[0].script([Action::Crash]);
     assert_eq!(client.put(put(300)).await.unwrap_err().kind, FailureKind::Unknown);
-    assert!(peers[1].hears().is_empty() && peers[2].hears().is_empty());
+    assert!(peers[1].take_received().is_empty() && peers[2].take_received().is_empty());
     // The reissued write is a new one and goes to a live owner.
     assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[1].attempt());
 }
@@ -158,43 +161,46 @@ async fn a_write_whose_coordinator_is_gone_is_unknown_and_not_issued_elsewhere()
 #[tokio::test]
 async fn a_rejected_retry_leaves_the_first_attempt_unknown() {
     let peers = three_peers().await;
-    let client = client_of(&peers).await;
+    let client = connect(&peers).await;
     for kind in [FailureKind::Unavailable, FailureKind::Storage, FailureKind::TooManySiblings] {
-        peers[0].plays([Act::Hang, Act::Reply(failed(kind, 0)), Act::Reply(failed(kind, 0))]);
+        peers[0].script([Action::Disconnect, Action::Reply(failed(kind, 0)), Action::Reply(failed(kind, 0))]);
         client.put(put(5_000)).await.expect("the third retry is answered");
-        assert_eq!(peers[0].hears().len(), 4);
-        peers[0].plays(std::iter::once(Act::Hang).chain((0..1_000).map(|_| Act::Reply(failed(kind, 0)))));
+        assert_eq!(peers[0].take_received().len(), 4);
+        peers[0].script(std::iter::once(Action::Disconnect).chain((0..1_000).map(|_| Action::Reply(failed(kind, 0)))));
         assert_eq!(client.put(put(300)).await.map_err(|failure| failure.kind).unwrap_err(), FailureKind::Unknown);
-        peers[0].hears();
-        peers[0].plays([]);
+        peers[0].take_received();
+        peers[0].script([]);
     }
-    assert!(peers[1].hears().is_empty() && peers[2].hears().is_empty(), "nobody else is asked: a write could be done twice");
+    assert!(
+        peers[1].take_received().is_empty() && peers[2].take_received().is_empty(),
+        "nobody else is asked: a write could be done twice"
+    );
 }
 
 #[tokio::test]
 async fn an_overloaded_peer_is_asked_again_within_the_deadline() {
     let peers = three_peers().await;
-    let client = client_of(&peers).await;
-    peers[0].plays([Act::Reply(failed(FailureKind::Overloaded, 1)), Act::Reply(failed(FailureKind::Overloaded, 1))]);
+    let client = connect(&peers).await;
+    peers[0].script([Action::Reply(failed(FailureKind::Overloaded, 1)), Action::Reply(failed(FailureKind::Overloaded, 1))]);
     assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[0].attempt());
-    let tries = peers[0].hears();
-    assert_eq!(tries.len(), 3);
-    assert!(tries.iter().all(|request| retry_of(request).first.is_none()), "nothing was done, so none of them is a retry");
-    peers[0].plays([Act::Reply(failed(FailureKind::Overloaded, 60_000))]);
+    let attempts = peers[0].take_received();
+    assert_eq!(attempts.len(), 3);
+    assert!(attempts.iter().all(|request| retry_of(request).first.is_none()), "nothing was done, so none of them is a retry");
+    peers[0].script([Action::Reply(failed(FailureKind::Overloaded, 60_000))]);
     assert_eq!(client.put(put(200)).await.unwrap_err().kind, FailureKind::Overloaded, "the hint is beyond the deadline");
 }
 
 #[tokio::test]
 async fn unavailable_fails_over_once_before_it_is_returned() {
     let peers = three_peers().await;
-    let client = client_of(&peers).await;
-    peers[0].plays([Act::Reply(failed(FailureKind::Unavailable, 0))]);
+    let client = connect(&peers).await;
+    peers[0].script([Action::Reply(failed(FailureKind::Unavailable, 0))]);
     assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[1].attempt());
-    let unavailable = || [Act::Reply(failed(FailureKind::Unavailable, 0))];
-    peers[0].plays(unavailable());
-    peers[1].plays(unavailable());
+    let unavailable = || [Action::Reply(failed(FailureKind::Unavailable, 0))];
+    peers[0].script(unavailable());
+    peers[1].script(unavailable());
     assert_eq!(client.put(put(0)).await.unwrap_err().message, "as it was planned");
-    assert!(peers[2].hears().is_empty(), "the others would say the same");
+    assert!(peers[2].take_received().is_empty(), "the others would say the same");
 }
 
 #[tokio::test]
@@ -203,21 +209,21 @@ async fn another_member_at_an_owners_address_is_not_asked() {
     let mut table = peers[2].table.lock().unwrap().clone().unwrap();
     table.members[0].member = MemberId(77);
     *peers[2].table.lock().unwrap() = Some(table);
-    let client = client_of(&peers).await;
+    let client = connect(&peers).await;
     assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[1].attempt());
-    assert!(peers[0].hears().is_empty());
+    assert!(peers[0].take_received().is_empty());
 }
 
 #[tokio::test]
 async fn many_requests_share_one_connection_and_each_gets_its_own_answer() {
     let peers = three_peers().await;
-    let client = client_of(&peers).await;
+    let client = connect(&peers).await;
     // Every other request fails, so a misrouted response would be detected.
-    peers[0].plays((0..200).map(|number| match number % 2 {
-        0 => Act::Reply(failed(FailureKind::TooLarge, number)),
-        _ => Act::Reply(Reply::Missing(Missing { context: Bytes::new(), answered: number as u8 })),
+    peers[0].script((0..200).map(|number| match number % 2 {
+        0 => Action::Reply(failed(FailureKind::TooLarge, number)),
+        _ => Action::Reply(Reply::Missing(Missing { context: Bytes::new(), answered: number as u8 })),
     }));
-    let asked: Vec<_> = (0..200_u32)
+    let tasks: Vec<_> = (0..200_u32)
         .map(|_| {
             tokio::spawn({
                 let client = client.clone();
@@ -225,8 +231,8 @@ async fn many_requests_share_one_connection_and_each_gets_its_own_answer() {
             })
         })
         .collect();
-    for (number, answer) in (0_u32..).zip(asked) {
-        match answer.await.unwrap() {
+    for (number, task) in (0_u32..).zip(tasks) {
+        match task.await.unwrap() {
             Err(failure) => assert_eq!((failure.kind, failure.retry_after_ms), (FailureKind::TooLarge, number)),
             Ok(Read::Missing(missing)) => assert_eq!(u32::from(missing.answered), number),
             Ok(other) => panic!("{other:?}"),
@@ -245,8 +251,8 @@ async fn connect_errors_report_their_cause() {
     assert!(matches!(&refused, ClientError::Refused { message, .. } if message.contains("--secret-file")), "{refused}");
 
     let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
-    let nobody = Client::connect(std::slice::from_ref(&free), Options::default()).await.err().unwrap();
-    assert!(matches!(&nobody, ClientError::Unreachable { tried } if tried.contains(&free)), "{nobody}");
+    let unreachable = Client::connect(std::slice::from_ref(&free), Options::default()).await.err().unwrap();
+    assert!(matches!(&unreachable, ClientError::Unreachable { tried } if tried.contains(&free)), "{unreachable}");
     assert_eq!(Client::connect(&[], Options::default()).await.err(), Some(ClientError::NoAddress));
 }
 
@@ -272,7 +278,7 @@ async fn a_connection_numbers_requests_and_returns_responses_in_arrival_order() 
     }
     let large = Put { body: Body::Bytes(Bytes::from(vec![0; limits::FRAME_BYTES_MAX])), ..put(0) };
     assert!(connection.send(&Request::Put(large)).is_err(), "it fits no frame");
-    peers[1].plays([Act::Hang]);
+    peers[1].script([Action::Disconnect]);
     assert_eq!(connection.send(&Request::Get(get())).unwrap(), 3, "what does not fit takes no number");
     assert!(matches!(connection.recv().await, Err(ClientError::Lost { .. })));
 }
@@ -282,7 +288,7 @@ async fn stalled_channel() -> (channel::Channel, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, options) = (listener.local_addr().unwrap().to_string(), Options::default());
     let mut hello = BytesMut::new();
-    three_peers().await[0].greet(&mut hello);
+    three_peers().await[0].write_hello(&mut hello);
     let (channel, stream) = tokio::join!(channel::Channel::open(&address, &options), async {
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.write_all(&hello).await.unwrap();
@@ -307,8 +313,8 @@ async fn cancelled_calls_leave_nothing_behind_and_a_full_queue_respects_the_dead
     let (channel, _peer) = stalled_channel().await;
     saturate(&channel).await;
     assert_eq!(channel.pending_calls(), 0);
-    let called = tokio::time::timeout(LONG, channel.call(&Request::Status, SHORT)).await;
-    assert!(matches!(called, Ok(Err(channel::CallError::NotSent))), "{called:?}");
+    let result = tokio::time::timeout(LONG, channel.call(&Request::Status, SHORT)).await;
+    assert!(matches!(result, Ok(Err(channel::CallError::NotSent))), "{result:?}");
     assert!(!channel.is_open());
 }
 
@@ -333,7 +339,7 @@ async fn the_client_follows_a_member_to_its_new_address() {
         let peers = three_peers().await;
         let current = peers[2].table.lock().unwrap().clone();
         peers[2].table.lock().unwrap().as_mut().unwrap().members[0].address = "127.0.0.1:0".into();
-        let client = if hedges { hedging_client_of(&peers).await } else { client_of(&peers).await };
+        let client = if hedges { connect_with_hedging(&peers).await } else { connect(&peers).await };
         *peers[2].table.lock().unwrap() = current;
         let followed = async {
             while client.put(put(0)).await.unwrap().coordinator != peers[0].attempt() {
@@ -348,7 +354,7 @@ async fn the_client_follows_a_member_to_its_new_address() {
 async fn a_pipeline_larger_than_the_socket_buffers_completes() {
     let peers = three_peers().await;
     let megabyte = Bytes::from(vec![0; 1 << 20]);
-    peers[0].plays((0..64).map(|_| Act::Reply(Reply::Missing(Missing { context: megabyte.clone(), answered: 2 }))));
+    peers[0].script((0..64).map(|_| Action::Reply(Reply::Missing(Missing { context: megabyte.clone(), answered: 2 }))));
     let mut connection = Connection::open(&peers[0].founder.address, &Options::default()).await.unwrap();
     for _ in 0..64 {
         connection.send(&Request::Put(Put { body: Body::Bytes(megabyte.clone()), ..put(0) })).unwrap();

@@ -21,6 +21,6 @@ pub const BATCH_ENTRIES_MAX: usize = 1_000;
 /// Maximum size of a batch request body, in bytes. Fits several maximum-size values.
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Approximate size limit of a `/batch/get` response, in bytes. Keys that do not fit must be requested again.
-pub const BATCH_ANSWER_BYTES_MAX: usize = 16 << 20;
+pub const BATCH_RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// Concurrent requests per batch: enough to keep a peer busy without filling its queues.
 pub const BATCH_IN_FLIGHT_MAX: usize = 64;

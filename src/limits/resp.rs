@@ -3,13 +3,13 @@
 /// Maximum command size in bytes. Commands are buffered whole; this fits an MSET of a dozen maximum-size values.
 pub const RESP_COMMAND_BYTES_MAX: usize = 16 << 20;
 /// Maximum arguments per command. Each has about 100 bytes of overhead while the command is in flight.
-pub const RESP_WORDS_MAX: usize = 131_072;
+pub const RESP_ARGS_MAX: usize = 131_072;
 /// Maximum length of an inline command, in bytes. Also the size limit of any command before authentication.
 pub const RESP_LINE_BYTES_MAX: usize = 64 << 10;
 /// Maximum arguments per command before authentication: enough for `HELLO`, with some margin.
-pub const RESP_WORDS_BEFORE_AUTH_MAX: usize = 10;
+pub const RESP_ARGS_BEFORE_AUTH_MAX: usize = 10;
 /// Maximum argument size before authentication, in bytes, to bound the memory of unauthenticated clients.
-pub const RESP_WORD_BYTES_BEFORE_AUTH_MAX: usize = 16 << 10;
+pub const RESP_ARG_BYTES_BEFORE_AUTH_MAX: usize = 16 << 10;
 /// Authentication timeout in milliseconds. Keeps unauthenticated clients from exhausting connection slots, but leaves time to type
 /// a token.
 pub const RESP_AUTH_DEADLINE_MS: u64 = 60_000;
@@ -21,15 +21,15 @@ pub const RESP_REQUESTS_MAX: usize = 2_048;
 /// Limit on a connection's in-flight commands and projected responses, in bytes. One command is always admitted.
 pub const RESP_IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// Concurrent requests per multi-key command (MGET, MSET, DEL …): enough to keep three disks busy without starving other clients.
-pub const RESP_KEYS_AT_ONCE: usize = 64;
+pub const RESP_CONCURRENT_KEYS: usize = 64;
 /// Maximum size of an MGET or KEYS response, in bytes. Responses are buffered whole.
-pub const RESP_ANSWER_BYTES_MAX: usize = 64 << 20;
+pub const RESP_RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// Maximum SCAN cursors per peer; the least recently used are evicted. Each holds a key.
 pub const RESP_CURSORS_MAX: usize = 4_096;
 /// DBSIZE counts up to this many keys, which takes only about ten scan pages, and estimates beyond that.
 pub const RESP_COUNTED_KEYS_MAX: usize = 10_000;
 /// Largest oversized argument that is skipped with an error response, in bytes. Redis accepts no more, so a larger length is a
 /// protocol error.
-pub const RESP_DISCARD_WORD_BYTES_MAX: usize = 512 << 20;
+pub const RESP_DISCARD_ARG_BYTES_MAX: usize = 512 << 20;
 /// Maximum arguments in an oversized command that is skipped with an error response. A larger count is a protocol error.
-pub const RESP_DISCARD_WORDS_MAX: usize = 16 << 20;
+pub const RESP_DISCARD_ARGS_MAX: usize = 16 << 20;

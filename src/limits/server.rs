@@ -21,17 +21,17 @@ pub const REDIAL_MS_MIN: u64 = 50;
 pub const REDIAL_MS_MAX: u64 = 1_000;
 /// The member with the larger id dials only after the link has been down this long (milliseconds). By then the other has made its
 /// attempts, possibly to a stale address.
-pub const REDIAL_OUT_OF_TURN_MS: u64 = 3_000;
+pub const REVERSE_DIAL_DELAY_MS: u64 = 3_000;
 /// Timeout from a frame's first byte to its last (milliseconds). Partial frames hold memory.
 pub const FRAME_DEADLINE_MS: u64 = 30_000;
 /// Partial client frames below this size (bytes) are exempt from backpressure. Across all connections they total at most 256 MiB.
-pub const UNFINISHED_BYTES_SMALL: usize = 64 << 10;
+pub const PARTIAL_FRAME_BYTES_EXEMPT: usize = 64 << 10;
 /// Total size of partial client frames (bytes) above which large frames wait until others complete or are abandoned.
-pub const UNFINISHED_BYTES_MAX: usize = 256 << 20;
+pub const PARTIAL_FRAMES_BYTES_MAX: usize = 256 << 20;
 /// Total size of unsent responses (bytes) above which reading pauses on every client connection that has any.
 pub const UNSENT_BYTES_MAX: usize = 512 << 20;
 /// File descriptors reserved for the WAL and the process itself, out of the system limit.
-pub const HANDLES_RESERVED: u64 = 256;
+pub const FILE_DESCRIPTORS_RESERVED: u64 = 256;
 /// In-flight requests per client connection above which reading pauses. Fits deep pipelines.
 pub const CLIENT_IN_FLIGHT_MAX: usize = 1_024;
 /// Unsent bytes per client connection above which reading pauses until they drain.
@@ -46,4 +46,4 @@ pub const MEMORY_PERCENT_OF_CGROUP: u64 = 75;
 /// Minimum configurable memory limit (bytes). Fits the process plus a maximum-size frame and record.
 pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
 /// Approximate memory use with no keys or connections (bytes): code, stacks and initial buffers.
-pub const MEMORY_BYTES_OF_PROCESS: usize = 24 << 20;
+pub const MEMORY_BYTES_BASELINE: usize = 24 << 20;

@@ -28,13 +28,14 @@ impl Placement {
     pub fn balance(&self) -> Balance {
         let mut loads = vec![0u64; self.members().len()];
         for partition in self.partition_ids() {
-            self.owners(partition).iter().for_each(|owner| loads[owner.place()] += 1);
+            self.owners(partition).iter().for_each(|owner| loads[owner.as_usize()] += 1);
         }
-        let over = |load: u64, share: u64| if share == 0 { 1.0 } else { (load * SLOT) as f64 / share as f64 };
+        let load_ratio = |load: u64, share: u64| if share == 0 { 1.0 } else { (load * SLOT) as f64 / share as f64 };
         let shares = self.shares();
-        let max_over_mean = loads.iter().zip(shares).map(|(&load, &share)| over(load, share)).fold(0.0, f64::max);
+        let max_over_mean = loads.iter().zip(shares).map(|(&load, &share)| load_ratio(load, share)).fold(0.0, f64::max);
         // A hundredth of a slot makes up for the rounding of shares.
-        let best = shares.iter().map(|&share| over((share - share.min(SLOT / 100)).div_ceil(SLOT), share)).fold(1.0, f64::max);
+        let best =
+            shares.iter().map(|&share| load_ratio((share - share.min(SLOT / 100)).div_ceil(SLOT), share)).fold(1.0, f64::max);
 
         let members = self.members().len() as u32;
         let slots = |partitions: u16| u32::from(partitions) * u32::from(self.replicas());

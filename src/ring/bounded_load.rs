@@ -5,7 +5,7 @@
 //! of transfers if necessary. Few members are overloaded, so a membership change moves little beyond its own share. The paper's
 //! single pass meets the same bound but moves more, because an early partition can fill up the natural owner of a later one.
 
-use super::share::Spread;
+use super::share::ZoneQuotas;
 use super::{MemberId, MemberIndex};
 use crate::broken::{Rule, is_broken};
 use std::collections::VecDeque;
@@ -18,39 +18,39 @@ const STEPS_MAX: u64 = 100_000_000;
 /// An assignment of partitions to members, under construction.
 struct Assignment<'a> {
     walks: &'a [MemberIndex],
-    spread: &'a Spread,
+    quotas: &'a ZoneQuotas,
     bounds: &'a [u32],
     /// Flat, by partition: whether each member owns it.
     owned: Vec<bool>,
     /// Flat, by partition: how many of its owners each zone has.
-    of_zone: Vec<u8>,
+    zone_counts: Vec<u8>,
     /// How many partitions each member owns.
     loads: Vec<u32>,
-    /// The order in which partitions are transferred and, in `starts`, each member's offset into it. Hashed, so that ring
+    /// The order in which partitions are transferred and, in `offsets`, each member's offset into it. Hashed, so that ring
     /// neighbours, which share successors, are not transferred together. Fixed, so that lowering a bound by one moves one
     /// partition.
     order: Vec<usize>,
-    starts: Vec<usize>,
+    offsets: Vec<usize>,
 }
 
 /// Returns the ownership matrix, flat, with one row per partition and one column per member.
 ///
 /// `walks` comes from `virtual_nodes::walks`; `bounds` holds the maximum partition count by member index. A bound may be exceeded
 /// if there is no alternative. The owner count and the zone constraints always hold.
-pub(super) fn assign(ids: &[MemberId], walks: &[MemberIndex], spread: &Spread, bounds: &[u32]) -> Vec<bool> {
+pub(super) fn assign(ids: &[MemberId], walks: &[MemberIndex], quotas: &ZoneQuotas, bounds: &[u32]) -> Vec<bool> {
     let partitions = walks.len() / ids.len();
     let mut assignment = Assignment {
         walks,
-        spread,
+        quotas,
         bounds,
         owned: vec![false; walks.len()],
-        of_zone: vec![0; partitions * spread.least.len()],
+        zone_counts: vec![0; partitions * quotas.min_owners.len()],
         loads: vec![0; ids.len()],
         order: by_hash(partitions),
-        starts: ids.iter().map(|id| (XxHash3_64::oneshot(&id.0.to_le_bytes()) % partitions as u64) as usize).collect(),
+        offsets: ids.iter().map(|id| (XxHash3_64::oneshot(&id.0.to_le_bytes()) % partitions as u64) as usize).collect(),
     };
-    assignment.take_from_walks();
-    assignment.give_what_is_too_much();
+    assignment.assign_natural_owners();
+    assignment.shed_excess_load();
     assignment.owned
 }
 
@@ -72,14 +72,14 @@ impl Assignment<'_> {
     }
 
     fn owners_in(&mut self, zone: usize, partition: usize) -> &mut u8 {
-        &mut self.of_zone[partition * self.spread.least.len() + zone]
+        &mut self.zone_counts[partition * self.quotas.min_owners.len() + zone]
     }
 
     fn set(&mut self, member: usize, partition: usize, owns: bool) {
-        let place = partition * self.members() + member;
-        assert_ne!(self.owned[place], owns);
-        self.owned[place] = owns;
-        let zone = self.spread.zone_of[member];
+        let index = partition * self.members() + member;
+        assert_ne!(self.owned[index], owns);
+        self.owned[index] = owns;
+        let zone = self.quotas.zone_of[member];
         if owns {
             self.loads[member] += 1;
             *self.owners_in(zone, partition) += 1;
@@ -89,48 +89,48 @@ impl Assignment<'_> {
         }
     }
 
-    fn give(&mut self, partition: usize, source: usize, target: usize) {
+    fn transfer(&mut self, partition: usize, source: usize, target: usize) {
         self.set(source, partition, false);
         self.set(target, partition, true);
     }
 
     /// True if the zone constraints still hold after moving a partition from `source` to `target`.
-    fn may_give(&self, partition: usize, source: usize, target: usize) -> bool {
-        let (from, to) = (self.spread.zone_of[source], self.spread.zone_of[target]);
-        let row = &self.of_zone[partition * self.spread.least.len()..][..self.spread.least.len()];
+    fn can_transfer(&self, partition: usize, source: usize, target: usize) -> bool {
+        let (from, to) = (self.quotas.zone_of[source], self.quotas.zone_of[target]);
+        let row = &self.zone_counts[partition * self.quotas.min_owners.len()..][..self.quotas.min_owners.len()];
         !self.owns(target, partition)
             && (from == to
                 || is_broken(Rule::ZonesIgnored)
-                || usize::from(row[from]) > self.spread.least[from] && usize::from(row[to]) < self.spread.most[to])
+                || usize::from(row[from]) > self.quotas.min_owners[from] && usize::from(row[to]) < self.quotas.max_owners[to])
     }
 
     /// First pass: fills each zone's minimum in ring order, then the remaining owner slots.
-    fn take_from_walks(&mut self) {
+    fn assign_natural_owners(&mut self) {
         for partition in 0..self.partitions() {
-            let mut wanted = self.spread.owners;
-            for most in [&self.spread.least, &self.spread.most] {
+            let mut needed = self.quotas.owners;
+            for quota in [&self.quotas.min_owners, &self.quotas.max_owners] {
                 for step in 0..self.members() {
-                    let member = self.walk(partition)[step].place();
-                    let zone = self.spread.zone_of[member];
-                    if wanted > 0 && !self.owns(member, partition) && usize::from(*self.owners_in(zone, partition)) < most[zone] {
+                    let member = self.walk(partition)[step].as_usize();
+                    let zone = self.quotas.zone_of[member];
+                    if needed > 0 && !self.owns(member, partition) && usize::from(*self.owners_in(zone, partition)) < quota[zone] {
                         self.set(member, partition, true);
-                        wanted -= 1;
+                        needed -= 1;
                     }
                 }
             }
-            assert_eq!(wanted, 0, "the relaxed zone quotas must yield enough owners");
+            assert_eq!(needed, 0, "the relaxed zone quotas must yield enough owners");
         }
     }
 
     /// Second pass: moves partitions from overloaded members to members with spare capacity.
-    fn give_what_is_too_much(&mut self) {
+    fn shed_excess_load(&mut self) {
         let mut steps = STEPS_MAX;
         for member in 0..self.members() {
             while self.loads[member] > self.bounds[member] {
                 let Some(chain) = self.chain_from(member, &mut steps) else { break };
                 // Last transfer first, so that each member frees a slot before it receives a partition.
                 for (source, partition, target) in chain {
-                    self.give(partition, source, target);
+                    self.transfer(partition, source, target);
                 }
             }
         }
@@ -140,20 +140,20 @@ impl Assignment<'_> {
     /// first. Usually it has length one.
     fn chain_from(&self, member: usize, steps: &mut u64) -> Option<Vec<(usize, usize, usize)>> {
         let mut reached: Vec<Option<(usize, usize)>> = vec![None; self.members()];
-        let mut waiting = VecDeque::from([member]);
-        while let Some(source) = waiting.pop_front() {
-            let (behind, ahead) = self.order.split_at(self.starts[source]);
+        let mut queue = VecDeque::from([member]);
+        while let Some(source) = queue.pop_front() {
+            let (behind, ahead) = self.order.split_at(self.offsets[source]);
             for partition in ahead.iter().chain(behind).copied().filter(|&partition| self.owns(source, partition)) {
-                for target in self.walk(partition).iter().map(|candidate| candidate.place()) {
+                for target in self.walk(partition).iter().map(|candidate| candidate.as_usize()) {
                     *steps = steps.checked_sub(1)?;
-                    if target == member || reached[target].is_some() || !self.may_give(partition, source, target) {
+                    if target == member || reached[target].is_some() || !self.can_transfer(partition, source, target) {
                         continue;
                     }
                     reached[target] = Some((source, partition));
                     if self.loads[target] < self.bounds[target] {
                         return chain_to(target, &reached);
                     }
-                    waiting.push_back(target);
+                    queue.push_back(target);
                 }
             }
         }
@@ -167,7 +167,7 @@ fn chain_to(end: usize, reached: &[Option<(usize, usize)>]) -> Option<Vec<(usize
     let mut chain: Vec<(usize, usize, usize)> = Vec::new();
     let mut target = end;
     while let Some((source, partition)) = reached[target] {
-        if chain.iter().any(|gift| gift.1 == partition) {
+        if chain.iter().any(|transfer| transfer.1 == partition) {
             return None;
         }
         chain.push((source, partition, target));

@@ -16,7 +16,7 @@ pub struct MemberIndex(pub u16);
 
 impl MemberIndex {
     /// The index as a `usize`.
-    pub fn place(self) -> usize {
+    pub fn as_usize(self) -> usize {
         usize::from(self.0)
     }
 }

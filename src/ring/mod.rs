@@ -10,6 +10,7 @@
 
 mod balance;
 mod bounded_load;
+mod compat;
 mod member;
 mod partition;
 mod placement;
@@ -20,6 +21,7 @@ mod virtual_nodes;
 mod tests;
 
 pub use balance::Balance;
+pub use compat::*;
 pub use member::{Change, ClusterId, Founder, MemberId, MemberIndex};
-pub use partition::{PartitionId, group, group_hash, partition_of};
-pub use placement::{Placement, PlacementError, checked};
+pub use partition::{PartitionId, partition_of, routing_hash, routing_key};
+pub use placement::{Placement, PlacementError, validate_changes};

@@ -22,7 +22,7 @@ impl fmt::Display for PartitionId {
 ///
 /// This is the Redis hash tag rule, so `{user7}:cart` and `{user7}:orders` share a partition. Only the first `{` counts, even if
 /// its tag is empty: `a{}{b}` is hashed whole.
-pub fn group(key: &[u8]) -> &[u8] {
+pub fn routing_key(key: &[u8]) -> &[u8] {
     let Some(open) = memchr(b'{', key) else { return key };
     let inside = &key[open + 1..];
     match memchr(b'}', inside) {
@@ -31,19 +31,19 @@ pub fn group(key: &[u8]) -> &[u8] {
     }
 }
 
-/// The 64-bit hash of a key's group: xxh3 with seed 0 and the default secret.
-pub fn group_hash(key: &[u8]) -> u64 {
-    XxHash3_64::oneshot(group(key))
+/// The 64-bit hash of the routing key: xxh3 with seed 0 and the default secret.
+pub fn routing_hash(key: &[u8]) -> u64 {
+    XxHash3_64::oneshot(routing_key(key))
 }
 
-/// The partition of a key: the top log2(`partitions`) bits of its [`group_hash`].
+/// The partition of a key: the top log2(`partitions`) bits of its [`routing_hash`].
 ///
 /// Requires: `partitions` is a power of two.
 pub fn partition_of(key: &[u8], partitions: u16) -> PartitionId {
     assert!(partitions.is_power_of_two(), "the partition count must be a power of two, got {partitions}");
-    let below = u64::BITS - partitions.trailing_zeros();
+    let shift = u64::BITS - partitions.trailing_zeros();
     // With one partition the shift is by 64 bits, which would overflow.
-    PartitionId(group_hash(key).checked_shr(below).unwrap_or(0) as u16)
+    PartitionId(routing_hash(key).checked_shr(shift).unwrap_or(0) as u16)
 }
 
 /// A partition's position on the ring: p · 2^64 / `partitions`.
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn group_follows_the_redis_hash_tag_rule() {
+    fn routing_key_follows_the_redis_hash_tag_rule() {
         for (key, expected) in [
             ("", ""),
             ("plain", "plain"),
@@ -80,7 +80,7 @@ mod tests {
             ("{", "{"),
             ("a{b}", "b"),
         ] {
-            assert_eq!(group(key.as_bytes()), expected.as_bytes(), "{key}");
+            assert_eq!(routing_key(key.as_bytes()), expected.as_bytes(), "{key}");
         }
     }
 
@@ -88,10 +88,10 @@ mod tests {
     fn partitions_match_golden_values() {
         for (length, hash, partition) in GOLDEN {
             let key = letters(length);
-            assert_eq!((group_hash(&key), partition_of(&key, 256).0), (hash, partition), "length {length}");
+            assert_eq!((routing_hash(&key), partition_of(&key, 256).0), (hash, partition), "length {length}");
         }
-        for (key, hash, partition) in GOLDEN_GROUPS {
-            assert_eq!((group_hash(key.as_bytes()), partition_of(key.as_bytes(), 256).0), (hash, partition), "{key}");
+        for (key, hash, partition) in GOLDEN_HASH_TAGS {
+            assert_eq!((routing_hash(key.as_bytes()), partition_of(key.as_bytes(), 256).0), (hash, partition), "{key}");
         }
     }
 
@@ -99,7 +99,7 @@ mod tests {
     fn a_partition_is_the_top_bits_of_the_hash() {
         let key = b"somewhere";
         for bits in 0..=12 {
-            let expected = if bits == 0 { 0 } else { group_hash(key) >> (64 - bits) };
+            let expected = if bits == 0 { 0 } else { routing_hash(key) >> (64 - bits) };
             assert_eq!(u64::from(partition_of(key, 1 << bits).0), expected);
         }
     }
@@ -130,8 +130,8 @@ mod tests {
         (4096, 0x418f_6f6a_7591_3ff3, 65),
     ];
 
-    /// (key, hash of its group, partition of 256).
-    const GOLDEN_GROUPS: [(&str, u64, u16); 5] = [
+    /// (key, routing hash, partition of 256).
+    const GOLDEN_HASH_TAGS: [(&str, u64, u16); 5] = [
         ("{user1000}.following", 0xb03c_8988_cdc1_c874, 176),
         ("{user1000}.followers", 0xb03c_8988_cdc1_c874, 176),
         ("foo{}{bar}", 0xc183_e667_8835_189c, 193),

@@ -2,7 +2,7 @@
 
 use super::bounded_load;
 use super::partition::{self, PartitionId};
-use super::share::{self, Spread};
+use super::share::{self, ZoneQuotas};
 use super::virtual_nodes;
 use super::{Change, ClusterId, Founder, MemberId, MemberIndex};
 use crate::broken::{Rule, is_broken};
@@ -24,7 +24,7 @@ pub struct Placement {
     members: Vec<Founder>,
     owners: usize,
     /// The concatenated preference lists: for each partition its owners, then its fallback nodes, both in ring order.
-    candidates: Vec<MemberIndex>,
+    preference_lists: Vec<MemberIndex>,
     shares: Vec<u64>,
 }
 
@@ -67,7 +67,7 @@ pub enum PlacementError {
         weight: u16,
     },
     /// The total weight exceeds the limit.
-    #[error("the weights of all members add up to {0}, over the limit of {max}: only their ratios matter, so scale them down", max = limits::WEIGHTS_TOGETHER_MAX)]
+    #[error("the weights of all members add up to {0}, over the limit of {max}: only their ratios matter, so scale them down", max = limits::TOTAL_WEIGHT_MAX)]
     Weights(u32),
     /// A name, address or zone is too long, is empty where it must not be, or holds control characters.
     #[error("the {what} of member {member} must be {min} to {max} bytes without control characters")]
@@ -91,22 +91,22 @@ impl Placement {
     /// # Errors
     /// [`PlacementError`]: the list may come from a disk or another peer, so all of it is checked.
     pub fn from_changes(changes: &[Change]) -> Result<Placement, PlacementError> {
-        let Change::Formed { cluster, secret, partitions, replicas, founders, .. } = checked(changes)?;
+        let Change::Formed { cluster, secret, partitions, replicas, founders, .. } = validate_changes(changes)?;
         let (cluster, secret, partitions, replicas) = (*cluster, *secret, *partitions, *replicas);
         let mut members = founders.clone();
         members.sort_unstable_by_key(|member| member.member);
-        let spread = Spread::new(&members, usize::from(replicas));
-        let shares = share::fair_shares(&members, &spread, partitions);
-        let bounds = share::bounds(&members, &shares, &spread, partitions);
+        let quotas = ZoneQuotas::new(&members, usize::from(replicas));
+        let shares = share::fair_shares(&members, &quotas, partitions);
+        let bounds = share::bounds(&members, &shares, &quotas, partitions);
         let ids: Vec<MemberId> = members.iter().map(|member| member.member).collect();
         let weighted: Vec<(MemberId, u16)> = members.iter().map(|member| (member.member, member.weight)).collect();
-        let mut candidates = virtual_nodes::walks(&weighted, partitions);
-        let owned = bounded_load::assign(&ids, &candidates, &spread, &bounds);
-        for (row, owned) in candidates.chunks_mut(members.len()).zip(owned.chunks(members.len())) {
+        let mut preference_lists = virtual_nodes::walks(&weighted, partitions);
+        let owned = bounded_load::assign(&ids, &preference_lists, &quotas, &bounds);
+        for (row, owned) in preference_lists.chunks_mut(members.len()).zip(owned.chunks(members.len())) {
             // A stable sort moves the owners to the front and keeps both groups in ring order.
-            row.sort_by_key(|member| !owned[member.place()]);
+            row.sort_by_key(|member| !owned[member.as_usize()]);
         }
-        Ok(Placement { cluster, secret, partitions, replicas, members, owners: spread.owners, candidates, shares })
+        Ok(Placement { cluster, secret, partitions, replicas, members, owners: quotas.owners, preference_lists, shares })
     }
 
     /// The cluster.
@@ -135,7 +135,7 @@ impl Placement {
     }
 
     /// The configured N, regardless of the member count.
-    pub fn replicas_wanted(&self) -> u8 {
+    pub fn configured_replicas(&self) -> u8 {
         self.replicas
     }
 
@@ -148,12 +148,12 @@ impl Placement {
     ///
     /// Requires: the index is from this placement.
     pub fn member(&self, member: MemberIndex) -> &Founder {
-        &self.members[member.place()]
+        &self.members[member.as_usize()]
     }
 
     /// The index of a member, or `None` for an unknown id.
     pub fn index_of(&self, member: MemberId) -> Option<MemberIndex> {
-        self.members.binary_search_by_key(&member, |known| known.member).ok().map(|place| MemberIndex(place as u16))
+        self.members.binary_search_by_key(&member, |known| known.member).ok().map(|index| MemberIndex(index as u16))
     }
 
     /// The partition of a key; see [`partition_of`](super::partition_of).
@@ -166,23 +166,23 @@ impl Placement {
     ///
     /// Panics if the partition is out of range.
     pub fn owners(&self, partition: PartitionId) -> &[MemberIndex] {
-        &self.candidates(partition)[..self.owners]
+        &self.preference_list(partition)[..self.owners]
     }
 
     /// The fallback nodes, which accept writes for owners that are down: all non-owners, in ring order.
     ///
     /// Panics if the partition is out of range.
-    pub fn stand_ins(&self, partition: PartitionId) -> &[MemberIndex] {
+    pub fn fallbacks(&self, partition: PartitionId) -> &[MemberIndex] {
         let owners = self.owners - usize::from(is_broken(Rule::StandInOwner));
-        &self.candidates(partition)[owners..]
+        &self.preference_list(partition)[owners..]
     }
 
     /// The preference list: the owners, then the fallback nodes. Every member appears once.
     ///
     /// Panics if the partition is out of range.
-    pub fn candidates(&self, partition: PartitionId) -> &[MemberIndex] {
+    pub fn preference_list(&self, partition: PartitionId) -> &[MemberIndex] {
         assert!(partition.0 < self.partitions, "partition {partition} of {}", self.partitions);
-        &self.candidates[usize::from(partition.0) * self.members.len()..][..self.members.len()]
+        &self.preference_lists[usize::from(partition.0) * self.members.len()..][..self.members.len()]
     }
 
     /// Whether a member owns a partition.
@@ -217,7 +217,7 @@ impl fmt::Debug for Placement {
 ///
 /// # Errors
 /// The same as [`Placement::from_changes`], which succeeds for any list that passes here.
-pub fn checked(changes: &[Change]) -> Result<&Change, PlacementError> {
+pub fn validate_changes(changes: &[Change]) -> Result<&Change, PlacementError> {
     let (first, later) = changes.split_first().ok_or(PlacementError::NotFormed)?;
     let Change::Formed { partitions, replicas, placement_rule, founders, .. } = first;
     if *placement_rule != PLACEMENT_RULE {
@@ -258,7 +258,7 @@ fn check_members(members: &[Founder]) -> Result<(), PlacementError> {
             return Err(PlacementError::AddressTwice(address.clone()));
         }
     }
-    if weights > limits::WEIGHTS_TOGETHER_MAX {
+    if weights > limits::TOTAL_WEIGHT_MAX {
         return Err(PlacementError::Weights(weights));
     }
     Ok(())

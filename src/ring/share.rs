@@ -7,25 +7,25 @@ use twox_hash::XxHash3_64;
 /// One slot (one replica of one partition) in fixed point. Integer arithmetic gives the same shares on every machine.
 pub(super) const SLOT: u64 = 1 << 16;
 
-/// Zone constraints: a partition has `least` to `most` owners in each zone.
+/// Zone constraints: a partition has `min_owners` to `max_owners` owners in each zone.
 ///
 /// A zone gets another owner only when every other zone with spare members has as many. This minimizes the replicas lost with a
 /// zone, and uses N distinct zones whenever N exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Spread {
+pub(super) struct ZoneQuotas {
     /// Zone index by member index.
     pub zone_of: Vec<usize>,
     /// Minimum owners per partition in each zone.
-    pub least: Vec<usize>,
-    /// Maximum owners per partition in each zone: `least`, or one more.
-    pub most: Vec<usize>,
+    pub min_owners: Vec<usize>,
+    /// Maximum owners per partition in each zone: `min_owners`, or one more.
+    pub max_owners: Vec<usize>,
     /// Owners per partition: N, or the member count if that is lower.
     pub owners: usize,
 }
 
-impl Spread {
+impl ZoneQuotas {
     /// Requires: there is a member, `replicas` is at least 1.
-    pub fn new(members: &[Founder], replicas: usize) -> Spread {
+    pub fn new(members: &[Founder], replicas: usize) -> ZoneQuotas {
         let mut numbers: BTreeMap<&str, usize> = members.iter().map(|member| (member.zone.as_str(), 0)).collect();
         numbers.values_mut().enumerate().for_each(|(number, zone)| *zone = number);
         let zone_of: Vec<usize> = members.iter().map(|member| numbers[member.zone.as_str()]).collect();
@@ -33,40 +33,44 @@ impl Spread {
         zone_of.iter().for_each(|&zone| sizes[zone] += 1);
 
         let owners = replicas.min(members.len());
-        let of_each = |level: usize| sizes.iter().map(|&size| size.min(level)).collect::<Vec<usize>>();
+        let quotas_at = |level: usize| sizes.iter().map(|&size| size.min(level)).collect::<Vec<usize>>();
         // The number of owners guaranteed to every zone with enough members.
-        let level = (0..=owners).rev().find(|&level| of_each(level).iter().sum::<usize>() <= owners).expect("level 0 always fits");
-        Spread { zone_of, least: of_each(level), most: of_each(level + 1), owners }
+        let level =
+            (0..=owners).rev().find(|&level| quotas_at(level).iter().sum::<usize>() <= owners).expect("level 0 always fits");
+        ZoneQuotas { zone_of, min_owners: quotas_at(level), max_owners: quotas_at(level + 1), owners }
     }
 }
 
-/// Fair shares by member index, in units of 1/[`SLOT`] of a slot. They total `spread.owners` × `partitions` slots, less rounding.
+/// Fair shares by member index, in units of 1/[`SLOT`] of a slot. They total `quotas.owners` × `partitions` slots, less rounding.
 ///
-/// Shares are proportional to weight, except that no member owns a partition twice and every zone stays within `spread`. Any excess
+/// Shares are proportional to weight, except that no member owns a partition twice and every zone stays within `quotas`. Any excess
 /// is redistributed by weight (water-filling across zones, then within each).
-pub(super) fn fair_shares(members: &[Founder], spread: &Spread, partitions: u16) -> Vec<u64> {
-    let whole = u64::from(partitions) * SLOT;
-    let at = |level: u64, member: usize| (level.saturating_mul(u64::from(members[member].weight)) / SLOT).min(whole);
-    let zones: Vec<Vec<usize>> =
-        (0..spread.least.len()).map(|zone| (0..members.len()).filter(|&member| spread.zone_of[member] == zone).collect()).collect();
-    let asked = |level: u64, zone: usize| zones[zone].iter().map(|&member| at(level, member)).sum::<u64>();
-    let given =
-        |level: u64, zone: usize| asked(level, zone).clamp(spread.least[zone] as u64 * whole, spread.most[zone] as u64 * whole);
+pub(super) fn fair_shares(members: &[Founder], quotas: &ZoneQuotas, partitions: u16) -> Vec<u64> {
+    let full_share = u64::from(partitions) * SLOT;
+    let member_share = |level: u64, member: usize| (level.saturating_mul(u64::from(members[member].weight)) / SLOT).min(full_share);
+    let zones: Vec<Vec<usize>> = (0..quotas.min_owners.len())
+        .map(|zone| (0..members.len()).filter(|&member| quotas.zone_of[member] == zone).collect())
+        .collect();
+    let zone_demand = |level: u64, zone: usize| zones[zone].iter().map(|&member| member_share(level, member)).sum::<u64>();
+    let zone_share = |level: u64, zone: usize| {
+        zone_demand(level, zone).clamp(quotas.min_owners[zone] as u64 * full_share, quotas.max_owners[zone] as u64 * full_share)
+    };
 
-    let level =
-        highest(whole, |level| (0..zones.len()).map(|zone| given(level, zone)).sum::<u64>() <= spread.owners as u64 * whole);
+    let level = max_level(full_share, |level| {
+        (0..zones.len()).map(|zone| zone_share(level, zone)).sum::<u64>() <= quotas.owners as u64 * full_share
+    });
     let mut shares = vec![0; members.len()];
-    for (zone, inside) in zones.iter().enumerate() {
-        let share = given(level, zone);
-        let level = highest(whole, |level| asked(level, zone) <= share);
-        inside.iter().for_each(|&member| shares[member] = at(level, member));
+    for (zone, zone_members) in zones.iter().enumerate() {
+        let share = zone_share(level, zone);
+        let level = max_level(full_share, |level| zone_demand(level, zone) <= share);
+        zone_members.iter().for_each(|&member| shares[member] = member_share(level, member));
     }
     shares
 }
 
-/// Binary search for the highest water level that `fits`. At level `whole` × `SLOT` even a member of weight 1 owns every partition.
-fn highest(whole: u64, fits: impl Fn(u64) -> bool) -> u64 {
-    let (mut low, mut high) = (0, whole * SLOT);
+/// Binary search for the highest water level that `fits`. At level `full_share` × `SLOT` even a member of weight 1 owns every partition.
+fn max_level(full_share: u64, fits: impl Fn(u64) -> bool) -> u64 {
+    let (mut low, mut high) = (0, full_share * SLOT);
     while low < high {
         let middle = low + (high - low).div_ceil(2);
         if fits(middle) {
@@ -83,21 +87,21 @@ fn highest(whole: u64, fits: impl Fn(u64) -> bool) -> u64 {
 ///
 /// With few slots, a membership change shifts the unbounded loads by more than 5%, and a tight bound would move more data than the
 /// change itself requires. The ramp keeps one additional member from loosening all bounds at once.
-fn tightness(members: usize, owners: usize, partitions: u16) -> u64 {
+fn target_balance(members: usize, owners: usize, partitions: u16) -> u64 {
     let slots_tenfold = 10 * u64::from(partitions) * owners as u64 / members as u64;
     950 - 1_500u64.saturating_sub(slots_tenfold).min(300) * 50 / 300
 }
 
 /// Each member's maximum slot count, by index: its fair share plus about 5%, capped at the partition count. The bound is at least
 /// the rounded-down share plus two, since with few partitions a tighter one would leave no spare capacity.
-pub(super) fn bounds(members: &[Founder], shares: &[u64], spread: &Spread, partitions: u16) -> Vec<u32> {
-    let tightness = tightness(members.len(), spread.owners, partitions);
+pub(super) fn bounds(members: &[Founder], shares: &[u64], quotas: &ZoneQuotas, partitions: u16) -> Vec<u32> {
+    let target_balance = target_balance(members.len(), quotas.owners, partitions);
     let bound = |(member, &share): (&Founder, &u64)| {
         // A hundredth of a slot makes up for the rounding of shares.
         let share = share + SLOT / 100;
         // Each member has its own rounding offset. Otherwise adding a peer could lower all bounds by a whole slot at once.
         let fraction = XxHash3_64::oneshot(&member.member.0.to_le_bytes()) % SLOT;
-        let bound = (share * 1_000 / tightness).saturating_sub(fraction) / SLOT;
+        let bound = (share * 1_000 / target_balance).saturating_sub(fraction) / SLOT;
         bound.max(share / SLOT + 2).min(u64::from(partitions)) as u32
     };
     members.iter().zip(shares).map(bound).collect()

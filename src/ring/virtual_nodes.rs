@@ -44,19 +44,19 @@ impl Hash for VirtualNode {
 struct Xxh3;
 
 /// Buffers the bytes to hash: at most an id and an index.
-struct Gather {
+struct BufferedHasher {
     bytes: [u8; 20],
     length: usize,
 }
 
 impl BuildHasher for Xxh3 {
-    type Hasher = Gather;
-    fn build_hasher(&self) -> Gather {
-        Gather { bytes: [0; 20], length: 0 }
+    type Hasher = BufferedHasher;
+    fn build_hasher(&self) -> BufferedHasher {
+        BufferedHasher { bytes: [0; 20], length: 0 }
     }
 }
 
-impl Hasher for Gather {
+impl Hasher for BufferedHasher {
     fn write(&mut self, bytes: &[u8]) {
         // The input is always a virtual node or a position (which the crate rehashes), so it fits.
         self.bytes[self.length..self.length + bytes.len()].copy_from_slice(bytes);
@@ -89,17 +89,17 @@ pub(super) fn walks(members: &[(MemberId, u16)], partitions: u16) -> Vec<MemberI
 
     // Most-recently-visited order on a backward walk equals first-visited order on a forward walk. One lap initializes that order,
     // and a second reads it at each partition.
-    let mut met = LastMet::new(members.len());
-    walk.iter().rev().for_each(|&(_, member)| met.touch(member));
+    let mut order = MoveToFrontList::new(members.len());
+    walk.iter().rev().for_each(|&(_, member)| order.touch(member));
     let mut candidates = vec![MemberIndex(0); usize::from(partitions) * members.len()];
-    let mut behind = walk.iter().rev().peekable();
+    let mut remaining = walk.iter().rev().peekable();
     for partition in (0..partitions).rev() {
         let position = partition::position(PartitionId(partition), partitions);
-        while let Some(&(_, member)) = behind.next_if(|&&(end, _)| end >= position) {
-            met.touch(member);
+        while let Some(&(_, member)) = remaining.next_if(|&&(end, _)| end >= position) {
+            order.touch(member);
         }
         let row = usize::from(partition) * members.len();
-        met.copy_to(&mut candidates[row..row + members.len()]);
+        order.copy_to(&mut candidates[row..row + members.len()]);
     }
     candidates
 }
@@ -124,19 +124,19 @@ fn ring(members: &[(MemberId, u16)]) -> Ring<VirtualNode, Xxh3> {
 }
 
 /// Members in most-recently-touched order. A doubly linked list stored in two vectors makes `touch` O(1).
-struct LastMet {
+struct MoveToFrontList {
     next: Vec<u16>,
     previous: Vec<u16>,
 }
 
-impl LastMet {
+impl MoveToFrontList {
     /// The list is circular, with a sentinel at index `members`.
-    fn new(members: usize) -> LastMet {
+    fn new(members: usize) -> MoveToFrontList {
         assert!(members <= limits::MEMBERS_MAX);
-        let around = members as u16 + 1;
-        LastMet {
-            next: (0..around).map(|place| (place + 1) % around).collect(),
-            previous: (0..around).map(|place| (place + around - 1) % around).collect(),
+        let len = members as u16 + 1;
+        MoveToFrontList {
+            next: (0..len).map(|index| (index + 1) % len).collect(),
+            previous: (0..len).map(|index| (index + len - 1) % len).collect(),
         }
     }
 
@@ -145,12 +145,12 @@ impl LastMet {
     }
 
     fn touch(&mut self, member: MemberIndex) {
-        let (place, end) = (member.0, self.end());
-        let (before, after) = (self.previous[usize::from(place)], self.next[usize::from(place)]);
+        let (index, end) = (member.0, self.end());
+        let (before, after) = (self.previous[usize::from(index)], self.next[usize::from(index)]);
         self.link(before, after);
         let first = self.next[usize::from(end)];
-        self.link(end, place);
-        self.link(place, first);
+        self.link(end, index);
+        self.link(index, first);
     }
 
     fn link(&mut self, before: u16, after: u16) {
@@ -159,10 +159,10 @@ impl LastMet {
     }
 
     fn copy_to(&self, row: &mut [MemberIndex]) {
-        let mut place = self.end();
+        let mut index = self.end();
         for slot in row {
-            place = self.next[usize::from(place)];
-            *slot = MemberIndex(place);
+            index = self.next[usize::from(index)];
+            *slot = MemberIndex(index);
         }
     }
 }
@@ -187,13 +187,13 @@ mod tests {
         }
         nodes.sort_unstable_by_key(|node| node.0);
         let start = nodes.partition_point(|node| node.0 < position);
-        let mut met = Vec::new();
+        let mut order = Vec::new();
         for &(_, member) in nodes[start..].iter().chain(&nodes[..start]) {
-            if !met.contains(&member) {
-                met.push(member);
+            if !order.contains(&member) {
+                order.push(member);
             }
         }
-        met
+        order
     }
 
     #[test]

@@ -13,11 +13,11 @@ pub(super) struct Keys {
 
 /// The key indexes that a connection samples from.
 #[derive(Clone, Debug)]
-pub(super) enum Choice {
+pub(super) enum KeySet {
     /// All indexes below this count.
-    Any(u32),
+    All(u32),
     /// The keys whose first owner is the connected peer.
-    Some(std::sync::Arc<Vec<u32>>),
+    Subset(std::sync::Arc<Vec<u32>>),
 }
 
 impl Keys {
@@ -53,56 +53,56 @@ impl Keys {
     }
 }
 
-impl Choice {
-    pub(super) fn draw(&self, dice: &mut Dice) -> u32 {
+impl KeySet {
+    pub(super) fn sample(&self, rng: &mut SplitMix64) -> u32 {
         match self {
-            Choice::Any(count) => dice.below(*count),
-            Choice::Some(numbers) => numbers[dice.below(numbers.len() as u32) as usize],
+            KeySet::All(count) => rng.below(*count),
+            KeySet::Subset(numbers) => numbers[rng.below(numbers.len() as u32) as usize],
         }
     }
 
     pub(super) fn len(&self) -> usize {
         match self {
-            Choice::Any(count) => *count as usize,
-            Choice::Some(numbers) => numbers.len(),
+            KeySet::All(count) => *count as usize,
+            KeySet::Subset(numbers) => numbers.len(),
         }
     }
 
-    pub(super) fn at(&self, place: usize) -> u32 {
+    pub(super) fn at(&self, index: usize) -> u32 {
         match self {
-            Choice::Any(_) => place as u32,
-            Choice::Some(numbers) => numbers[place],
+            KeySet::All(_) => index as u32,
+            KeySet::Subset(numbers) => numbers[index],
         }
     }
 }
 
 /// Random key indexes for one connection, sampled in batches so that cache misses on a large key list overlap.
-pub(super) struct Draws {
-    choice: Choice,
-    dice: Dice,
-    ahead: Vec<u32>,
+pub(super) struct KeySampler {
+    key_set: KeySet,
+    rng: SplitMix64,
+    buffered: Vec<u32>,
 }
 
 /// Sampling batch size.
-const DRAWN: usize = 64;
+const SAMPLE_BATCH: usize = 64;
 
-impl Draws {
-    pub(super) fn new(choice: Choice, seed: u64) -> Draws {
-        Draws { choice, dice: Dice(seed), ahead: Vec::with_capacity(DRAWN) }
+impl KeySampler {
+    pub(super) fn new(key_set: KeySet, seed: u64) -> KeySampler {
+        KeySampler { key_set, rng: SplitMix64(seed), buffered: Vec::with_capacity(SAMPLE_BATCH) }
     }
 
     pub(super) fn next(&mut self) -> u32 {
-        self.ahead.pop().unwrap_or_else(|| {
-            self.ahead.extend((1..DRAWN).map(|_| self.choice.draw(&mut self.dice)));
-            self.choice.draw(&mut self.dice)
+        self.buffered.pop().unwrap_or_else(|| {
+            self.buffered.extend((1..SAMPLE_BATCH).map(|_| self.key_set.sample(&mut self.rng)));
+            self.key_set.sample(&mut self.rng)
         })
     }
 }
 
 /// A cheap RNG for key selection (SplitMix64; Steele, Lea, Flood 2014).
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct SplitMix64(pub(super) u64);
 
-impl Dice {
+impl SplitMix64 {
     pub(super) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -123,11 +123,11 @@ mod tests {
 
     #[test]
     fn rng_is_roughly_uniform_and_bounded() {
-        let mut dice = Dice(7);
+        let mut rng = SplitMix64(7);
         let mut seen = [0_u32; 10];
-        (0..10_000).for_each(|_| seen[dice.below(10) as usize] += 1);
+        (0..10_000).for_each(|_| seen[rng.below(10) as usize] += 1);
         assert!(seen.iter().all(|count| (850..1_150).contains(count)), "{seen:?}");
-        assert_eq!(dice.below(1), 0);
+        assert_eq!(rng.below(1), 0);
     }
 
     #[test]

@@ -4,11 +4,11 @@ use bytes::BytesMut;
 
 /// A response, reduced to its type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Answer {
+pub(super) enum Response {
     /// A simple string or a bulk string.
     Done,
     /// A null (missing key).
-    Nothing,
+    Null,
     /// An integer.
     Number(i64),
     /// An error.
@@ -20,18 +20,18 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 const BULK_BYTES_MAX: usize = 512 << 20;
 
 /// Appends a command.
-pub(super) fn push_command(out: &mut BytesMut, words: &[&[u8]]) {
-    push_number(out, b'*', words.len());
-    for word in words {
-        push_number(out, b'$', word.len());
-        out.extend_from_slice(word);
+pub(super) fn push_command(out: &mut BytesMut, args: &[&[u8]]) {
+    push_number(out, b'*', args.len());
+    for arg in args {
+        push_number(out, b'$', arg.len());
+        out.extend_from_slice(arg);
         out.extend_from_slice(b"\r\n");
     }
 }
 
 /// Formats digits by hand: `format!` costs more than the rest of the command, and a slow generator would understate the server's
 /// speed.
-fn push_number(out: &mut BytesMut, mark: u8, number: usize) {
+fn push_number(out: &mut BytesMut, type_byte: u8, number: usize) {
     // Fits a type byte, 20 digits and CRLF.
     let mut text = *b"                      \r\n";
     let (mut at, mut rest) = (text.len() - 2, number);
@@ -40,36 +40,36 @@ fn push_number(out: &mut BytesMut, mark: u8, number: usize) {
         text[at] = b'0' + (rest % 10) as u8;
         rest /= 10;
     }
-    text[at - 1] = mark;
+    text[at - 1] = type_byte;
     out.extend_from_slice(&text[at - 1..]);
 }
 
 /// Parses the first response in `bytes` and returns it with its length, or `None` if it is incomplete.
 ///
 /// Fails if the bytes are not a valid response to SET, GET or WAIT.
-pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Answer, usize)>, String> {
+pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Response, usize)>, String> {
     let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
         return if bytes.len() > LINE_BYTES_MAX { Err("RESP line too long".into()) } else { Ok(None) };
     };
     let Some(line) = bytes[..end].strip_suffix(b"\r") else { return Err("RESP line not terminated by \\r\\n".into()) };
-    let (mark, text) = line.split_first().ok_or("empty RESP response")?;
+    let (type_byte, text) = line.split_first().ok_or("empty RESP response")?;
     let number = || std::str::from_utf8(text).ok().and_then(|text| text.parse::<i64>().ok()).ok_or("invalid RESP integer");
-    let answer = match mark {
-        b'+' => Answer::Done,
-        b'-' => Answer::Failed,
-        b'_' => Answer::Nothing,
-        b':' => Answer::Number(number()?),
+    let response = match type_byte {
+        b'+' => Response::Done,
+        b'-' => Response::Failed,
+        b'_' => Response::Null,
+        b':' => Response::Number(number()?),
         b'$' => match number()? {
-            -1 => Answer::Nothing,
+            -1 => Response::Null,
             length => {
                 let length = usize::try_from(length).ok().filter(|length| *length <= BULK_BYTES_MAX);
-                let whole = end + 1 + length.ok_or("RESP bulk length out of range")? + 2;
-                return Ok((bytes.len() >= whole).then_some((Answer::Done, whole)));
+                let frame_len = end + 1 + length.ok_or("RESP bulk length out of range")? + 2;
+                return Ok((bytes.len() >= frame_len).then_some((Response::Done, frame_len)));
             }
         },
         other => return Err(format!("unexpected RESP type {:?}", char::from(*other))),
     };
-    Ok(Some((answer, end + 1)))
+    Ok(Some((response, end + 1)))
 }
 
 #[cfg(test)]
@@ -88,15 +88,15 @@ mod tests {
 
     #[test]
     fn parse_consumes_exactly_one_complete_response() {
-        for (bytes, answer) in [
-            (&b"+OK\r\n"[..], Answer::Done),
-            (b"$5\r\nhe\r\no\r\n", Answer::Done),
-            (b"$-1\r\n", Answer::Nothing),
-            (b":2\r\n", Answer::Number(2)),
-            (b"-ERR no\r\n", Answer::Failed),
+        for (bytes, response) in [
+            (&b"+OK\r\n"[..], Response::Done),
+            (b"$5\r\nhe\r\no\r\n", Response::Done),
+            (b"$-1\r\n", Response::Null),
+            (b":2\r\n", Response::Number(2)),
+            (b"-ERR no\r\n", Response::Failed),
         ] {
             let followed = [bytes, b"+x"].concat();
-            assert_eq!(parse(&followed), Ok(Some((answer, bytes.len()))));
+            assert_eq!(parse(&followed), Ok(Some((response, bytes.len()))));
             for end in 0..bytes.len() {
                 assert_eq!(parse(&bytes[..end]), Ok(None), "{:?}", String::from_utf8_lossy(&bytes[..end]));
             }

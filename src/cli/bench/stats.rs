@@ -11,7 +11,7 @@ use std::time::Duration;
 const LATENCY_NS_MAX: u64 = 120_000_000_000;
 
 /// Counts and latencies of one kind of operation.
-pub(super) struct Kind {
+pub(super) struct OperationStats {
     latency_ns: Histogram<u64>,
     missing: u64,
     /// Operations slower than [`SLOW`].
@@ -22,19 +22,19 @@ pub(super) struct Kind {
 const SLOW: Duration = Duration::from_millis(100);
 
 /// The statistics of one run.
-pub(super) struct Tally {
-    pub(super) puts: Kind,
-    pub(super) gets: Kind,
+pub(super) struct Stats {
+    pub(super) puts: OperationStats,
+    pub(super) gets: OperationStats,
     failed: BTreeMap<String, u64>,
     /// Errors of connections that ended early.
-    pub(super) lost: Vec<String>,
+    pub(super) connection_errors: Vec<String>,
 }
 
-impl Kind {
-    fn new() -> Kind {
+impl OperationStats {
+    fn new() -> OperationStats {
         // Cannot fail with these constant bounds.
         let latency_ns = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3).expect("the bounds are well-formed");
-        Kind { latency_ns, missing: 0, slow: 0 }
+        OperationStats { latency_ns, missing: 0, slow: 0 }
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -74,18 +74,18 @@ impl Kind {
     }
 }
 
-impl Tally {
-    pub(super) fn new() -> Tally {
-        Tally { puts: Kind::new(), gets: Kind::new(), failed: BTreeMap::new(), lost: Vec::new() }
+impl Stats {
+    pub(super) fn new() -> Stats {
+        Stats { puts: OperationStats::new(), gets: OperationStats::new(), failed: BTreeMap::new(), connection_errors: Vec::new() }
     }
 
     /// Records one operation. Failures are excluded from the latency histogram.
     pub(super) fn add(&mut self, is_put: bool, outcome: Outcome, latency: Duration) {
         let kind = if is_put { &mut self.puts } else { &mut self.gets };
         match outcome {
-            Outcome::Failed(why) => {
-                let why = why.map_or("error".to_string(), |kind: FailureKind| format!("{kind:?}"));
-                *self.failed.entry(why).or_default() += 1;
+            Outcome::Failed(reason) => {
+                let reason = reason.map_or("error".to_string(), |kind: FailureKind| format!("{kind:?}"));
+                *self.failed.entry(reason).or_default() += 1;
                 return;
             }
             Outcome::Missing => kind.missing += 1,
@@ -101,15 +101,15 @@ impl Tally {
     }
 
     pub(super) fn json(&self, seconds: f64) -> serde_json::Value {
-        let all = self.puts.count() + self.gets.count();
+        let total = self.puts.count() + self.gets.count();
         json!({
             "seconds": seconds,
-            "operations": all,
-            "per_second": (all as f64 / seconds).round(),
+            "operations": total,
+            "per_second": (total as f64 / seconds).round(),
             "put": (self.puts.count() > 0).then(|| self.puts.json(seconds)),
             "get": (self.gets.count() > 0).then(|| self.gets.json(seconds)),
             "failed": self.failed,
-            "lost": self.lost,
+            "lost": self.connection_errors,
         })
     }
 
@@ -120,8 +120,8 @@ impl Tally {
         if lines.len() != 1 {
             lines.push(format!("all: {:>9.0}/s", (self.puts.count() + self.gets.count()) as f64 / seconds));
         }
-        lines.extend(self.failed.iter().map(|(why, count)| format!("failed: {count} ({why})")));
-        lines.extend(self.lost.iter().take(5).map(|why| format!("connection lost: {why}")));
+        lines.extend(self.failed.iter().map(|(reason, count)| format!("failed: {count} ({reason})")));
+        lines.extend(self.connection_errors.iter().take(5).map(|reason| format!("connection lost: {reason}")));
         lines.join("\n")
     }
 }
@@ -132,15 +132,15 @@ mod tests {
 
     #[test]
     fn failures_are_counted_by_kind_and_excluded_from_latencies() {
-        let mut tally = Tally::new();
-        (1..=100).for_each(|ms| tally.add(true, Outcome::Done, Duration::from_millis(ms)));
-        tally.add(true, Outcome::Failed(Some(FailureKind::Overloaded)), Duration::from_secs(100));
-        tally.add(false, Outcome::Missing, Duration::from_millis(1));
-        let json = tally.json(10.0);
+        let mut stats = Stats::new();
+        (1..=100).for_each(|ms| stats.add(true, Outcome::Done, Duration::from_millis(ms)));
+        stats.add(true, Outcome::Failed(Some(FailureKind::Overloaded)), Duration::from_secs(100));
+        stats.add(false, Outcome::Missing, Duration::from_millis(1));
+        let json = stats.json(10.0);
         assert_eq!((json["put"]["per_second"].as_f64(), json["failed"]["Overloaded"].as_u64()), (Some(10.0), Some(1)));
         assert_eq!(json["get"]["missing"], 1);
         let p50 = json["put"]["p50_ms"].as_f64().unwrap();
         assert!((49.9..50.2).contains(&p50), "{p50}");
-        assert_eq!(tally.failed(), 1);
+        assert_eq!(stats.failed(), 1);
     }
 }

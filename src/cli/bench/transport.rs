@@ -1,6 +1,6 @@
 //! Benchmark connections over the native protocol or RESP.
 
-use super::resp::{self, Answer};
+use super::resp::{self, Response};
 use crate::client::{Client, Connection, Options};
 use crate::message::{Body, FailureKind, Get, Put, Quorum, Reply, Request};
 use bytes::{Buf, Bytes, BytesMut};
@@ -23,16 +23,16 @@ pub(super) enum Outcome {
 /// One connection. Operations are numbered 0, 1, 2, … as they are queued.
 // There is one value per connection, so variant size does not matter.
 #[allow(clippy::large_enum_variant)]
-pub(super) enum Wire {
+pub(super) enum Transport {
     /// A direct connection to one peer.
-    Henge(HengeWire),
+    Henge(NativeTransport),
     /// A cluster client, as an application would use.
-    Client(ClientWire),
+    Client(ClientTransport),
     /// A connection to a Redis server.
-    Redis(RedisWire),
+    Redis(RedisTransport),
 }
 
-pub(super) struct HengeWire {
+pub(super) struct NativeTransport {
     connection: Connection,
     /// Reused with a new key each time, to avoid allocating a request.
     put: Request,
@@ -40,18 +40,18 @@ pub(super) struct HengeWire {
 }
 
 /// Sends every operation through one `Client`, which chooses the peer.
-pub(super) struct ClientWire {
+pub(super) struct ClientTransport {
     client: Client,
     put: Request,
     get: Request,
     next: u64,
     sender: mpsc::UnboundedSender<(u64, Outcome)>,
-    ended: mpsc::UnboundedReceiver<(u64, Outcome)>,
+    completed: mpsc::UnboundedReceiver<(u64, Outcome)>,
 }
 
-pub(super) struct RedisWire {
+pub(super) struct RedisTransport {
     socket: TcpStream,
-    inbox: BytesMut,
+    read_buffer: BytesMut,
     out: BytesMut,
     wait: Option<Wait>,
     /// Outstanding commands, in send order.
@@ -60,7 +60,7 @@ pub(super) struct RedisWire {
     /// SETs whose WAIT is still outstanding.
     unconfirmed: Vec<(u64, Outcome)>,
     /// True if SETs have been queued since the last WAIT.
-    to_confirm: bool,
+    needs_wait: bool,
 }
 
 /// Sends `WAIT replicas 0` after each batch of SETs.
@@ -77,7 +77,7 @@ enum Expected {
 
 /// Parameters shared by all requests of a run.
 #[derive(Clone, Debug)]
-pub(super) struct Shape {
+pub(super) struct RequestTemplate {
     pub(super) value: Bytes,
     pub(super) r: Quorum,
     pub(super) w: Quorum,
@@ -85,7 +85,7 @@ pub(super) struct Shape {
     pub(super) wait: Option<u8>,
 }
 
-impl Shape {
+impl RequestTemplate {
     /// Put and get templates with empty keys.
     fn requests(&self) -> (Request, Request) {
         let (context, key) = (Bytes::new(), Bytes::new());
@@ -113,52 +113,52 @@ impl Shape {
     }
 }
 
-impl Wire {
+impl Transport {
     /// Connects to a peer.
-    pub(super) async fn henge(address: &str, options: &Options, shape: &Shape) -> Result<Wire, String> {
+    pub(super) async fn henge(address: &str, options: &Options, template: &RequestTemplate) -> Result<Transport, String> {
         let connection = Connection::open(address, options).await.map_err(|error| error.to_string())?;
-        let (put, get) = shape.requests();
-        Ok(Wire::Henge(HengeWire { connection, put, get }))
+        let (put, get) = template.requests();
+        Ok(Transport::Henge(NativeTransport { connection, put, get }))
     }
 
     /// Connects to a cluster with a dedicated `Client`.
-    pub(super) async fn client(addresses: &[String], options: &Options, shape: &Shape) -> Result<Wire, String> {
+    pub(super) async fn client(addresses: &[String], options: &Options, template: &RequestTemplate) -> Result<Transport, String> {
         let client = Client::connect(addresses, options.clone()).await.map_err(|error| error.to_string())?;
-        let (put, get) = shape.requests();
-        let (sender, ended) = mpsc::unbounded_channel();
-        Ok(Wire::Client(ClientWire { client, put, get, next: 0, sender, ended }))
+        let (put, get) = template.requests();
+        let (sender, completed) = mpsc::unbounded_channel();
+        Ok(Transport::Client(ClientTransport { client, put, get, next: 0, sender, completed }))
     }
 
     /// Connects to a Redis server.
-    pub(super) async fn redis(address: &str, shape: &Shape) -> Result<Wire, String> {
+    pub(super) async fn redis(address: &str, template: &RequestTemplate) -> Result<Transport, String> {
         let socket = TcpStream::connect(address).await.map_err(|error| format!("{address}: {error}"))?;
         socket.set_nodelay(true).map_err(|error| format!("{address}: {error}"))?;
-        Ok(Wire::Redis(RedisWire {
+        Ok(Transport::Redis(RedisTransport {
             socket,
-            inbox: BytesMut::new(),
+            read_buffer: BytesMut::new(),
             out: BytesMut::new(),
-            wait: shape.wait.map(|replicas| Wait { replicas: i64::from(replicas) }),
+            wait: template.wait.map(|replicas| Wait { replicas: i64::from(replicas) }),
             expected: VecDeque::new(),
             next: 0,
             unconfirmed: Vec::new(),
-            to_confirm: false,
+            needs_wait: false,
         }))
     }
 
     /// Queues a write.
     pub(super) fn put(&mut self, key: Bytes, value: &[u8]) -> Result<u64, String> {
         match self {
-            Wire::Henge(wire) => {
-                if let Request::Put(put) = &mut wire.put {
+            Transport::Henge(transport) => {
+                if let Request::Put(put) = &mut transport.put {
                     put.key = key;
                 }
-                wire.connection.send(&wire.put).map_err(|error| error.to_string())
+                transport.connection.send(&transport.put).map_err(|error| error.to_string())
             }
-            Wire::Client(wire) => Ok(wire.put(key)),
-            Wire::Redis(wire) => {
-                resp::push_command(&mut wire.out, &[b"SET", &key, value]);
-                wire.to_confirm = true;
-                Ok(wire.expect(Expected::Set))
+            Transport::Client(transport) => Ok(transport.put(key)),
+            Transport::Redis(transport) => {
+                resp::push_command(&mut transport.out, &[b"SET", &key, value]);
+                transport.needs_wait = true;
+                Ok(transport.expect(Expected::Set))
             }
         }
     }
@@ -166,16 +166,16 @@ impl Wire {
     /// Queues a read.
     pub(super) fn get(&mut self, key: Bytes) -> Result<u64, String> {
         match self {
-            Wire::Henge(wire) => {
-                if let Request::Get(get) = &mut wire.get {
+            Transport::Henge(transport) => {
+                if let Request::Get(get) = &mut transport.get {
                     get.key = key;
                 }
-                wire.connection.send(&wire.get).map_err(|error| error.to_string())
+                transport.connection.send(&transport.get).map_err(|error| error.to_string())
             }
-            Wire::Client(wire) => Ok(wire.get(key)),
-            Wire::Redis(wire) => {
-                resp::push_command(&mut wire.out, &[b"GET", &key]);
-                Ok(wire.expect(Expected::Get))
+            Transport::Client(transport) => Ok(transport.get(key)),
+            Transport::Redis(transport) => {
+                resp::push_command(&mut transport.out, &[b"GET", &key]);
+                Ok(transport.expect(Expected::Get))
             }
         }
     }
@@ -183,38 +183,38 @@ impl Wire {
     /// Sends the queued requests.
     pub(super) async fn flush(&mut self) -> Result<(), String> {
         match self {
-            Wire::Henge(wire) => wire.connection.flush().await.map_err(|error| error.to_string()),
+            Transport::Henge(transport) => transport.connection.flush().await.map_err(|error| error.to_string()),
             // `Client` requests are sent without a flush.
-            Wire::Client(_) => Ok(()),
-            Wire::Redis(wire) => wire.flush().await,
+            Transport::Client(_) => Ok(()),
+            Transport::Redis(transport) => transport.flush().await,
         }
     }
 
     /// Waits for response data and collects all complete responses. Cancel-safe after `flush`.
     pub(super) async fn receive(&mut self, done: &mut Vec<(u64, Outcome)>) -> Result<(), String> {
         match self {
-            Wire::Henge(wire) => {
-                let mut next = Some(wire.connection.recv().await.map_err(|error| error.to_string())?);
+            Transport::Henge(transport) => {
+                let mut next = Some(transport.connection.recv().await.map_err(|error| error.to_string())?);
                 while let Some((id, reply)) = next {
                     done.push((id, outcome(&reply)));
-                    next = wire.connection.try_recv().map_err(|error| error.to_string())?;
+                    next = transport.connection.try_recv().map_err(|error| error.to_string())?;
                 }
                 Ok(())
             }
-            Wire::Client(wire) => {
-                // `wire` holds a sender, so the channel never closes.
-                done.extend(wire.ended.recv().await);
-                while let Ok(ended) = wire.ended.try_recv() {
-                    done.push(ended);
+            Transport::Client(transport) => {
+                // `transport` holds a sender, so the channel never closes.
+                done.extend(transport.completed.recv().await);
+                while let Ok(completed) = transport.completed.try_recv() {
+                    done.push(completed);
                 }
                 Ok(())
             }
-            Wire::Redis(wire) => wire.receive(done).await,
+            Transport::Redis(transport) => transport.receive(done).await,
         }
     }
 }
 
-impl ClientWire {
+impl ClientTransport {
     fn put(&mut self, key: Bytes) -> u64 {
         let mut request = self.put.clone();
         if let Request::Put(put) = &mut request {
@@ -244,7 +244,7 @@ impl ClientWire {
     }
 }
 
-impl RedisWire {
+impl RedisTransport {
     fn expect(&mut self, expected: impl Fn(u64) -> Expected) -> u64 {
         let id = self.next;
         self.next += 1;
@@ -254,12 +254,12 @@ impl RedisWire {
 
     async fn flush(&mut self) -> Result<(), String> {
         if let Some(wait) = self.wait
-            && self.to_confirm
+            && self.needs_wait
         {
             resp::push_command(&mut self.out, &[b"WAIT", wait.replicas.to_string().as_bytes(), b"0"]);
             self.expected.push_back(Expected::Wait);
         }
-        self.to_confirm = false;
+        self.needs_wait = false;
         while !self.out.is_empty() {
             match self.socket.write(&self.out).await {
                 Ok(written) if written > 0 => self.out.advance(written),
@@ -270,24 +270,24 @@ impl RedisWire {
     }
 
     async fn receive(&mut self, done: &mut Vec<(u64, Outcome)>) -> Result<(), String> {
-        self.inbox.reserve(64 << 10);
-        match self.socket.read_buf(&mut self.inbox).await {
+        self.read_buffer.reserve(64 << 10);
+        match self.socket.read_buf(&mut self.read_buffer).await {
             Ok(0) | Err(_) => return Err("the connection to the Redis server was lost".into()),
             Ok(_) => {}
         }
-        while let Some((answer, length)) = resp::parse(&self.inbox)? {
-            self.inbox.advance(length);
-            let outcome = match answer {
-                Answer::Failed => Outcome::Failed(None),
-                Answer::Nothing => Outcome::Missing,
-                Answer::Done | Answer::Number(_) => Outcome::Done,
+        while let Some((response, length)) = resp::parse(&self.read_buffer)? {
+            self.read_buffer.advance(length);
+            let outcome = match response {
+                Response::Failed => Outcome::Failed(None),
+                Response::Null => Outcome::Missing,
+                Response::Done | Response::Number(_) => Outcome::Done,
             };
             match self.expected.pop_front().ok_or("unsolicited response from the Redis server")? {
                 Expected::Get(id) => done.push((id, outcome)),
                 Expected::Set(id) if self.wait.is_some() => self.unconfirmed.push((id, outcome)),
                 Expected::Set(id) => done.push((id, outcome)),
                 Expected::Wait => {
-                    let enough = matches!((answer, self.wait), (Answer::Number(n), Some(wait)) if n >= wait.replicas);
+                    let enough = matches!((response, self.wait), (Response::Number(n), Some(wait)) if n >= wait.replicas);
                     let confirmed = |outcome| if enough { outcome } else { Outcome::Failed(None) };
                     done.extend(self.unconfirmed.drain(..).map(|(id, outcome)| (id, confirmed(outcome))));
                 }

@@ -15,19 +15,19 @@ fn lines(config: &Config, count: u64, seed: u64) -> String {
 /// Returns the maximum depth, field count and string length, or `None` if a field has the wrong type.
 fn shape(value: &Value, config: &Config) -> Option<(usize, usize, usize)> {
     let members = value.as_object()?;
-    let mut most = (0, members.len(), 0);
+    let mut maxima = (0, members.len(), 0);
     for (name, value) in members {
         let kind = config.keys.iter().find(|key| key.0 == *name)?.1;
         let found = match (value, kind) {
-            (Value::Object(_), _) => shape(value, config).map(|(depth, most, longest)| (depth + 1, most, longest))?,
+            (Value::Object(_), _) => shape(value, config).map(|(depth, maxima, longest)| (depth + 1, maxima, longest))?,
             (Value::String(text), Type::String) if text.chars().all(|c| c.is_ascii_alphanumeric()) => (0, 0, text.len()),
             (Value::Number(number), Type::Int) => number.as_u64().map(|_| (0, 0, 0))?,
             (Value::Number(number), Type::Float) => number.to_string().contains('.').then_some((0, 0, 0))?,
             _ => return None,
         };
-        most = (most.0.max(found.0), most.1.max(found.1), most.2.max(found.2));
+        maxima = (maxima.0.max(found.0), maxima.1.max(found.1), maxima.2.max(found.2));
     }
-    Some(most)
+    Some(maxima)
 }
 
 #[test]
@@ -42,8 +42,8 @@ fn generated_lines_parse_and_respect_the_limits() {
             reached = (reached.0.max(found.0), reached.1.max(found.1), reached.2.max(found.2));
         }
         // With 1,000 records, every limit is reached and none is exceeded.
-        let wanted = if members == 0 { (0, 0, 0) } else { (depth, members, string) };
-        assert_eq!(reached, wanted);
+        let expected = if members == 0 { (0, 0, 0) } else { (depth, members, string) };
+        assert_eq!(reached, expected);
     }
 }
 
@@ -67,11 +67,11 @@ fn output_is_determined_by_the_seed() {
 #[test]
 fn records_fit_the_document_limit_with_extreme_options() {
     let keys = (0..40).map(|n| (format!("n{n}"), Type::String)).collect();
-    let wild = Config { keys, depth: DOCUMENT_DEPTH_MAX - 1, members: usize::MAX, string: STRING_CHARS_MAX };
-    let many = Config { string: 1, ..wild.clone() };
-    for config in [wild, many] {
+    let long_strings = Config { keys, depth: DOCUMENT_DEPTH_MAX - 1, members: usize::MAX, string: STRING_CHARS_MAX };
+    let short_strings = Config { string: 1, ..long_strings.clone() };
+    for config in [long_strings, short_strings] {
         let longest = lines(&config, 12, 5).lines().map(str::len).max().unwrap();
-        assert!(longest > RECORD_BYTES_ENOUGH / 8 && longest < DOCUMENT_BYTES_MAX, "{longest}");
+        assert!(longest > RECORD_BYTES_SOFT_MAX / 8 && longest < DOCUMENT_BYTES_MAX, "{longest}");
         lines(&config, 3, 6).lines().for_each(|line| assert!(parse_line(line.as_bytes()).is_ok()));
     }
 }
@@ -89,18 +89,21 @@ fn names_of_a_key_file_may_hold_quotes() {
 
 #[test]
 fn a_bad_key_file_is_refused_with_its_line() {
-    let refused = |text: &str| parse_keys(text).unwrap_err().to_string();
-    assert_eq!(refused("name string\n\nage"), "line 3: expected a name and a type, such as \"age int\", found \"age\"");
-    assert_eq!(refused("name string int"), "line 1: expected a name and a type, such as \"age int\", found \"name string int\"");
-    assert_eq!(refused("name string\nage integer"), "line 2: unknown type \"integer\"; expected string, int or float");
-    assert_eq!(refused("a int\nb int\na float"), "line 3: duplicate name \"a\"");
-    assert_eq!(refused("# nothing\n"), "line 1: no fields; expected one name and type per line, such as \"age int\"");
+    let parse_error = |text: &str| parse_keys(text).unwrap_err().to_string();
+    assert_eq!(parse_error("name string\n\nage"), "line 3: expected a name and a type, such as \"age int\", found \"age\"");
+    assert_eq!(
+        parse_error("name string int"),
+        "line 1: expected a name and a type, such as \"age int\", found \"name string int\""
+    );
+    assert_eq!(parse_error("name string\nage integer"), "line 2: unknown type \"integer\"; expected string, int or float");
+    assert_eq!(parse_error("a int\nb int\na float"), "line 3: duplicate name \"a\"");
+    assert_eq!(parse_error("# nothing\n"), "line 1: no fields; expected one name and type per line, such as \"age int\"");
 }
 
 #[test]
 fn broken_pipe_is_ignored_but_a_full_disk_is_an_error() {
-    struct Gone(ErrorKind);
-    impl Write for Gone {
+    struct FailingWriter(ErrorKind);
+    impl Write for FailingWriter {
         fn write(&mut self, _: &[u8]) -> io::Result<usize> {
             Err(self.0.into())
         }
@@ -109,8 +112,8 @@ fn broken_pipe_is_ignored_but_a_full_disk_is_an_error() {
         }
     }
     for kind in [ErrorKind::BrokenPipe, ErrorKind::StorageFull] {
-        let said = outcome(write_lines(&config(1, 3, 3), 10_000, 1, Gone(kind)), "x".into());
-        assert_eq!(said.is_ok(), kind == ErrorKind::BrokenPipe);
+        let result = ignore_broken_pipe(write_lines(&config(1, 3, 3), 10_000, 1, FailingWriter(kind)), "x".into());
+        assert_eq!(result.is_ok(), kind == ErrorKind::BrokenPipe);
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) struct Progress {
 pub(super) struct Source {
     /// Only one worker dequeues at a time.
     batches: tokio::sync::Mutex<Incoming>,
-    busy: Mutex<Busy>,
+    state: Mutex<State>,
     finished: Notify,
     pub(super) progress: Arc<Progress>,
 }
@@ -53,17 +53,17 @@ struct Batch {
     records: Vec<Record>,
     bad: Vec<BadLine>,
     /// The error that ended the input early.
-    failed: Option<std::io::Error>,
+    input_error: Option<std::io::Error>,
 }
 
 #[derive(Default)]
-struct Busy {
+struct State {
     /// In-flight keys and the records queued behind them.
     keys: BTreeMap<String, VecDeque<Record>>,
     waiting: usize,
     bad: Vec<BadLine>,
     bad_count: u64,
-    failed: Option<String>,
+    input_error: Option<String>,
 }
 
 /// Maximum line length in bytes, with room for a heavily escaped document and its key.
@@ -82,11 +82,11 @@ impl Source {
     pub(super) fn start(input: impl Read + Send + 'static) -> Arc<Source> {
         let (sender, receiver) = mpsc::channel(BATCHES_AHEAD);
         let progress = Arc::new(Progress::default());
-        let reading = progress.clone();
-        std::thread::spawn(move || read_all(BufReader::with_capacity(1 << 20, input), &reading, &sender));
+        let reader_progress = progress.clone();
+        std::thread::spawn(move || read_all(BufReader::with_capacity(1 << 20, input), &reader_progress, &sender));
         Arc::new(Source {
             batches: tokio::sync::Mutex::new(Incoming { receiver, ready: VecDeque::new() }),
-            busy: Mutex::default(),
+            state: Mutex::default(),
             finished: Notify::new(),
             progress,
         })
@@ -98,31 +98,31 @@ impl Source {
         loop {
             let Some(record) = incoming.ready.pop_front() else {
                 let batch = incoming.receiver.recv().await?;
-                self.take_bad(batch.bad, batch.failed);
+                self.record_errors(batch.bad, batch.input_error);
                 incoming.ready = batch.records.into();
                 continue;
             };
-            if let Some(record) = self.begin(record).await {
+            if let Some(record) = self.claim_key(record).await {
                 return Some(record);
             }
         }
     }
 
     /// Returns the record if its key is not in flight. Otherwise queues it, waiting if `WAITING_MAX` records are already queued.
-    async fn begin(&self, record: Record) -> Option<Record> {
+    async fn claim_key(&self, record: Record) -> Option<Record> {
         loop {
             let finished = self.finished.notified();
             {
-                let mut busy = self.busy();
-                let waiting = busy.waiting;
-                match busy.keys.get_mut(&record.line.key) {
+                let mut state = self.state();
+                let waiting = state.waiting;
+                match state.keys.get_mut(&record.line.key) {
                     None => {
-                        busy.keys.insert(record.line.key.clone(), VecDeque::new());
+                        state.keys.insert(record.line.key.clone(), VecDeque::new());
                         return Some(record);
                     }
                     Some(queue) if waiting < WAITING_MAX => {
                         queue.push_back(record);
-                        busy.waiting += 1;
+                        state.waiting += 1;
                         return None;
                     }
                     Some(_) => {}
@@ -134,40 +134,40 @@ impl Source {
 
     /// Completes the in-flight record for `key`. Returns the next record queued for that key, which is now in flight.
     pub(super) fn finish(&self, key: &str) -> Option<Record> {
-        let mut busy = self.busy();
-        let next = busy.keys.get_mut(key).and_then(VecDeque::pop_front);
+        let mut state = self.state();
+        let next = state.keys.get_mut(key).and_then(VecDeque::pop_front);
         match &next {
-            Some(_) => busy.waiting -= 1,
-            None => drop(busy.keys.remove(key)),
+            Some(_) => state.waiting -= 1,
+            None => drop(state.keys.remove(key)),
         }
-        drop(busy);
+        drop(state);
         self.finished.notify_waiters();
         next
     }
 
     /// The first malformed lines and the total count.
     pub(super) fn bad_lines(&self) -> (Vec<BadLine>, u64) {
-        let busy = self.busy();
-        (busy.bad.clone(), busy.bad_count)
+        let state = self.state();
+        (state.bad.clone(), state.bad_count)
     }
 
     /// The error that ended the input early, if any.
-    pub(super) fn failed(&self) -> Option<String> {
-        self.busy().failed.clone()
+    pub(super) fn input_error(&self) -> Option<String> {
+        self.state().input_error.clone()
     }
 
-    fn take_bad(&self, bad: Vec<BadLine>, failed: Option<std::io::Error>) {
-        let mut busy = self.busy();
-        busy.bad_count += bad.len() as u64;
-        let room = BAD_LINES_LISTED.saturating_sub(busy.bad.len());
-        busy.bad.extend(bad.into_iter().take(room));
-        if let Some(error) = failed {
-            busy.failed = Some(error.to_string());
+    fn record_errors(&self, bad: Vec<BadLine>, input_error: Option<std::io::Error>) {
+        let mut state = self.state();
+        state.bad_count += bad.len() as u64;
+        let capacity = BAD_LINES_LISTED.saturating_sub(state.bad.len());
+        state.bad.extend(bad.into_iter().take(capacity));
+        if let Some(error) = input_error {
+            state.input_error = Some(error.to_string());
         }
     }
 
-    fn busy(&self) -> MutexGuard<'_, Busy> {
-        self.busy.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 }
 
@@ -185,11 +185,11 @@ fn read_all(mut input: impl BufRead, progress: &Progress, sender: &mpsc::Sender<
                 batch_bytes += text.len();
                 progress.bytes.fetch_add(*bytes, Ordering::Relaxed);
                 progress.lines.store(number, Ordering::Relaxed);
-                take_line(number, &text, &mut batch);
+                push_line(number, &text, &mut batch);
                 false
             }
         };
-        batch.failed = read.err();
+        batch.input_error = read.err();
         if ended || batch_bytes >= BATCH_BYTES {
             if sender.blocking_send(std::mem::replace(&mut batch, empty())).is_err() || ended {
                 return;
@@ -200,10 +200,10 @@ fn read_all(mut input: impl BufRead, progress: &Progress, sender: &mpsc::Sender<
 }
 
 fn empty() -> Batch {
-    Batch { records: Vec::new(), bad: Vec::new(), failed: None }
+    Batch { records: Vec::new(), bad: Vec::new(), input_error: None }
 }
 
-fn take_line(number: u64, text: &[u8], batch: &mut Batch) {
+fn push_line(number: u64, text: &[u8], batch: &mut Batch) {
     if text.len() > LINE_BYTES_MAX {
         let reason = format!("the line exceeds the limit of {LINE_BYTES_MAX} bytes");
         return batch.bad.push(BadLine { number, column: 1, reason });

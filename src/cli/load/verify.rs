@@ -19,7 +19,7 @@ pub(super) struct Verify {
     pub(super) r: Quorum,
     pub(super) equal: AtomicU64,
     differences: Mutex<Differences>,
-    sample: Mutex<Sample>,
+    sample: Mutex<Reservoir>,
 }
 
 #[derive(Default)]
@@ -29,15 +29,15 @@ struct Differences {
 }
 
 /// A fixed-size uniform sample of all document paths (reservoir sampling, Vitter 1985).
-struct Sample {
-    wanted: usize,
+struct Reservoir {
+    capacity: usize,
     seen: u64,
-    places: Vec<Place>,
+    targets: Vec<Expectation>,
 }
 
 /// A document path and its expected value.
 #[derive(Clone, Debug)]
-struct Place {
+struct Expectation {
     key: String,
     path: String,
     expected: Json,
@@ -46,11 +46,11 @@ struct Place {
 /// Differences beyond this number are counted but not listed.
 const DIFFERENCES_LISTED: usize = 20;
 /// Maximum attempts per read, to ride out unavailable replicas.
-const TRIES: u32 = 20;
+const ATTEMPTS_MAX: u32 = 20;
 
 impl Verify {
     pub(super) fn new(client: Client, source: Arc<Source>, r: Quorum, paths: usize) -> Verify {
-        let sample = Mutex::new(Sample { wanted: paths, seen: 0, places: Vec::new() });
+        let sample = Mutex::new(Reservoir { capacity: paths, seen: 0, targets: Vec::new() });
         Verify { client, source, r, equal: AtomicU64::new(0), differences: Mutex::default(), sample }
     }
 
@@ -66,16 +66,16 @@ impl Verify {
     }
 
     /// Verifies worker `nth`'s share of the sampled paths. Call only after all records have been processed.
-    pub(super) async fn work_on_paths(&self, nth: usize, of: usize) {
-        let places: Vec<Place> = lock(&self.sample).places.iter().skip(nth).step_by(of).cloned().collect();
-        for place in places {
-            self.check(&place).await;
+    pub(super) async fn verify_paths(&self, nth: usize, workers: usize) {
+        let targets: Vec<Expectation> = lock(&self.sample).targets.iter().skip(nth).step_by(workers).cloned().collect();
+        for target in targets {
+            self.check(&target).await;
         }
     }
 
     /// Number of sampled paths.
     pub(super) fn sampled(&self) -> usize {
-        lock(&self.sample).places.len()
+        lock(&self.sample).targets.len()
     }
 
     /// The total number of differences and the first few.
@@ -87,87 +87,87 @@ impl Verify {
     async fn check_record(&self, record: &Record) {
         let expected: Json = match serde_json::from_str(&record.line.json) {
             Ok(expected) => expected,
-            Err(error) => return self.differs(format!("line {}: {error}", record.number)),
+            Err(error) => return self.record_mismatch(format!("line {}: {error}", record.number)),
         };
         let key = record.line.key.clone();
         {
             let mut sample = lock(&self.sample);
-            if sample.wanted > 0 {
+            if sample.capacity > 0 {
                 sample.offer(&key, &expected, &mut Vec::new());
             }
         }
-        self.check(&Place { key, path: String::new(), expected }).await;
+        self.check(&Expectation { key, path: String::new(), expected }).await;
     }
 
-    async fn check(&self, place: &Place) {
-        let read = self.read(place).await;
-        let at = if place.path.is_empty() { String::new() } else { format!(" at {}", place.path) };
+    async fn check(&self, target: &Expectation) {
+        let read = self.read(target).await;
+        let at = if target.path.is_empty() { String::new() } else { format!(" at {}", target.path) };
         let found = match read {
-            Err(message) => return self.differs(format!("{}{at}: {message}", place.key)),
-            Ok(Read::Missing(_)) => return self.differs(format!("{}{at}: not found", place.key)),
+            Err(message) => return self.record_mismatch(format!("{}{at}: {message}", target.key)),
+            Ok(Read::Missing(_)) => return self.record_mismatch(format!("{}{at}: not found", target.key)),
             Ok(Read::Found(found)) => found,
         };
         if !found.conflicts.is_empty() {
-            return self.differs(format!("{}{at}: {} paths are in conflict", place.key, found.conflicts.len()));
+            return self.record_mismatch(format!("{}{at}: {} paths are in conflict", target.key, found.conflicts.len()));
         }
         let value = match &found.value {
             Some(Value::Json(json)) => serde_json::from_slice::<Json>(json).ok(),
             _ => None,
         };
-        if value.as_ref() == Some(&place.expected) {
+        if value.as_ref() == Some(&target.expected) {
             self.equal.fetch_add(1, Ordering::Relaxed);
         } else {
-            let shown = |value: &Json| value.to_string().chars().take(80).collect::<String>();
+            let preview = |value: &Json| value.to_string().chars().take(80).collect::<String>();
             let value = found.value.as_ref().map(output::value_json).unwrap_or_default();
-            self.differs(format!("{}{at}: expected {}, found {}", place.key, shown(&place.expected), shown(&value)));
+            self.record_mismatch(format!("{}{at}: expected {}, found {}", target.key, preview(&target.expected), preview(&value)));
         }
     }
 
-    async fn read(&self, place: &Place) -> Result<Read, String> {
-        let mut tried = 0;
+    async fn read(&self, target: &Expectation) -> Result<Read, String> {
+        let mut attempts = 0;
         loop {
             let get = Get {
-                key: Bytes::copy_from_slice(place.key.as_bytes()),
-                path: place.path.clone(),
+                key: Bytes::copy_from_slice(target.key.as_bytes()),
+                path: target.path.clone(),
                 r: self.r,
                 session: Bytes::new(),
                 last_writer_wins: false,
                 deadline_ms: 0,
                 wants_context: false,
             };
-            tried += 1;
+            attempts += 1;
             match self.client.get(get).await {
                 Ok(read) => return Ok(read),
-                Err(failure) if tried == TRIES => return Err(failure.message),
+                Err(failure) if attempts == ATTEMPTS_MAX => return Err(failure.message),
                 Err(_) => sleep(Duration::from_millis(250)).await,
             }
         }
     }
 
-    fn differs(&self, what: String) {
+    fn record_mismatch(&self, message: String) {
         let mut differences = lock(&self.differences);
         differences.count += 1;
         if differences.first.len() < DIFFERENCES_LISTED {
-            differences.first.push(what);
+            differences.first.push(message);
         }
     }
 }
 
-impl Sample {
+impl Reservoir {
     /// Offers every path below the root to the sample. Does not descend into arrays.
     fn offer(&mut self, key: &str, value: &Json, names: &mut Vec<String>) {
         if !names.is_empty() {
             self.seen += 1;
-            let place = match self.places.len() < self.wanted {
-                true => Some(self.places.len()),
-                false => usize::try_from(rand::random::<u64>() % self.seen).ok().filter(|place| *place < self.wanted),
+            let index = match self.targets.len() < self.capacity {
+                true => Some(self.targets.len()),
+                false => usize::try_from(rand::random::<u64>() % self.seen).ok().filter(|index| *index < self.capacity),
             };
-            if let (Some(place), Ok(path)) = (place, Path::from_segments(&*names)) {
-                let sampled = Place { key: key.to_string(), path: path.to_text(), expected: value.clone() };
-                self.places.truncate(self.wanted);
-                match self.places.get_mut(place) {
+            if let (Some(index), Ok(path)) = (index, Path::from_segments(&*names)) {
+                let sampled = Expectation { key: key.to_string(), path: path.to_text(), expected: value.clone() };
+                self.targets.truncate(self.capacity);
+                match self.targets.get_mut(index) {
                     Some(old) => *old = sampled,
-                    None => self.places.push(sampled),
+                    None => self.targets.push(sampled),
                 }
             }
         }
@@ -192,13 +192,13 @@ mod tests {
     #[test]
     fn sample_is_bounded_and_contains_valid_paths() {
         let value: Json = serde_json::from_str(r#"{"a":{"b.c":1,"d":[{"x":1}]},"e":{}}"#).unwrap();
-        let mut sample = Sample { wanted: 100, seen: 0, places: Vec::new() };
+        let mut sample = Reservoir { capacity: 100, seen: 0, targets: Vec::new() };
         sample.offer("k", &value, &mut Vec::new());
-        let mut paths: Vec<_> = sample.places.iter().map(|place| place.path.as_str()).collect();
+        let mut paths: Vec<_> = sample.targets.iter().map(|target| target.path.as_str()).collect();
         paths.sort();
         assert_eq!(paths, ["a", r"a.b\.c", "a.d", "e"]);
-        let mut small = Sample { wanted: 2, seen: 0, places: Vec::new() };
+        let mut small = Reservoir { capacity: 2, seen: 0, targets: Vec::new() };
         (0..50).for_each(|_| small.offer("k", &value, &mut Vec::new()));
-        assert_eq!((small.places.len(), small.seen), (2, 200));
+        assert_eq!((small.targets.len(), small.seen), (2, 200));
     }
 }

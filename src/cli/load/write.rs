@@ -15,11 +15,11 @@ pub(super) struct Load {
     pub(super) source: Arc<Source>,
     pub(super) w: Quorum,
     /// Retry timeout per record. The whole load aborts if no write succeeds for this long.
-    pub(super) patience: Duration,
+    pub(super) retry_timeout: Duration,
     pub(super) counts: Counts,
-    first_refused: Mutex<Vec<Refused>>,
+    first_rejected: Mutex<Vec<RejectedRecord>>,
     last_ack: Mutex<Instant>,
-    given_up: AtomicBool,
+    aborted: AtomicBool,
 }
 
 /// Load statistics.
@@ -28,38 +28,47 @@ pub(super) struct Counts {
     /// Records that were acknowledged.
     pub(super) acked: AtomicU64,
     /// Writes resent as new requests after an unknown outcome.
-    pub(super) issued_again: AtomicU64,
+    pub(super) resent: AtomicU64,
     /// Attempts that failed because replicas were unavailable or overloaded.
     pub(super) retried: AtomicU64,
     /// Records rejected with a non-retryable error.
-    pub(super) refused: AtomicU64,
+    pub(super) rejected: AtomicU64,
     /// Records abandoned while the cluster was down.
     pub(super) unacked: AtomicU64,
 }
 
 /// A rejected record and the reason.
 #[derive(Clone, Debug)]
-pub(super) struct Refused {
+pub(super) struct RejectedRecord {
     pub(super) number: u64,
     pub(super) key: String,
     pub(super) reason: String,
 }
 
 /// Rejected records beyond this number are counted but not listed.
-const REFUSED_LISTED: usize = 20;
+const REJECTED_LISTED: usize = 20;
 /// Bounds of the exponential retry backoff.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 impl Load {
-    pub(super) fn new(client: Client, source: Arc<Source>, w: Quorum, patience: Duration) -> Load {
-        let (first_refused, last_ack) = (Mutex::default(), Mutex::new(Instant::now()));
-        Load { client, source, w, patience, counts: Counts::default(), first_refused, last_ack, given_up: AtomicBool::new(false) }
+    pub(super) fn new(client: Client, source: Arc<Source>, w: Quorum, retry_timeout: Duration) -> Load {
+        let (first_rejected, last_ack) = (Mutex::default(), Mutex::new(Instant::now()));
+        Load {
+            client,
+            source,
+            w,
+            retry_timeout,
+            counts: Counts::default(),
+            first_rejected,
+            last_ack,
+            aborted: AtomicBool::new(false),
+        }
     }
 
     /// Worker loop: writes records until the input ends or the load aborts.
     pub(super) async fn work(&self) {
-        while !self.is_given_up()
+        while !self.is_aborted()
             && let Some(record) = self.source.next().await
         {
             let mut next = Some(record);
@@ -71,12 +80,12 @@ impl Load {
     }
 
     /// True once the load has aborted because no write succeeded within the timeout.
-    pub(super) fn is_given_up(&self) -> bool {
-        self.given_up.load(Ordering::Relaxed)
+    pub(super) fn is_aborted(&self) -> bool {
+        self.aborted.load(Ordering::Relaxed)
     }
 
-    pub(super) fn refused(&self) -> Vec<Refused> {
-        lock(&self.first_refused).clone()
+    pub(super) fn rejected(&self) -> Vec<RejectedRecord> {
+        lock(&self.first_rejected).clone()
     }
 
     async fn write(&self, record: &Record) {
@@ -92,49 +101,49 @@ impl Load {
             ttl_ms: 0,
             wants_context: false,
         };
-        let (begun, mut pause) = (Instant::now(), PAUSE_MIN);
+        let (started, mut backoff) = (Instant::now(), BACKOFF_MIN);
         loop {
-            if self.is_given_up() {
-                return add(&self.counts.unacked);
+            if self.is_aborted() {
+                return increment(&self.counts.unacked);
             }
             let Err(failure) = self.client.put(put.clone()).await else {
                 *lock(&self.last_ack) = Instant::now();
-                return add(&self.counts.acked);
+                return increment(&self.counts.acked);
             };
             match failure.kind {
-                FailureKind::Unknown => add(&self.counts.issued_again),
+                FailureKind::Unknown => increment(&self.counts.resent),
                 FailureKind::Unavailable | FailureKind::Overloaded | FailureKind::Storage | FailureKind::NotFormed => {
-                    add(&self.counts.retried)
+                    increment(&self.counts.retried)
                 }
                 FailureKind::BadRequest
                 | FailureKind::TooLarge
                 | FailureKind::BadContext
                 | FailureKind::TooManySiblings
                 | FailureKind::OutOfMemory => {
-                    return self.refuse(record, failure.message);
+                    return self.reject(record, failure.message);
                 }
             }
-            if lock(&self.last_ack).elapsed() > self.patience {
-                self.given_up.store(true, Ordering::Relaxed);
+            if lock(&self.last_ack).elapsed() > self.retry_timeout {
+                self.aborted.store(true, Ordering::Relaxed);
             }
-            if begun.elapsed() > self.patience {
-                return add(&self.counts.unacked);
+            if started.elapsed() > self.retry_timeout {
+                return increment(&self.counts.unacked);
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            sleep(backoff).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
         }
     }
 
-    fn refuse(&self, record: &Record, reason: String) {
-        add(&self.counts.refused);
-        let mut refused = lock(&self.first_refused);
-        if refused.len() < REFUSED_LISTED {
-            refused.push(Refused { number: record.number, key: record.line.key.clone(), reason });
+    fn reject(&self, record: &Record, reason: String) {
+        increment(&self.counts.rejected);
+        let mut rejected = lock(&self.first_rejected);
+        if rejected.len() < REJECTED_LISTED {
+            rejected.push(RejectedRecord { number: record.number, key: record.line.key.clone(), reason });
         }
     }
 }
 
-fn add(count: &AtomicU64) {
+fn increment(count: &AtomicU64) {
     count.fetch_add(1, Ordering::Relaxed);
 }
 

@@ -12,7 +12,7 @@ fn read(line: &str) -> (String, String) {
     (line.key, line.json)
 }
 
-fn refused(line: impl AsRef<[u8]>) -> String {
+fn parse_error(line: impl AsRef<[u8]>) -> String {
     parse_line(line.as_ref()).expect_err("it must be refused").to_string()
 }
 
@@ -72,17 +72,17 @@ impl Style<'_> {
         self.space();
     }
 
-    fn members<T>(&mut self, open: &str, close: &str, members: impl IntoIterator<Item = T>, one: fn(&mut Self, T)) {
+    fn members<T>(&mut self, open: &str, close: &str, members: impl IntoIterator<Item = T>, write_member: fn(&mut Self, T)) {
         self.text.push_str(open);
-        let mut some = false;
+        let mut has_members = false;
         for member in members {
-            if some {
+            if has_members {
                 self.push_one_of(&[",", ",", ";"]);
             }
-            some = true;
-            one(self, member);
+            has_members = true;
+            write_member(self, member);
         }
-        if some {
+        if has_members {
             self.push_one_of(&["", "", ",", ";"]);
         }
         self.space();
@@ -119,7 +119,7 @@ fn line() -> impl Strategy<Value = (String, Value, String)> {
     (key, value(), prop::collection::vec(any::<u8>(), 1..40)).prop_map(|(key, value, draws)| {
         let mut style = Style { draws: draws.iter().cycle(), text: String::new() };
         let form = style.one_of(&["loose", "loose", "json", "swapped"]);
-        let named = |style: &mut Style<'_>, name: &str| {
+        let push_name = |style: &mut Style<'_>, name: &str| {
             style.string(name);
             style.space();
             style.text.push(':');
@@ -128,24 +128,24 @@ fn line() -> impl Strategy<Value = (String, Value, String)> {
         style.space();
         match form {
             "loose" => {
-                named(&mut style, &key);
+                push_name(&mut style, &key);
                 style.value(&value);
             }
             "json" => {
                 style.text.push('{');
-                named(&mut style, "key");
+                push_name(&mut style, "key");
                 style.string(&key);
                 style.push_one_of(&[",", " ; "]);
-                named(&mut style, "value");
+                push_name(&mut style, "value");
                 style.value(&value);
                 style.text.push('}');
             }
             _ => {
                 style.text.push('{');
-                named(&mut style, "value");
+                push_name(&mut style, "value");
                 style.value(&value);
                 style.text.push(',');
-                named(&mut style, "key");
+                push_name(&mut style, "key");
                 style.string(&key);
                 style.text.push('}');
             }
@@ -167,11 +167,11 @@ proptest! {
     }
 
     #[test]
-    fn mutated_lines_parse_or_fail_at_a_valid_column((_, _, line) in line(), cuts in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>(), 0..4_u8), 1..5)) {
+    fn mutated_lines_parse_or_fail_at_a_valid_column((_, _, line) in line(), edits in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>(), 0..4_u8), 1..5)) {
         let mut bytes = line.into_bytes();
-        for (at, byte, how) in cuts {
+        for (at, byte, mutation) in edits {
             let at = at.index(bytes.len() + 1);
-            match how {
+            match mutation {
                 0 => bytes.truncate(at),
                 1 => bytes.insert(at, byte),
                 2 => bytes.insert(at, b"{}[]'\":,;\\u-0"[usize::from(byte) % 13]),
@@ -235,34 +235,34 @@ fn blank_lines_and_comments_are_ignored() {
 
 #[test]
 fn errors_report_column_and_reason() {
-    assert_eq!(refused("'key1'  {'a': 1}"), "column 9: expected ':' after the key");
-    assert_eq!(refused("'ключ' 1"), "column 8: expected ':' after the key");
-    assert_eq!(refused("key1 : 1"), "column 1: expected a quoted key or {\"key\": …, \"value\": …}");
-    assert_eq!(refused("'' : 1"), "column 1: a key must not be empty");
-    assert_eq!(refused("'k' :"), "column 6: expected a value, found end of line");
-    assert_eq!(refused("'k' : {'a' 1}"), "column 12: expected ':' after the name");
-    assert_eq!(refused("'k' : {'a': 1 'b': 2}"), "column 15: expected ',' or '}', found '\\''");
-    assert_eq!(refused("'k' : {'a': 1"), "column 14: expected ',' or '}', found end of line");
-    assert_eq!(refused("'k' : {'a': 1, 'a': 2}"), "column 16: duplicate member name");
-    assert_eq!(refused("'k' : 'abc"), "column 7: unterminated string");
-    assert_eq!(refused("'k' : 'a\\qc'"), "column 9: unknown escape; use \\\\ for a backslash");
-    assert_eq!(refused("'k' : '\\ud83d!'"), "column 8: unpaired surrogate; expected a following \\uDC00 to \\uDFFF");
-    assert_eq!(refused("'k' : '\\udc00'"), "column 8: invalid Unicode code point");
-    assert_eq!(refused("'k' : Rome"), "column 7: Rome is not a valid value; quote it if it is a string");
-    assert_eq!(refused("'k' : 012"), "column 7: 012 is not a valid JSON number; quote it if it is a string");
-    assert_eq!(refused("'k' : 1 2"), "column 9: unexpected '2' after the value; use one line per record");
-    assert_eq!(refused("{'key': 'k'}"), "column 1: missing \"value\"");
-    assert_eq!(refused("{'value': 1}"), "column 1: missing \"key\"");
-    assert_eq!(refused("{'key': 'k', 'value': 1, 'more': 2}"), "column 26: unknown member; expected \"key\" or \"value\"");
-    assert_eq!(refused("{'key': 'k', 'key': 'k'}"), "column 14: \"key\" appears twice");
-    assert_eq!(refused(b"'k\xc3\xa9' : '\xff'"), "column 9: invalid UTF-8");
+    assert_eq!(parse_error("'key1'  {'a': 1}"), "column 9: expected ':' after the key");
+    assert_eq!(parse_error("'ключ' 1"), "column 8: expected ':' after the key");
+    assert_eq!(parse_error("key1 : 1"), "column 1: expected a quoted key or {\"key\": …, \"value\": …}");
+    assert_eq!(parse_error("'' : 1"), "column 1: a key must not be empty");
+    assert_eq!(parse_error("'k' :"), "column 6: expected a value, found end of line");
+    assert_eq!(parse_error("'k' : {'a' 1}"), "column 12: expected ':' after the name");
+    assert_eq!(parse_error("'k' : {'a': 1 'b': 2}"), "column 15: expected ',' or '}', found '\\''");
+    assert_eq!(parse_error("'k' : {'a': 1"), "column 14: expected ',' or '}', found end of line");
+    assert_eq!(parse_error("'k' : {'a': 1, 'a': 2}"), "column 16: duplicate member name");
+    assert_eq!(parse_error("'k' : 'abc"), "column 7: unterminated string");
+    assert_eq!(parse_error("'k' : 'a\\qc'"), "column 9: unknown escape; use \\\\ for a backslash");
+    assert_eq!(parse_error("'k' : '\\ud83d!'"), "column 8: unpaired surrogate; expected a following \\uDC00 to \\uDFFF");
+    assert_eq!(parse_error("'k' : '\\udc00'"), "column 8: invalid Unicode code point");
+    assert_eq!(parse_error("'k' : Rome"), "column 7: Rome is not a valid value; quote it if it is a string");
+    assert_eq!(parse_error("'k' : 012"), "column 7: 012 is not a valid JSON number; quote it if it is a string");
+    assert_eq!(parse_error("'k' : 1 2"), "column 9: unexpected '2' after the value; use one line per record");
+    assert_eq!(parse_error("{'key': 'k'}"), "column 1: missing \"value\"");
+    assert_eq!(parse_error("{'value': 1}"), "column 1: missing \"key\"");
+    assert_eq!(parse_error("{'key': 'k', 'value': 1, 'more': 2}"), "column 26: unknown member; expected \"key\" or \"value\"");
+    assert_eq!(parse_error("{'key': 'k', 'key': 'k'}"), "column 14: \"key\" appears twice");
+    assert_eq!(parse_error(b"'k\xc3\xa9' : '\xff'"), "column 9: invalid UTF-8");
 }
 
 #[test]
 fn the_longest_key_is_read_and_a_longer_one_refused() {
     let line = |bytes: usize| format!("'{}' : 1", "k".repeat(bytes));
     assert_eq!(read(&line(KEY_BYTES_MAX)).0.len(), KEY_BYTES_MAX);
-    assert_eq!(refused(line(KEY_BYTES_MAX + 1)), "column 1: the key has 4097 bytes; at most 4096 are allowed");
+    assert_eq!(parse_error(line(KEY_BYTES_MAX + 1)), "column 1: the key has 4097 bytes; at most 4096 are allowed");
 }
 
 #[test]
@@ -270,8 +270,8 @@ fn nesting_limit_is_enforced_without_stack_overflow() {
     let nested = |depth: usize| format!("'k' : {}1{}", "{'a':".repeat(depth), "}".repeat(depth));
     assert!(parse_line(nested(DOCUMENT_DEPTH_MAX).as_bytes()).is_ok());
     for depth in [DOCUMENT_DEPTH_MAX + 1, 1_000_000] {
-        assert!(refused(nested(depth)).starts_with("column 327: nesting exceeds 64 levels"), "{}", refused(nested(depth)));
-        assert!(refused(format!("'k' : {}", "[".repeat(depth))).starts_with("column 71: nesting exceeds 64 levels"));
+        assert!(parse_error(nested(depth)).starts_with("column 327: nesting exceeds 64 levels"), "{}", parse_error(nested(depth)));
+        assert!(parse_error(format!("'k' : {}", "[".repeat(depth))).starts_with("column 71: nesting exceeds 64 levels"));
     }
 }
 

@@ -5,42 +5,42 @@
 //! in `query a\.b.c`.
 
 /// Splits a line. Returns an error message if a quote or bracket is unclosed.
-pub(super) fn words(line: &str) -> Result<Vec<String>, String> {
-    let mut words = Vec::new();
+pub(super) fn split(line: &str) -> Result<Vec<String>, String> {
+    let mut args = Vec::new();
     let mut rest = line.trim_start();
     while let Some(first) = rest.chars().next() {
         let (head, after) = if matches!(first, '{' | '[') { bracketed(rest)? } else { (String::new(), rest) };
         // Only white space ends a word: `{user}:1` is one key.
         let (tail, after) = plain(after)?;
-        words.push(head + &tail);
+        args.push(head + &tail);
         rest = after.trim_start();
     }
-    Ok(words)
+    Ok(args)
 }
 
 /// Parses one possibly quoted argument and returns it with the remaining text.
 fn plain(text: &str) -> Result<(String, &str), String> {
-    let mut word = String::new();
+    let mut arg = String::new();
     let mut rest = text.char_indices();
     while let Some((at, c)) = rest.next() {
         match c {
-            c if c.is_whitespace() => return Ok((word, &text[at..])),
+            c if c.is_whitespace() => return Ok((arg, &text[at..])),
             quote @ ('\'' | '"') => loop {
                 match rest.next() {
                     None => return Err(format!("unclosed quote {quote}")),
                     Some((_, c)) if c == quote => break,
                     Some((_, '\\')) if quote == '"' => match rest.next() {
-                        Some((_, c @ ('"' | '\\'))) => word.push(c),
-                        Some((_, c)) => word.extend(['\\', c]),
+                        Some((_, c @ ('"' | '\\'))) => arg.push(c),
+                        Some((_, c)) => arg.extend(['\\', c]),
                         None => return Err(format!("unclosed quote {quote}")),
                     },
-                    Some((_, c)) => word.push(c),
+                    Some((_, c)) => arg.push(c),
                 }
             },
-            c => word.push(c),
+            c => arg.push(c),
         }
     }
-    Ok((word, ""))
+    Ok((arg, ""))
 }
 
 /// Splits after the closing bracket. Checking that bracket types match is left to the JSON parser.
@@ -66,7 +66,7 @@ fn bracketed(text: &str) -> Result<(String, &str), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::words;
+    use super::split;
 
     #[test]
     fn splits_on_whitespace_outside_quotes_and_brackets() {
@@ -83,14 +83,14 @@ mod tests {
             ("put it'\"'s ''", &["put", "it\"s", ""]),
             ("put k '{\"a\": 1}'", &["put", "k", "{\"a\": 1}"]),
         ] {
-            assert_eq!(words(line).unwrap(), expected, "{line}");
+            assert_eq!(split(line).unwrap(), expected, "{line}");
         }
     }
 
     #[test]
     fn unclosed_quotes_and_brackets_are_rejected() {
         for line in ["put k 'a", "put k \"a", "put k {\"a\": 1", "put k [\"a]", "put k \"a\\"] {
-            assert!(words(line).is_err(), "{line}");
+            assert!(split(line).is_err(), "{line}");
         }
     }
 }

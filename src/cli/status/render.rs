@@ -2,7 +2,7 @@
 
 use super::Report;
 use crate::cli::layout::{self, plural};
-use crate::cli::options::show_sync;
+use crate::cli::options::format_sync;
 use crate::cli::output::{bytes_text, duration_text};
 use crate::gateway::json::state_text;
 use crate::limits::HINT_AGE_WARNING_MS;
@@ -75,7 +75,7 @@ const WIDE_COLUMNS: &[Column] = &[
     ("reads", |Status { member, .. }| (member.requests.gets + member.requests.lists).to_string()),
     ("failed", |status| status.member.requests.failed.to_string()),
     ("read repairs", |status| status.member.repairs.to_string()),
-    ("sync", |status| show_sync(status.member.sync)),
+    ("sync", |status| format_sync(status.member.sync)),
 ];
 
 fn table(reports: &[Report], wide: bool) -> Table {
@@ -116,8 +116,8 @@ fn repair_progress(name: &str, Status { member, comparisons, .. }: &Status) -> O
         return None;
     }
     // The exchange counts cover only the partitions that are still incomplete.
-    let left = 100 - 100 * u64::from(done.min(needed)) / u64::from(needed).max(1);
-    let percent = 100 - (left * u64::from(incomplete_partitions)).div_ceil(partitions.max(incomplete_partitions).into());
+    let remaining = 100 - 100 * u64::from(done.min(needed)) / u64::from(needed).max(1);
+    let percent = 100 - (remaining * u64::from(incomplete_partitions)).div_ceil(partitions.max(incomplete_partitions).into());
     let keys: u64 = comparisons.iter().map(|comparison| comparison.keys).sum();
     let bytes = bytes_text(comparisons.iter().map(|comparison| comparison.received_bytes).sum());
     let fetched = if keys == 0 { String::new() } else { format!(", {} ({bytes}) fetched", plural(keys, "key")) };
@@ -184,7 +184,7 @@ fn suspicions(reports: &[Report]) -> impl Iterator<Item = String> {
 
 /// How many partitions anti-entropy found in sync, and how recently. `None` if the peer shares no partitions.
 fn sync_summary(name: &str, Status { member, comparisons, .. }: &Status) -> Option<String> {
-    let within = comparisons.iter().try_fold(0, |most, comparison| Some(most.max(comparison.all_within_ms?)));
+    let within = comparisons.iter().try_fold(0, |longest, comparison| Some(longest.max(comparison.all_within_ms?)));
     let within = within.map(|ms| format!(", all compared within {}", duration_text(ms))).unwrap_or_default();
     (member.shared > 0)
         .then(|| format!("{name}: {} of {} partitions in sync with all replicas{within}", member.in_step, member.shared))

@@ -17,10 +17,10 @@ const MEAN_MAX_SPARE_ZONES: f64 = 1.30;
 const WORST_MAX: f64 = 1.6;
 
 fn founders(count: usize, zones: usize, weights: &[u16], seed: u64) -> Vec<Founder> {
-    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
     (0..count)
         .map(|i| Founder {
-            member: MemberId(u128::from(random.next_u64()) << 64 | u128::from(random.next_u64())),
+            member: MemberId(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64())),
             name: format!("peer-{i}"),
             address: format!("127.0.0.1:{}", 7401 + i),
             zone: format!("zone-{}", i % zones),
@@ -53,36 +53,38 @@ fn movement(before: &Placement, after: &Placement) -> f64 {
             .collect()
     };
     let moved = owns(after).difference(&owns(before)).count() as f64;
-    let least: u64 = after
+    let min_moved: u64 = after
         .members()
         .iter()
         .zip(after.shares())
-        .map(|(member, &share)| share - before.index_of(member.member).map_or(0, |index| before.shares()[index.place()]).min(share))
+        .map(|(member, &share)| {
+            share - before.index_of(member.member).map_or(0, |index| before.shares()[index.as_usize()]).min(share)
+        })
         .sum();
-    if least == 0 { 1.0 + moved } else { moved * 65_536.0 / least as f64 }
+    if min_moved == 0 { 1.0 + moved } else { moved * 65_536.0 / min_moved as f64 }
 }
 
 /// One line of the table: the worst balance over the seeds; movement as mean and worst.
-struct Line {
+struct Measurement {
     balance: f64,
-    of_best: f64,
+    relative_balance: f64,
     movements: Vec<f64>,
 }
 
-impl Line {
-    fn measure(peers: usize, weights: &[u16], zones: usize, partitions: u16) -> Line {
-        let mut line = Line { balance: 1.0, of_best: 1.0, movements: Vec::new() };
+impl Measurement {
+    fn measure(peers: usize, weights: &[u16], zones: usize, partitions: u16) -> Measurement {
+        let mut row = Measurement { balance: 1.0, relative_balance: 1.0, movements: Vec::new() };
         for seed in 0..SEEDS {
             let all = founders(peers + 1, zones, weights, seed);
-            let [less, now, more] = [peers - 1, peers, peers + 1].map(|count| placement(&all[..count], partitions, 3));
-            check_zones(&now, zones);
-            let report = now.balance();
-            line.balance = line.balance.min(1.0 / report.max_over_mean);
-            line.of_best = line.of_best.min(report.best / report.max_over_mean);
-            line.movements.push(movement(&now, &more));
-            line.movements.push(movement(&now, &less));
+            let [smaller, current, larger] = [peers - 1, peers, peers + 1].map(|count| placement(&all[..count], partitions, 3));
+            check_zones(&current, zones);
+            let report = current.balance();
+            row.balance = row.balance.min(1.0 / report.max_over_mean);
+            row.relative_balance = row.relative_balance.min(report.best / report.max_over_mean);
+            row.movements.push(movement(&current, &larger));
+            row.movements.push(movement(&current, &smaller));
         }
-        line
+        row
     }
 
     fn movement_mean(&self) -> f64 {
@@ -99,8 +101,8 @@ fn check_zones(placement: &Placement, zones: usize) {
     for partition in placement.partition_ids() {
         let owners = placement.owners(partition);
         let distinct: BTreeSet<_> = owners.iter().collect();
-        let of_zones: BTreeSet<_> = owners.iter().map(|&owner| &placement.member(owner).zone).collect();
-        assert_eq!((distinct.len(), of_zones.len()), (3, zones.min(3)), "partition {partition}");
+        let owner_zones: BTreeSet<_> = owners.iter().map(|&owner| &placement.member(owner).zone).collect();
+        assert_eq!((distinct.len(), owner_zones.len()), (3, zones.min(3)), "partition {partition}");
     }
 }
 
@@ -115,19 +117,19 @@ fn balance_and_movement_are_within_bounds() {
         for (name, weights) in [("1", &[1u16][..]), ("1,2", &[1, 2]), ("1,2,4", &[1, 2, 4])] {
             for zones in [1, 3, 5].into_iter().filter(|&zones| zones <= peers) {
                 for partitions in BTreeSet::from([partitions_for(100), partitions_for(150), 256]) {
-                    let line = Line::measure(peers, weights, zones, partitions);
+                    let row = Measurement::measure(peers, weights, zones, partitions);
                     let slots = f64::from(partitions) * 3.0 / peers as f64;
                     println!(
                         "{peers:5}  {name:>7}  {zones:5}  {partitions:4}  {slots:9.0}   {:7.3}  {:7.3}         {:5.2}  {:5.2}",
-                        line.balance,
-                        line.of_best,
-                        line.movement_mean(),
-                        line.movement_worst(),
+                        row.balance,
+                        row.relative_balance,
+                        row.movement_mean(),
+                        row.movement_worst(),
                     );
                     let mean_max = if zones > 3 { MEAN_MAX_SPARE_ZONES } else { MEAN_MAX };
-                    let wanted = if slots >= 150.0 { 0.95 } else { 0.9 };
+                    let target = if slots >= 150.0 { 0.95 } else { 0.9 };
                     if slots >= 100.0
-                        && (line.of_best < wanted || line.movement_mean() > mean_max || line.movement_worst() > WORST_MAX)
+                        && (row.relative_balance < target || row.movement_mean() > mean_max || row.movement_worst() > WORST_MAX)
                     {
                         failures.push((peers, name, zones, partitions));
                     }
@@ -145,7 +147,7 @@ fn unbounded_consistent_hashing_misses_the_balance_target() {
         placement(&founders(10, 1, &[1], 0), 512, 3).members().iter().map(|m| (m.member, 1)).collect();
     let mut loads = [0u32; 10];
     for walk in crate::ring::virtual_nodes::walks(&members, 512).chunks(10) {
-        walk[..3].iter().for_each(|member| loads[member.place()] += 1);
+        walk[..3].iter().for_each(|member| loads[member.as_usize()] += 1);
     }
     assert!(f64::from(*loads.iter().max().unwrap()) > 153.6 / 0.95);
 }

@@ -1,7 +1,7 @@
 //! Property tests of placement on random member lists, and validation tests.
 
 use crate::limits;
-use crate::ring::share::{self, Spread};
+use crate::ring::share::{self, ZoneQuotas};
 use crate::ring::{Change, ClusterId, Founder, MemberId, MemberIndex, PartitionId, Placement, PlacementError};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
@@ -34,10 +34,10 @@ fn clusters() -> impl Strategy<Value = Change> {
     })
 }
 
-fn check(cases: u32, law: impl Fn(Change) -> Result<(), TestCaseError>) {
+fn check(cases: u32, property: impl Fn(Change) -> Result<(), TestCaseError>) {
     let config = Config { cases, failure_persistence: None, ..Config::default() };
-    let random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
-    TestRunner::new_with_rng(config, random).run(&clusters(), law).unwrap();
+    let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+    TestRunner::new_with_rng(config, rng).run(&clusters(), property).unwrap();
 }
 
 #[test]
@@ -45,19 +45,19 @@ fn every_partition_has_exactly_its_owners_and_every_member_is_a_candidate_once()
     check(100, |change| {
         let placement = Placement::from_changes(&[change]).unwrap();
         let members = placement.members().len();
-        let everybody: BTreeSet<MemberIndex> = (0..members as u16).map(MemberIndex).collect();
-        prop_assert_eq!(usize::from(placement.replicas()), members.min(usize::from(placement.replicas_wanted())));
+        let all_members: BTreeSet<MemberIndex> = (0..members as u16).map(MemberIndex).collect();
+        prop_assert_eq!(usize::from(placement.replicas()), members.min(usize::from(placement.configured_replicas())));
         for partition in placement.partition_ids() {
-            let (owners, stand_ins) = (placement.owners(partition), placement.stand_ins(partition));
+            let (owners, fallbacks) = (placement.owners(partition), placement.fallbacks(partition));
             prop_assert_eq!(owners.len(), usize::from(placement.replicas()));
-            prop_assert_eq!([owners, stand_ins].concat(), placement.candidates(partition));
-            prop_assert_eq!(placement.candidates(partition).len(), members);
-            prop_assert_eq!(&placement.candidates(partition).iter().copied().collect::<BTreeSet<_>>(), &everybody);
-            for &member in &everybody {
+            prop_assert_eq!([owners, fallbacks].concat(), placement.preference_list(partition));
+            prop_assert_eq!(placement.preference_list(partition).len(), members);
+            prop_assert_eq!(&placement.preference_list(partition).iter().copied().collect::<BTreeSet<_>>(), &all_members);
+            for &member in &all_members {
                 prop_assert_eq!(placement.is_owner(member, partition), owners.contains(&member));
             }
         }
-        let owned: usize = everybody.iter().map(|&member| placement.partitions_of(member).count()).sum();
+        let owned: usize = all_members.iter().map(|&member| placement.partitions_of(member).count()).sum();
         prop_assert_eq!(owned, usize::from(placement.partitions()) * usize::from(placement.replicas()));
         Ok(())
     });
@@ -75,8 +75,8 @@ fn owners_are_spread_evenly_across_zones() {
             prop_assert_eq!(owners.len(), sizes.len().min(usize::from(placement.replicas())));
             // No zone has two more owners than a zone with a spare member.
             for (zone, &size) in &sizes {
-                let here = owners.get(zone).copied().unwrap_or(0);
-                prop_assert!(here == size || owners.values().all(|&there| there <= here + 1));
+                let count = owners.get(zone).copied().unwrap_or(0);
+                prop_assert!(count == size || owners.values().all(|&other| other <= count + 1));
             }
         }
         Ok(())
@@ -89,8 +89,8 @@ fn load_bounds_hold_in_a_single_zone() {
         let Change::Formed { partitions, replicas, mut founders, .. } = change;
         founders.iter_mut().for_each(|founder| founder.zone.clear());
         let placement = Placement::from_changes(&[formed(partitions, replicas, founders)]).unwrap();
-        let spread = Spread::new(placement.members(), usize::from(replicas));
-        let bounds = share::bounds(placement.members(), placement.shares(), &spread, partitions);
+        let quotas = ZoneQuotas::new(placement.members(), usize::from(replicas));
+        let bounds = share::bounds(placement.members(), placement.shares(), &quotas, partitions);
         for (member, bound) in (0..).map(MemberIndex).zip(bounds) {
             prop_assert!(placement.partitions_of(member).count() <= bound as usize, "{:?}", placement.member(member));
         }
@@ -111,7 +111,9 @@ fn placement_ignores_member_order_names_and_addresses() {
             founder.address.push('9');
         }
         let renamed = Placement::from_changes(&[formed(partitions, replicas, founders)]).unwrap();
-        prop_assert!(placement.partition_ids().all(|partition| placement.candidates(partition) == renamed.candidates(partition)));
+        prop_assert!(
+            placement.partition_ids().all(|partition| placement.preference_list(partition) == renamed.preference_list(partition))
+        );
         Ok(())
     });
 }
@@ -142,7 +144,7 @@ fn placement_matches_golden_values() {
     let placement = Placement::from_changes(&[formed(8, 3, founders)]).unwrap();
     let rows: Vec<Vec<u16>> = placement
         .partition_ids()
-        .map(|partition| placement.candidates(partition).iter().map(|member| member.0).collect())
+        .map(|partition| placement.preference_list(partition).iter().map(|member| member.0).collect())
         .collect();
     assert_eq!(rows, GOLDEN);
 }
@@ -172,7 +174,7 @@ fn members_are_found_by_id_and_keys_by_partition() {
 #[test]
 fn a_cluster_of_one_owns_everything() {
     let placement = Placement::from_changes(&[formed(1, 3, vec![founder(1, 0, 64)])]).unwrap();
-    assert_eq!((placement.replicas(), placement.replicas_wanted()), (1, 3));
+    assert_eq!((placement.replicas(), placement.configured_replicas()), (1, 3));
     assert_eq!(placement.owners(PartitionId(0)), [MemberIndex(0)]);
     assert_eq!(placement.balance().partitions_advised, Some(128));
 }
@@ -190,44 +192,44 @@ fn a_larger_number_of_partitions_is_advised_when_slots_are_few() {
 
 #[test]
 fn invalid_change_list_is_rejected() {
-    let sound = || formed(256, 3, three());
-    let refused = |changes: &[Change]| Placement::from_changes(changes).unwrap_err();
-    assert_eq!(refused(&[]), PlacementError::NotFormed);
-    assert_eq!(refused(&[sound(), sound()]), PlacementError::FormedAgain { at: 1 });
-    let Change::Formed { cluster, secret, partitions, replicas, founders, .. } = sound();
+    let valid = || formed(256, 3, three());
+    let error_for = |changes: &[Change]| Placement::from_changes(changes).unwrap_err();
+    assert_eq!(error_for(&[]), PlacementError::NotFormed);
+    assert_eq!(error_for(&[valid(), valid()]), PlacementError::FormedAgain { at: 1 });
+    let Change::Formed { cluster, secret, partitions, replicas, founders, .. } = valid();
     let newer = Change::Formed { cluster, secret, partitions, replicas, placement_rule: 2, founders };
-    assert_eq!(refused(&[newer]), PlacementError::UnknownRule(2));
+    assert_eq!(error_for(&[newer]), PlacementError::UnknownRule(2));
     for partitions in [0, 3, 255, 8_192, u16::MAX] {
-        assert_eq!(refused(&[formed(partitions, 3, three())]), PlacementError::Partitions(partitions));
+        assert_eq!(error_for(&[formed(partitions, 3, three())]), PlacementError::Partitions(partitions));
     }
     for replicas in [0, limits::REPLICAS_MAX + 1, u8::MAX] {
-        assert_eq!(refused(&[formed(256, replicas, three())]), PlacementError::Replicas(replicas));
+        assert_eq!(error_for(&[formed(256, replicas, three())]), PlacementError::Replicas(replicas));
     }
-    assert_eq!(refused(&[formed(256, 3, Vec::new())]), PlacementError::Members(0));
-    let crowd = (0..=limits::MEMBERS_MAX as u128).map(|id| founder(id, 0, 1)).collect();
-    assert_eq!(refused(&[formed(256, 3, crowd)]), PlacementError::Members(limits::MEMBERS_MAX + 1));
+    assert_eq!(error_for(&[formed(256, 3, Vec::new())]), PlacementError::Members(0));
+    let too_many = (0..=limits::MEMBERS_MAX as u128).map(|id| founder(id, 0, 1)).collect();
+    assert_eq!(error_for(&[formed(256, 3, too_many)]), PlacementError::Members(limits::MEMBERS_MAX + 1));
 }
 
 #[test]
 fn invalid_member_is_rejected() {
-    let refused = |change: &dyn Fn(&mut Founder)| {
+    let error_for = |change: &dyn Fn(&mut Founder)| {
         let mut founders = three();
         change(&mut founders[2]);
         Placement::from_changes(&[formed(256, 3, founders)]).unwrap_err()
     };
     let text = |what, min, max| PlacementError::Text { what, member: MemberId(3), min, max };
-    assert_eq!(refused(&|founder| founder.member = MemberId(1)), PlacementError::MemberTwice(MemberId(1)));
-    assert_eq!(refused(&|founder| founder.address = "10.0.0.1:1".into()), PlacementError::AddressTwice("10.0.0.1:1".into()));
+    assert_eq!(error_for(&|founder| founder.member = MemberId(1)), PlacementError::MemberTwice(MemberId(1)));
+    assert_eq!(error_for(&|founder| founder.address = "10.0.0.1:1".into()), PlacementError::AddressTwice("10.0.0.1:1".into()));
     for weight in [0, limits::WEIGHT_MAX + 1, u16::MAX] {
-        assert_eq!(refused(&|founder| founder.weight = weight), PlacementError::Weight { member: MemberId(3), weight });
+        assert_eq!(error_for(&|founder| founder.weight = weight), PlacementError::Weight { member: MemberId(3), weight });
     }
     for name in ["", &"n".repeat(65), "line\nbreak"] {
-        assert_eq!(refused(&|founder| founder.name = name.into()), text("name", 1, 64));
+        assert_eq!(error_for(&|founder| founder.name = name.into()), text("name", 1, 64));
     }
     for address in ["", &"a".repeat(262)] {
-        assert_eq!(refused(&|founder| founder.address = address.into()), text("address", 1, 261));
+        assert_eq!(error_for(&|founder| founder.address = address.into()), text("address", 1, 261));
     }
-    assert_eq!(refused(&|founder| founder.zone = "z".repeat(65)), text("zone", 0, 64));
+    assert_eq!(error_for(&|founder| founder.zone = "z".repeat(65)), text("zone", 0, 64));
     let heavy = (0..129).map(|id| founder(id, 0, 64)).collect();
     assert_eq!(Placement::from_changes(&[formed(256, 3, heavy)]).unwrap_err(), PlacementError::Weights(129 * 64));
 }

@@ -4,37 +4,39 @@
 //! more requests and removes that peer from the tail (Dean & Barroso, *The Tail at Scale*, 2013). This module reads no clock;
 //! callers pass durations in milliseconds.
 
+mod compat;
+
 use crate::limits::{HEDGE_BURST, HEDGE_MS_MAX, HEDGE_MS_MIN, HEDGE_MS_UNKNOWN, HEDGE_PERCENT, SLOW_MS_MAX, SLOW_MS_MIN};
 
 /// Upper bounds of the buckets (milliseconds). The last bucket also takes all larger samples.
 const BOUNDS_MS: [u64; 20] = [0, 1, 2, 3, 4, 6, 8, 11, 16, 23, 32, 45, 64, 90, 128, 181, 256, 512, 1_024, 4_096];
 
 /// All counts are halved at this many samples, so that old samples decay.
-const ANSWERS_KEPT: u32 = 256;
+const SAMPLES_MAX: u32 = 256;
 
 /// Minimum samples for an estimate.
-const ANSWERS_MIN: u32 = 8;
+const SAMPLES_MIN: u32 = 8;
 
 /// A decaying histogram of one peer's response times.
 #[derive(Clone, Default, Debug)]
 pub struct Latency {
     counts: [u16; BOUNDS_MS.len()],
-    answers: u32,
+    samples: u32,
     /// Cached, because it is read more often than samples are added.
     p95_ms: Option<u64>,
 }
 
 impl Latency {
     /// Records a response time (milliseconds).
-    pub fn note(&mut self, ms: u64) {
+    pub fn record(&mut self, ms: u64) {
         let bucket = BOUNDS_MS.partition_point(|bound| *bound < ms).min(BOUNDS_MS.len() - 1);
         self.counts[bucket] += 1;
-        self.answers += 1;
-        if self.answers >= ANSWERS_KEPT {
+        self.samples += 1;
+        if self.samples >= SAMPLES_MAX {
             self.counts.iter_mut().for_each(|count| *count /= 2);
-            self.answers = self.counts.iter().map(|count| u32::from(*count)).sum();
+            self.samples = self.counts.iter().map(|count| u32::from(*count)).sum();
         }
-        self.p95_ms = self.within_which_most_come();
+        self.p95_ms = self.compute_p95();
     }
 
     /// The 95th percentile (milliseconds, rounded up to a bucket bound), or `None` with too few samples.
@@ -42,14 +44,14 @@ impl Latency {
         self.p95_ms
     }
 
-    fn within_which_most_come(&self) -> Option<u64> {
-        if self.answers < ANSWERS_MIN {
+    fn compute_p95(&self) -> Option<u64> {
+        if self.samples < SAMPLES_MIN {
             return None;
         }
-        let mut left = self.answers - self.answers / 20;
+        let mut remaining = self.samples - self.samples / 20;
         for (count, bound) in self.counts.iter().zip(&BOUNDS_MS) {
-            left = left.saturating_sub(u32::from(*count));
-            if left == 0 {
+            remaining = remaining.saturating_sub(u32::from(*count));
+            if remaining == 0 {
                 return Some(*bound);
             }
         }
@@ -90,7 +92,7 @@ impl Budget {
     }
 
     /// Credits the budget for one ordinary request.
-    pub fn earn(&mut self) {
+    pub fn deposit(&mut self) {
         self.hundredths = (self.hundredths + self.percent).min(self.burst * 100);
     }
 
@@ -99,11 +101,11 @@ impl Budget {
         self.take_all(1)
     }
 
-    /// Takes `questions` tokens, or takes none and returns false.
-    pub fn take_all(&mut self, questions: usize) -> bool {
-        let left = u32::try_from(questions).ok().and_then(|questions| self.hundredths.checked_sub(questions.checked_mul(100)?));
-        self.hundredths = left.unwrap_or(self.hundredths);
-        left.is_some()
+    /// Takes all `tokens`, or takes none and returns false.
+    pub fn take_all(&mut self, tokens: usize) -> bool {
+        let remaining = u32::try_from(tokens).ok().and_then(|tokens| self.hundredths.checked_sub(tokens.checked_mul(100)?));
+        self.hundredths = remaining.unwrap_or(self.hundredths);
+        remaining.is_some()
     }
 }
 
@@ -115,14 +117,14 @@ mod tests {
     fn p95_tracks_recent_samples() {
         let mut latency = Latency::default();
         assert_eq!((latency.p95_ms(), latency.hedge_ms()), (None, HEDGE_MS_UNKNOWN));
-        (0..1_000).for_each(|n| latency.note(if n % 100 == 0 { 200 } else { 1 }));
+        (0..1_000).for_each(|n| latency.record(if n % 100 == 0 { 200 } else { 1 }));
         assert_eq!(latency.p95_ms(), Some(1), "one in a hundred does not move it");
         assert_eq!(latency.hedge_ms(), 2);
-        (0..1_000).for_each(|n| latency.note(if n % 10 == 0 { 200 } else { 1 }));
+        (0..1_000).for_each(|n| latency.record(if n % 10 == 0 { 200 } else { 1 }));
         assert_eq!((latency.p95_ms(), latency.hedge_ms()), (Some(256), HEDGE_MS_MAX), "one in ten does, up to the ceiling");
-        (0..1_000).for_each(|_| latency.note(0));
+        (0..1_000).for_each(|_| latency.record(0));
         assert_eq!((latency.p95_ms(), latency.hedge_ms()), (Some(0), HEDGE_MS_MIN));
-        (0..10_000).for_each(|_| latency.note(u64::MAX));
+        (0..10_000).for_each(|_| latency.record(u64::MAX));
         assert_eq!(latency.hedge_ms(), HEDGE_MS_MAX);
     }
 
@@ -131,11 +133,11 @@ mod tests {
         let mut budget = Budget::default();
         let mut taken = 0;
         for _ in 0..10_000 {
-            budget.earn();
+            budget.deposit();
             taken += u32::from(budget.take());
         }
         assert!((500..=500 + HEDGE_BURST).contains(&taken), "{taken}");
-        (0..100_000).for_each(|_| budget.earn());
+        (0..100_000).for_each(|_| budget.deposit());
         assert_eq!((0..1_000).filter(|_| budget.take()).count() as u32, HEDGE_BURST, "what is not used is not saved up");
     }
 }
