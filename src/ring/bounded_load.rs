@@ -7,7 +7,7 @@
 
 use super::share::ZoneQuotas;
 use super::{MemberId, MemberIndex};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use std::collections::VecDeque;
 use twox_hash::XxHash3_64;
 
@@ -96,11 +96,11 @@ impl Assignment<'_> {
 
     /// True if the zone constraints still hold after moving a partition from `source` to `target`.
     fn can_transfer(&self, partition: usize, source: usize, target: usize) -> bool {
+        mutant!(ZonesIgnored, return !self.owns(target, partition));
         let (from, to) = (self.quotas.zone_of[source], self.quotas.zone_of[target]);
         let row = &self.zone_counts[partition * self.quotas.min_owners.len()..][..self.quotas.min_owners.len()];
         !self.owns(target, partition)
             && (from == to
-                || is_broken(Rule::ZonesIgnored)
                 || usize::from(row[from]) > self.quotas.min_owners[from] && usize::from(row[to]) < self.quotas.max_owners[to])
     }
 

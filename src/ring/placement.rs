@@ -5,7 +5,7 @@ use super::partition::{self, PartitionId};
 use super::share::{self, ZoneQuotas};
 use super::virtual_nodes;
 use super::{Change, ClusterId, Founder, MemberId, MemberIndex};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -173,8 +173,8 @@ impl Placement {
     ///
     /// Panics if the partition is out of range.
     pub fn fallbacks(&self, partition: PartitionId) -> &[MemberIndex] {
-        let owners = self.owners - usize::from(is_broken(Rule::StandInOwner));
-        &self.preference_list(partition)[owners..]
+        mutant!(StandInOwner, return &self.preference_list(partition)[self.owners - 1..]);
+        &self.preference_list(partition)[self.owners..]
     }
 
     /// The preference list: the owners, then the fallback nodes. Every member appears once.
