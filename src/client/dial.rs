@@ -47,11 +47,11 @@ impl Handshake<'_> {
         self.write(&out).await?;
         let response = self.read_frame().await?;
         let theirs = decode_hello(&response).map_err(|error| self.protocol(error))?;
-        let Role::Peer(identity) = theirs.role else { return Err(self.protocol("it says that it is a client")) };
+        let Role::Peer(identity) = theirs.role else { return Err(self.protocol("the remote side is a client, not a peer")) };
         match secret {
-            None if theirs.has_secret => return Err(self.refused("it asks for the cluster's secret; give --secret-file")),
+            None if theirs.has_secret => return Err(self.refused("the peer requires the cluster's secret; use --secret-file")),
             Some(_) if !theirs.has_secret => {
-                return Err(self.refused("it has no secret, but --secret-file is given; leave that away, or check the address"));
+                return Err(self.refused("the peer has no secret; omit --secret-file, or check the address"));
             }
             None => {}
             Some(secret) => self.prove(secret, Hellos { dialer: &ours.body(), acceptor: response.body() }).await?,
@@ -66,7 +66,7 @@ impl Handshake<'_> {
         let proof = decode_proof(&self.read_frame().await?).map_err(|error| self.protocol(error))?;
         match check(secret, Side::Acceptor, hellos, &proof) {
             true => Ok(()),
-            false => Err(self.refused("it does not know our secret; check the address and --secret-file")),
+            false => Err(self.refused("the peer failed authentication; check the address and --secret-file")),
         }
     }
 
@@ -89,7 +89,7 @@ impl Handshake<'_> {
             }
             let lost = |reason: String| ClientError::Unreachable { tried: format!("{}: {reason}", self.address) };
             match self.stream.read_buf(&mut self.read_buffer).await {
-                Ok(0) => return Err(lost("it closed the connection without a word".to_string())),
+                Ok(0) => return Err(lost("connection closed during the handshake".to_string())),
                 Ok(_) => {}
                 Err(error) => return Err(lost(error.to_string())),
             }

@@ -160,7 +160,7 @@ impl Endpoint {
         match self.member {
             Some(member) if channel.attempt().member != member => {
                 let found = channel.attempt().member;
-                let message = format!("it is member {found}, but the ring says that member {member} is there");
+                let message = format!("found member {found}, but the ring lists member {member} at this address");
                 Err(ClientError::Refused { address: self.address.clone(), message })
             }
             _ => Ok(channel),

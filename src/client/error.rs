@@ -4,16 +4,16 @@
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClientError {
     /// No address was given.
-    #[error("no peer was named; name one or more as HOST:PORT")]
+    #[error("no peer address; give one or more as HOST:PORT")]
     NoAddress,
     /// No peer was reachable. No request was sent.
-    #[error("no peer can be reached ({tried}); check the address, and that the peer runs")]
+    #[error("no peer can be reached ({tried}); check the address, and that the peer is running")]
     Unreachable {
         /// Each address that was tried, and why it failed.
         tried: String,
     },
     /// The peer was reached, but the connection was refused or failed authentication.
-    #[error("{address} refuses the connection: {message}")]
+    #[error("{address} refused the connection: {message}")]
     Refused {
         /// The peer's address.
         address: String,
@@ -21,7 +21,7 @@ pub enum ClientError {
         message: String,
     },
     /// The remote side uses another protocol or violated this one.
-    #[error("{address} does not speak henge's protocol as it should ({reason}); check the address and the versions of both sides")]
+    #[error("protocol error from {address} ({reason}); check the address and the versions of both sides")]
     Protocol {
         /// The peer's address.
         address: String,
@@ -29,7 +29,7 @@ pub enum ClientError {
         reason: String,
     },
     /// The connection was lost. In-flight requests may or may not have been applied.
-    #[error("the connection to {address} was lost; it is not known what became of what was under way")]
+    #[error("the connection to {address} was lost; in-flight requests may or may not have been applied")]
     Lost {
         /// The peer's address.
         address: String,

@@ -517,12 +517,12 @@ fn append_reason(tried: &mut String, reason: &str) {
 }
 
 fn unreachable(tried: &str) -> String {
-    format!("no peer could be asked ({tried}); nothing was done; check that the cluster runs and try again")
+    format!("no peer is available ({tried}); nothing was done; check that the cluster is running and try again")
 }
 
 pub(super) fn describe_call_error(address: &str, error: &CallError) -> String {
     match error {
-        CallError::TimedOut => format!("{address} did not answer in time"),
+        CallError::TimedOut => format!("{address} did not respond in time"),
         CallError::TooLarge(error) => error.to_string(),
         CallError::Lost | CallError::NotSent => format!("the connection to {address} was lost"),
     }
@@ -553,8 +553,7 @@ pub(super) fn unexpected(reply: Reply) -> Failure {
         Reply::Failed(failure) => failure,
         _ => Failure {
             kind: FailureKind::Unknown,
-            message: "the peer gave an answer of another kind than was asked for; check that both sides run the same version"
-                .into(),
+            message: "unexpected response type; check that both sides run the same version".into(),
             retry_after_ms: 0,
         },
     }

@@ -132,7 +132,7 @@ impl MockPeer {
 }
 
 pub(super) fn failed(kind: FailureKind, retry_after_ms: u32) -> Reply {
-    Reply::Failed(Failure { kind, message: "as it was planned".into(), retry_after_ms })
+    Reply::Failed(Failure { kind, message: "scripted failure".into(), retry_after_ms })
 }
 
 /// Three mock peers with N = 2 and four partitions. Peers p and p + 1 (modulo 3) own partition p.

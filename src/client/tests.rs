@@ -43,7 +43,7 @@ fn get() -> Get {
 }
 
 fn retry_of(request: &Request) -> Retry {
-    let Request::Put(put) = request else { panic!("{request:?} is no put") };
+    let Request::Put(put) = request else { panic!("{request:?} is not a put") };
     put.retry.expect("the client numbers its writes")
 }
 
@@ -70,7 +70,7 @@ async fn a_request_goes_straight_to_the_first_owner_and_writes_are_numbered() {
     let [first, second] = [retry_of(&received[0]), retry_of(&received[1])];
     assert_eq!((first.session, first.number + 1, first.first), (second.session, second.number, None));
     let Request::Get(get) = &received[2] else { panic!("{received:?}") };
-    assert_eq!(u64::from(get.deadline_ms), limits::REQUEST_DEADLINE_MS, "the peer gives up no later than the client");
+    assert_eq!(u64::from(get.deadline_ms), limits::REQUEST_DEADLINE_MS, "the peer's deadline matches the client's");
     assert!(peers[1].take_received().is_empty() && peers[2].take_received().is_empty());
 }
 
@@ -95,7 +95,7 @@ async fn slow_reads_are_hedged_but_writes_are_not() {
     let client = connect_with_hedging(&peers).await;
     peers[0].script([Action::Ignore]);
     assert_eq!(client.put(put(300)).await.unwrap_err().kind, FailureKind::Unknown);
-    assert!(peers[1].take_received().is_empty(), "a second coordinator would make a second write of it");
+    assert!(peers[1].take_received().is_empty(), "a second coordinator would duplicate the write");
 }
 
 #[tokio::test]
@@ -106,7 +106,7 @@ async fn a_stalled_peer_is_avoided_until_a_background_probe_succeeds() {
     assert!(matches!(client.get(get()).await, Ok(Read::Missing(_))));
     tokio::time::sleep(Duration::from_millis(limits::SLOW_MS_MAX)).await;
     for _ in 0..5 {
-        assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[1].attempt(), "no write waits for it");
+        assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[1].attempt(), "writes skip the stalled peer");
     }
     // A later background probe gets a response.
     while client.put(put(0)).await.unwrap().coordinator != peers[0].attempt() {
@@ -123,7 +123,7 @@ async fn a_read_fails_only_if_both_owners_fail() {
     let client = connect_with_hedging(&peers).await;
     let refused = || [Action::Reply(failed(FailureKind::Storage, 0))];
     peers[0].script(refused());
-    assert!(matches!(client.get(get()).await, Ok(Read::Missing(_))), "its disk fails, the other one's does not");
+    assert!(matches!(client.get(get()).await, Ok(Read::Missing(_))), "a storage error fails over");
     peers[0].script(refused());
     peers[1].script(refused());
     assert_eq!(client.get(get()).await.unwrap_err().kind, FailureKind::Storage);
@@ -142,9 +142,9 @@ async fn an_interrupted_write_is_retried_at_its_original_coordinator() {
     );
     assert!(
         attempts.iter().all(|retry| (retry.session, retry.number) == (attempts[0].session, attempts[0].number)),
-        "it is one write"
+        "one retry ID"
     );
-    assert!(peers[1].take_received().is_empty(), "another coordinator would take it for a new write");
+    assert!(peers[1].take_received().is_empty(), "another coordinator cannot deduplicate the retry");
 }
 
 #[tokio::test]
@@ -164,17 +164,14 @@ async fn a_rejected_retry_leaves_the_first_attempt_unknown() {
     let client = connect(&peers).await;
     for kind in [FailureKind::Unavailable, FailureKind::Storage, FailureKind::TooManySiblings] {
         peers[0].script([Action::Disconnect, Action::Reply(failed(kind, 0)), Action::Reply(failed(kind, 0))]);
-        client.put(put(5_000)).await.expect("the third retry is answered");
+        client.put(put(5_000)).await.expect("the third retry succeeds");
         assert_eq!(peers[0].take_received().len(), 4);
         peers[0].script(std::iter::once(Action::Disconnect).chain((0..1_000).map(|_| Action::Reply(failed(kind, 0)))));
         assert_eq!(client.put(put(300)).await.map_err(|failure| failure.kind).unwrap_err(), FailureKind::Unknown);
         peers[0].take_received();
         peers[0].script([]);
     }
-    assert!(
-        peers[1].take_received().is_empty() && peers[2].take_received().is_empty(),
-        "nobody else is asked: a write could be done twice"
-    );
+    assert!(peers[1].take_received().is_empty() && peers[2].take_received().is_empty(), "failover could duplicate the write");
 }
 
 #[tokio::test]
@@ -185,9 +182,9 @@ async fn an_overloaded_peer_is_asked_again_within_the_deadline() {
     assert_eq!(client.put(put(0)).await.unwrap().coordinator, peers[0].attempt());
     let attempts = peers[0].take_received();
     assert_eq!(attempts.len(), 3);
-    assert!(attempts.iter().all(|request| retry_of(request).first.is_none()), "nothing was done, so none of them is a retry");
+    assert!(attempts.iter().all(|request| retry_of(request).first.is_none()), "resending a rejected write is not a retry");
     peers[0].script([Action::Reply(failed(FailureKind::Overloaded, 60_000))]);
-    assert_eq!(client.put(put(200)).await.unwrap_err().kind, FailureKind::Overloaded, "the hint is beyond the deadline");
+    assert_eq!(client.put(put(200)).await.unwrap_err().kind, FailureKind::Overloaded, "the backoff exceeds the deadline");
 }
 
 #[tokio::test]
@@ -199,8 +196,8 @@ async fn unavailable_fails_over_once_before_it_is_returned() {
     let unavailable = || [Action::Reply(failed(FailureKind::Unavailable, 0))];
     peers[0].script(unavailable());
     peers[1].script(unavailable());
-    assert_eq!(client.put(put(0)).await.unwrap_err().message, "as it was planned");
-    assert!(peers[2].take_received().is_empty(), "the others would say the same");
+    assert_eq!(client.put(put(0)).await.unwrap_err().message, "scripted failure");
+    assert!(peers[2].take_received().is_empty(), "at most one failover");
 }
 
 #[tokio::test]
@@ -277,9 +274,9 @@ async fn a_connection_numbers_requests_and_returns_responses_in_arrival_order() 
         assert_eq!(connection.recv().await.unwrap().0, number);
     }
     let large = Put { body: Body::Bytes(Bytes::from(vec![0; limits::FRAME_BYTES_MAX])), ..put(0) };
-    assert!(connection.send(&Request::Put(large)).is_err(), "it fits no frame");
+    assert!(connection.send(&Request::Put(large)).is_err(), "exceeds the frame limit");
     peers[1].script([Action::Disconnect]);
-    assert_eq!(connection.send(&Request::Get(get())).unwrap(), 3, "what does not fit takes no number");
+    assert_eq!(connection.send(&Request::Get(get())).unwrap(), 3, "an oversized request consumes no ID");
     assert!(matches!(connection.recv().await, Err(ClientError::Lost { .. })));
 }
 

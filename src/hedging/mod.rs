@@ -118,10 +118,10 @@ mod tests {
         let mut latency = Latency::default();
         assert_eq!((latency.p95_ms(), latency.hedge_ms()), (None, HEDGE_MS_UNKNOWN));
         (0..1_000).for_each(|n| latency.record(if n % 100 == 0 { 200 } else { 1 }));
-        assert_eq!(latency.p95_ms(), Some(1), "one in a hundred does not move it");
+        assert_eq!(latency.p95_ms(), Some(1), "1% of outliers do not affect p95");
         assert_eq!(latency.hedge_ms(), 2);
         (0..1_000).for_each(|n| latency.record(if n % 10 == 0 { 200 } else { 1 }));
-        assert_eq!((latency.p95_ms(), latency.hedge_ms()), (Some(256), HEDGE_MS_MAX), "one in ten does, up to the ceiling");
+        assert_eq!((latency.p95_ms(), latency.hedge_ms()), (Some(256), HEDGE_MS_MAX), "10% raise p95; the delay is capped");
         (0..1_000).for_each(|_| latency.record(0));
         assert_eq!((latency.p95_ms(), latency.hedge_ms()), (Some(0), HEDGE_MS_MIN));
         (0..10_000).for_each(|_| latency.record(u64::MAX));
@@ -138,6 +138,6 @@ mod tests {
         }
         assert!((500..=500 + HEDGE_BURST).contains(&taken), "{taken}");
         (0..100_000).for_each(|_| budget.deposit());
-        assert_eq!((0..1_000).filter(|_| budget.take()).count() as u32, HEDGE_BURST, "what is not used is not saved up");
+        assert_eq!((0..1_000).filter(|_| budget.take()).count() as u32, HEDGE_BURST, "tokens are capped at the burst size");
     }
 }

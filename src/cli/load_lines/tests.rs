@@ -13,7 +13,7 @@ fn read(line: &str) -> (String, String) {
 }
 
 fn parse_error(line: impl AsRef<[u8]>) -> String {
-    parse_line(line.as_ref()).expect_err("it must be refused").to_string()
+    parse_line(line.as_ref()).expect_err("invalid line").to_string()
 }
 
 /// Serializes a value, cycling through `draws` to choose among equivalent syntaxes.
@@ -24,7 +24,7 @@ struct Style<'a> {
 
 impl Style<'_> {
     fn one_of<'b>(&mut self, choices: &[&'b str]) -> &'b str {
-        choices[usize::from(*self.draws.next().expect("there are draws")) % choices.len()]
+        choices[usize::from(*self.draws.next().expect("draws are not empty")) % choices.len()]
     }
 
     fn push_one_of(&mut self, choices: &[&str]) {

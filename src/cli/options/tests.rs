@@ -11,7 +11,7 @@ fn global() -> Global {
 
 fn resolve(line: &[&str], file: Option<&Path>) -> Result<EffectiveOptions, Exit> {
     let matches = command().try_get_matches_from(std::iter::once("serve").chain(line.iter().copied())).expect("valid arguments");
-    let options = PeerOptions::from_arg_matches(&matches).expect("it was parsed");
+    let options = PeerOptions::from_arg_matches(&matches).expect("valid matches");
     EffectiveOptions::resolve(options, &global(), &matches, file)
 }
 
@@ -53,7 +53,7 @@ fn every_option_has_a_flag_and_an_environment_variable() {
             command.get_arguments().find(|argument| argument.get_long() == Some(name)).unwrap_or_else(|| panic!("--{name}"));
         let variable = argument.get_env().and_then(|variable| variable.to_str()).unwrap_or_default();
         assert!(variable.starts_with("HENGE_"), "--{name} has the variable {variable:?}");
-        assert_eq!(argument.get_id().as_str(), name.replace('-', "_"), "sources are looked up by this");
+        assert_eq!(argument.get_id().as_str(), name.replace('-', "_"), "sources are looked up by argument ID");
     }
 }
 
@@ -77,7 +77,7 @@ fn file_errors_report_location_and_valid_values() {
         assert_eq!(error.code, Exit::USAGE);
         assert!(parts.iter().all(|part| message.contains(part)), "{text}: {message}");
     }
-    let missing = resolve(&[], Some(Path::new("/nowhere/henge.toml"))).expect_err("it is not there");
+    let missing = resolve(&[], Some(Path::new("/nowhere/henge.toml"))).expect_err("missing file");
     assert!(missing.message.unwrap().contains("/nowhere/henge.toml"));
 }
 

@@ -39,7 +39,7 @@ fn placement(founders: &[Founder], partitions: u16, replicas: u8) -> Placement {
         placement_rule: 1,
         founders: founders.to_vec(),
     }])
-    .expect("a sound list of members")
+    .expect("a valid member list")
 }
 
 /// The number of slots that changed owner, divided by the minimum that the change in fair shares requires.

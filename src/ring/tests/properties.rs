@@ -186,7 +186,7 @@ fn a_larger_number_of_partitions_is_advised_when_slots_are_few() {
     };
     assert_eq!(balance(256, 7).partitions_advised, None);
     assert_eq!(balance(256, 8).partitions_advised, Some(512));
-    assert_eq!(balance(4_096, 200).partitions_advised, None, "there is no larger one");
+    assert_eq!(balance(4_096, 200).partitions_advised, None, "already at the maximum");
     assert_eq!(balance(256, 8).slots_per_member, 96.0);
 }
 
