@@ -137,9 +137,9 @@ fn report_json(dir: &Path, report: &Checked, is_repaired: bool) -> String {
         checkpoints.iter().map(|(file, bytes, corruption)| json!({ "file": file, "bytes": bytes, "damage": corruption }));
     let contents = contents.as_ref().map(|contents| {
         json!({
-            "members": contents.members, "partitions": contents.partitions, "incomplete": contents.incomplete, "keys": contents.keys,
-            "bytes": contents.bytes, "hints": contents.hints, "replayed": contents.replayed, "has_images": contents.has_images,
-            "torn_bytes": contents.torn_bytes, "was_clean": contents.was_clean,
+            "members": contents.members, "partitions": contents.partitions, "incomplete": contents.incomplete,
+            "keys": contents.keys, "bytes": contents.bytes, "hints": contents.hints, "replayed": contents.replayed,
+            "has_images": contents.has_images, "torn_bytes": contents.torn_bytes, "was_clean": contents.was_clean,
         })
     });
     let findings = findings

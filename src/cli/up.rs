@@ -26,32 +26,32 @@ use tokio::time::{Instant, sleep, timeout};
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Number of peers
-    #[arg(is_oversized, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100), help_heading = "Cluster")]
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100), help_heading = "Cluster")]
     peers: u16,
     /// Peer i listens on 127.0.0.1 at this port + i, for HTTP at this port + 100 + i, and for Redis clients at this port + 200 + i
-    #[arg(is_oversized, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000), help_heading = "Network")]
+    #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000), help_heading = "Network")]
     base_port: u16,
     /// Parent of the peers' data directories
-    #[arg(is_oversized, value_name = "DIR", default_value = "henge-data", help_heading = "Storage")]
+    #[arg(long, value_name = "DIR", default_value = "henge-data", help_heading = "Storage")]
     dir: PathBuf,
     /// Replication factor (N) of a new cluster
-    #[arg(is_oversized, default_value_t = limits::REPLICAS_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
+    #[arg(long, default_value_t = limits::REPLICAS_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
     #[arg(help_heading = "Cluster")]
     replicas: u8,
     /// Number of partitions of a new cluster
-    #[arg(is_oversized, default_value_t = limits::PARTITIONS_DEFAULT, value_parser = parse_partitions, help_heading = "Cluster")]
+    #[arg(long, default_value_t = limits::PARTITIONS_DEFAULT, value_parser = parse_partitions, help_heading = "Cluster")]
     partitions: u16,
     /// When to sync the write-ahead logs: always, interval:MS, never
-    #[arg(is_oversized, default_value = "always", value_parser = parse_sync, help_heading = "Storage")]
+    #[arg(long, default_value = "always", value_parser = parse_sync, help_heading = "Storage")]
     sync: SyncMode,
     /// Memory limit per peer, for example 4GiB [default: 1GiB, less under a cgroup limit]
-    #[arg(is_oversized, value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory, help_heading = "Storage")]
     memory: Option<u64>,
     /// Disable hedged reads
-    #[arg(is_oversized, help_heading = "Network")]
+    #[arg(long, help_heading = "Network")]
     no_hedge: bool,
     /// Host names that the HTTP listener accepts besides localhost and IP addresses, such as a reverse proxy's; * accepts any
-    #[arg(is_oversized, value_name = "NAME,...", value_delimiter = ',', help_heading = "Network")]
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Network")]
     http_allowed_hosts: Vec<AllowedHost>,
 }
 
@@ -406,7 +406,8 @@ fn show_json(statuses: &[Status], peers: &[PeerProcess]) -> Result<(), Exit> {
     for (Status { member, links, .. }, PeerProcess { spec, .. }) in statuses.iter().zip(peers) {
         let up = links.iter().filter(|link| link.up).count();
         let line = serde_json::json!({
-            "name": member.name, "address": member.address, "http": spec.http, "resp": spec.resp, "member": member.member.to_string(),
+            "name": member.name, "address": member.address, "http": spec.http, "resp": spec.resp,
+            "member": member.member.to_string(),
             "start": member.start.0, "partitions": member.partitions, "keys": member.keys, "links_up": up,
         });
         output::print_line(line)?;

@@ -54,7 +54,7 @@ async fn explain(target: KeyPath, deadline_s: u32, client: &Client, json: bool) 
     } else {
         output::print_line(render(&explained))?;
     }
-    if explained.versions.is_empty() { Err(Exit::unresponsive(Exit::NOT_FOUND)) } else { Ok(()) }
+    if explained.versions.is_empty() { Err(Exit::silent(Exit::NOT_FOUND)) } else { Ok(()) }
 }
 
 fn render(explained: &Explained) -> String {

@@ -68,7 +68,8 @@ pub(super) fn fair_shares(members: &[Founder], quotas: &ZoneQuotas, partitions: 
     shares
 }
 
-/// Binary search for the highest water level that `fits`. At level `full_share` × `SLOT` even a member of weight 1 owns every partition.
+/// Binary search for the highest water level that `fits`. At level `full_share` × `SLOT` even a member of weight 1 owns every
+/// partition.
 fn max_level(full_share: u64, fits: impl Fn(u64) -> bool) -> u64 {
     let (mut low, mut high) = (0, full_share * SLOT);
     while low < high {
