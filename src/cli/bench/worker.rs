@@ -48,7 +48,7 @@ struct Window {
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Worker {
-    /// Generates load until the run ends. A connection error is recorded in the tally.
+    /// Generates load until the run ends. A connection error is recorded in `stats`.
     pub(super) async fn run(self, mut transport: Transport) {
         if let Err(reason) = self.drive(&mut transport).await {
             self.stats().connection_errors.push(reason);
