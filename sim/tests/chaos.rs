@@ -5,9 +5,9 @@ mod tools;
 
 use super::ALONE;
 use sim::chaos::cluster::Shape;
+use sim::chaos::nemesis::faults::{KINDS, Kind};
+use sim::chaos::nemesis::{self, Network, Options};
 use sim::chaos::program::Program;
-use sim::chaos::storm::faults::{KINDS, Kind};
-use sim::chaos::storm::{self, Network, Options};
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +22,7 @@ async fn a_short_nemesis_run_finds_no_violations() {
     let _alone = ALONE.lock().await;
     let program = Program::build().expect("cargo builds henge");
     let home = network();
-    let summary = storm::run(&program, &options(&KINDS.map(|(_, kind)| kind), 50), |_| ()).await;
+    let summary = nemesis::run(&program, &options(&KINDS.map(|(_, kind)| kind), 50), |_| ()).await;
     println!("{summary}");
     summary.skipped.iter().for_each(|(kind, reason)| report_skipped(kind, reason));
     assert_eq!(summary.violations, Vec::<String>::new());
@@ -45,7 +45,7 @@ async fn no_op_syncs_are_detected() {
     let _alone = ALONE.lock().await;
     let program = Program::build().expect("cargo builds henge").with_lying_syncs();
     let options = Options { only_blackouts: true, ..options(&[Kind::Power, Kind::Fsync], 50) };
-    let summary = storm::run(&program, &options, |_| ()).await;
+    let summary = nemesis::run(&program, &options, |_| ()).await;
     println!("{summary}");
     // This test needs both per-peer disks (as for `Power`) and strace (as for `Fsync`).
     if let Some((kind, reason)) = summary.skipped.iter().find(|(kind, _)| **kind != "clock") {

@@ -1,10 +1,10 @@
 //! Fault tests against real processes. `cargo sim chaos` runs longer versions.
 
 mod chaos;
-mod halves;
+mod partition;
+mod soak;
 
 use tokio::sync::Mutex;
 
 /// Runs one cluster at a time; in parallel they would only slow each other down.
 static ALONE: Mutex<()> = Mutex::const_new(());
-mod soak;

@@ -5,12 +5,12 @@
 //! They run with `--stop-at-eof`, so they also exit if the harness is killed.
 
 use super::disks::Disks;
-use super::folder::Folder;
 use super::keeper::run;
 use super::namespaces::{DOOR_PORT, Namespaces, PEER_PORT, PROXY_PORT};
 use super::process::Process;
 use super::program::{Launch, Program};
 use super::proxy::{Cuts, Proxy, Way};
+use super::temp_dir::Folder;
 use super::until;
 use henge::client::{Client, Options};
 use henge::message::{Status, SyncMode};

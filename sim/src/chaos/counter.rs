@@ -3,8 +3,8 @@
 //! Each client adds to its own bit field ("digit"), so the total shows how many of each client's increments were applied. It must
 //! include all acknowledged increments, may include those with an unknown outcome, and must include no others.
 
-use super::halves::{CALM_DEADLINE_MS, patiently};
-use super::witness::Witness;
+use super::partition::{CALM_DEADLINE_MS, patiently};
+use super::recorder::Witness;
 use bytes::Bytes;
 use henge::message::{FailureKind, Get, Quorum, Reply, Request, Update, Value};
 use tokio::task::JoinSet;

@@ -4,37 +4,33 @@
 //! |---|---|
 //! | `proxy` | TCP proxy in front of each peer; cuts and delays directed links at run time |
 //! | `namespaces` | network namespaces with a router that drops packets on cut links |
-//! | `program`, `process`, `folder` | the binary under test, its child processes and their directories |
+//! | `program`, `process`, `temp_dir` | the binary under test, its child processes and their directories |
 //! | `cluster` | starts, kills and pauses peers; assigns ports |
-//! | `witness` | client that records the history for the oracles |
-//! | `verdict` | checks the history and the final state after healing |
+//! | `recorder` | client that records the history for the oracles |
+//! | `checker` | checks the history and the final state after healing |
 //! | `keeper` | process that holds a namespace open |
-//! | `disks`, `machine` | power-loss and disk-full faults; host capability probes |
-//! | `storm` | nemesis run: rounds of workload, faults, healing and checking |
+//! | `disks`, `capabilities` | power-loss and disk-full faults; host capability probes |
+//! | `nemesis` | nemesis run: rounds of workload, faults, healing and checking |
 //! | `soak` | sustained load with rolling restarts, checked for resource leaks |
-//! | `halves` | network partition scenario with writes on both sides |
-//! | `fates` | partition shapes and per-key operations for `halves` |
+//! | `partition` | network partition scenario with writes on both sides |
+//! | `partition_plan` | partition shapes and per-key operations for `partition` |
 
+pub mod capabilities;
+pub mod checker;
 pub mod cluster;
 pub mod counter;
 pub mod disks;
-pub mod fates;
-mod folder;
-pub mod halves;
 mod keeper;
-pub mod machine;
 pub mod namespaces;
-#[cfg(test)]
-mod namespaces_tests;
+pub mod nemesis;
+pub mod partition;
+pub mod partition_plan;
 mod process;
 pub mod program;
 pub mod proxy;
-#[cfg(test)]
-mod proxy_tests;
+pub mod recorder;
 pub mod soak;
-pub mod storm;
-pub mod verdict;
-pub mod witness;
+mod temp_dir;
 
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -4,8 +4,8 @@
 //! checkpoint must be detected. After compaction the full WAL no longer exists, so the test instead requires every live record to
 //! be readable.
 
-use super::cuts::random_cut;
-use super::life::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
+use super::power_cuts::random_cut;
+use super::wal_run::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
 use super::{Counts, Extent, OTHER, each, formed};
 use crate::disk::{Fate, Faults, SimDisk};
 use bytes::Bytes;

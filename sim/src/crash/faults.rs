@@ -1,7 +1,7 @@
 //! Injects an I/O error or a power cut into each disk call, then checks recovery.
 
-use super::cuts::{BATCHES, random_cut};
-use super::life::{Halt, History, Life, Step, Violation, must_open, script, second_script};
+use super::power_cuts::{BATCHES, random_cut};
+use super::wal_run::{Halt, History, Life, Step, Violation, must_open, script, second_script};
 use super::{Counts, Extent, each};
 use crate::disk::{Fate, Faults, SimDisk};
 

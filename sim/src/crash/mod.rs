@@ -4,13 +4,13 @@
 //! must be reported, never truncated away.
 
 mod checkpoints;
-mod cuts;
-mod damage;
+mod corruption;
 mod faults;
-mod healing;
-mod life;
+mod power_cuts;
+mod repair;
+mod wal_run;
 
-pub use life::{History, Violation};
+pub use wal_run::{History, Violation};
 
 use henge::ring::{Change, ClusterId, Founder, MemberId};
 use std::sync::Mutex;
@@ -132,12 +132,12 @@ impl Counts {
 pub fn exhaust(extent: Extent) -> Result<Counts, Violation> {
     let mut counts = Counts::default();
     for seed in 0..extent.histories {
-        counts.add(cuts::power_cuts(seed, extent)?);
-        counts.add(cuts::torn_writes(seed, extent)?);
+        counts.add(power_cuts::power_cuts(seed, extent)?);
+        counts.add(power_cuts::torn_writes(seed, extent)?);
         counts.add(faults::failing_calls(seed, extent)?);
-        counts.add(damage::flips(seed, extent)?);
-        counts.add(damage::sectors_and_files(seed, extent)?);
-        counts.add(healing::healing(seed, extent)?);
+        counts.add(corruption::flips(seed, extent)?);
+        counts.add(corruption::sectors_and_files(seed, extent)?);
+        counts.add(repair::healing(seed, extent)?);
         counts.add(checkpoints::checkpoints(seed, extent)?);
     }
     Ok(counts)
@@ -145,7 +145,7 @@ pub fn exhaust(extent: Extent) -> Result<Counts, Violation> {
 
 /// Negative control: true if the oracle detects a disk with no-op syncs.
 pub fn lying_disk_is_noticed() -> bool {
-    cuts::lying_disk(0).is_err()
+    power_cuts::lying_disk(0).is_err()
 }
 
 /// Runs `work` on each item in parallel. Returns the summed counts, or the violation with the lowest index.

@@ -3,9 +3,9 @@
 use super::Options;
 use super::samples::Resources;
 use crate::chaos::cluster::free_port;
-use crate::chaos::folder::Folder;
 use crate::chaos::process::Process;
 use crate::chaos::program::Program;
+use crate::chaos::temp_dir::Folder;
 use crate::chaos::until;
 use henge::client::Client;
 use rustix::process::Signal;

@@ -1,6 +1,6 @@
 //! Tests of the proxy, with plain sockets that send a peer's hello.
 
-use super::proxy::{Cuts, Proxy, Way};
+use super::{Cuts, Proxy, Way};
 use bytes::BytesMut;
 use henge::ring::MemberId;
 use henge::vclock::{Actor, Start};

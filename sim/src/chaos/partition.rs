@@ -2,16 +2,16 @@
 //!
 //! Two of five peers are cut off from the other three. Both sides overwrite, patch, delete and create overlapping keys, using
 //! contexts read before the cut. Every response is recorded. Once hints are delivered and anti-entropy finds no differences,
-//! `verdict` checks the history.
+//! `checker` checks the history.
 
+use super::checker::{Aftermath, judge};
 use super::cluster::{Cluster, Shape, name};
 use super::counter::{self, Count};
-use super::fates::{Cut, Fate, PEERS, Side, Step};
+use super::partition_plan::{Cut, Fate, PEERS, Side, Step};
 use super::program::Program;
 use super::proxy::Way;
+use super::recorder::{Story, Token, Witness};
 use super::until;
-use super::verdict::{Aftermath, judge};
-use super::witness::{Story, Token, Witness};
 use crate::history::{KeyId, Outcome, ValueId, Values};
 use henge::message::{ComparisonStatus, Quorum, Status, ViewState};
 use henge::ring::MemberId;

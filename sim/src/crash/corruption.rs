@@ -1,7 +1,7 @@
 //! Corruption of durable data: bit flips; zeroed, stale or swapped sectors; missing or truncated files.
 
-use super::cuts::BATCHES;
-use super::life::{Halt, History, Life, Refusal, Step, Violation, judge, script};
+use super::power_cuts::BATCHES;
+use super::wal_run::{Halt, History, Life, Refusal, Step, Violation, judge, script};
 use super::{Counts, Extent, each};
 use crate::disk::{Fate, SECTOR_BYTES, SimDisk};
 use henge::message::Position;

@@ -7,34 +7,34 @@
 //! | module | purpose |
 //! |---|---|
 //! | `faults` | fault kinds, availability and scheduling |
-//! | `stage` | fault injection into real processes |
-//! | `crowd` | client workload |
-//! | `judgement` | end-of-round checks |
+//! | `injector` | fault injection into real processes |
+//! | `workload` | client workload |
+//! | `round_check` | end-of-round checks |
 
-pub mod crowd;
 pub mod faults;
-pub mod judgement;
-pub mod stage;
+pub mod injector;
+pub mod round_check;
+pub mod workload;
 
+use super::capabilities::Machine;
+use super::checker::Trouble;
 use super::cluster::{Cluster, Shape};
-use super::halves::ring_at;
-use super::machine::Machine;
 use super::namespaces::Namespaces;
+use super::partition::ring_at;
 use super::program::Program;
-use super::verdict::Trouble;
-use super::witness::Story;
+use super::recorder::Story;
 use crate::dice::Dice;
 use crate::history::{KeyId, Outcome, Write};
 use crate::oracle::Violation;
-use crowd::Crowd;
 use faults::{Kind, Plan, available};
-use judgement::{Judged, Settled, judge_round};
-use stage::Stage;
+use injector::Stage;
+use round_check::{Judged, Settled, judge_round};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use workload::Crowd;
 
 /// Configuration of a nemesis run.
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! The nemesis workload: clients continuously read and write a few shared keys with fresh, stale or no contexts.
 
-use super::super::cluster::Cluster;
-use super::super::witness::{Deed, Story, Token, Witness};
+use crate::chaos::cluster::Cluster;
+use crate::chaos::recorder::{Deed, Story, Token, Witness};
 use crate::dice::Dice;
 use crate::history::KeyId;
 use henge::message::Quorum;

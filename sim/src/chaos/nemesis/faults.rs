@@ -1,7 +1,7 @@
 //! Nemesis fault kinds and the schedule of each round.
 
-use super::super::machine::Machine;
-use super::super::proxy::Way;
+use crate::chaos::capabilities::Machine;
+use crate::chaos::proxy::Way;
 use crate::dice::Dice;
 use henge::message::SyncMode;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Power cuts after each disk call, with every subset of the unsynced pieces surviving.
 
-use super::life::{Halt, History, Life, Step, Violation, must_open, script, second_script};
+use super::wal_run::{Halt, History, Life, Step, Violation, must_open, script, second_script};
 use super::{Counts, Extent, each};
 use crate::disk::{Fate, Faults, SimDisk};
 use henge::storage::Call;

@@ -3,8 +3,8 @@
 //! The next startup must recover all data or refuse to open. It must open once the repair record is durable, and must always refuse
 //! unrepaired corruption.
 
-use super::cuts::random_cut;
-use super::life::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
+use super::power_cuts::random_cut;
+use super::wal_run::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
 use super::{Counts, Extent, OTHER, each, formed};
 use crate::disk::{Fate, Faults, SimDisk};
 use bytes::Bytes;

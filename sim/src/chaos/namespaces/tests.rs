@@ -1,7 +1,7 @@
 //! Tests of the namespace network with plain sockets. Skipped if the host does not support namespaces.
 
-use super::namespaces::{Namespaces, address};
-use super::proxy::Way;
+use super::{Namespaces, address};
+use crate::chaos::proxy::Way;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
@@ -45,7 +45,8 @@ async fn only_cut_links_drop_packets_and_an_ineffective_cut_is_detected() {
         assert_eq!(network.check().await, Ok(()), "{cut:?}");
     }
     network.set(BTreeSet::new()).await.expect("the router takes it");
-    network.pretend(ways([(1, 2)]));
+    // Negative control: record a link as cut without cutting it.
+    network.state().cut = ways([(1, 2)]);
     let found = network.check().await.expect_err("nothing is cut");
     assert!(found.contains("a cut does nothing: what is sent from 10.77.2.2 to 10.77.3.2 arrives"), "{found}");
 }

@@ -1,13 +1,13 @@
 //! Injects nemesis faults into a cluster and heals it.
 
-use super::super::cluster::{Cluster, name};
-use super::super::keeper::run;
-use super::super::machine::Machine;
-use super::super::program::{Launch, Program};
-use super::super::verdict::Trouble;
-use super::super::witness::Story;
-use super::super::{PATIENCE, until};
 use super::faults::{Kind, Step};
+use crate::chaos::capabilities::Machine;
+use crate::chaos::checker::Trouble;
+use crate::chaos::cluster::{Cluster, name};
+use crate::chaos::keeper::run;
+use crate::chaos::program::{Launch, Program};
+use crate::chaos::recorder::Story;
+use crate::chaos::{PATIENCE, until};
 use crate::dice::Dice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! Network partition shapes, and the operations that each side applies to each key.
 
 use super::proxy::Way;
-use super::witness::Deed;
+use super::recorder::Deed;
 use crate::history::KeyId;
 
 /// The shape of a network partition.

@@ -1,6 +1,6 @@
 //! Applies the simulator's oracles to the responses of a real cluster, after it has healed and converged.
 
-use super::witness::key_named;
+use super::recorder::key_named;
 use crate::history::{History, KeyId, Values};
 use crate::oracle::siblings::Healed;
 use crate::oracle::{Violation, reads, siblings};

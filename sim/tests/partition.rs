@@ -2,15 +2,15 @@
 
 use super::ALONE;
 use sim::chaos::cluster::{Cluster, Shape};
-use sim::chaos::fates::Cut;
-use sim::chaos::halves;
+use sim::chaos::partition;
+use sim::chaos::partition_plan::Cut;
 use sim::chaos::program::Program;
 
 #[tokio::test]
 async fn a_network_partition_neither_loses_nor_resurrects_data() {
     let _alone = ALONE.lock().await;
     let program = Program::build().expect("cargo builds henge");
-    let report = halves::run(&program, Cut::Halves, 96).await.expect("the scenario can be played");
+    let report = partition::run(&program, Cut::Halves, 96).await.expect("the scenario can be played");
     println!("{report}");
     assert!(report.objections.is_empty(), "{:#?}", report.objections);
 }

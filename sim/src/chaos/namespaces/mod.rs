@@ -175,12 +175,6 @@ impl Namespaces {
         Ok(())
     }
 
-    /// Negative control: records these links as cut without cutting them.
-    #[cfg(test)]
-    pub(super) fn pretend(&self, cut: BTreeSet<Way>) {
-        self.state().cut = cut;
-    }
-
     /// Verifies that cut links drop packets and all others deliver them.
     ///
     /// # Errors
@@ -346,3 +340,6 @@ impl Place {
         self.within(TcpSocket::new_v4)?.connect(to).await
     }
 }
+
+#[cfg(test)]
+mod tests;

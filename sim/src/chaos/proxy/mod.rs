@@ -379,3 +379,6 @@ async fn pump(
     };
     tokio::try_join!(take, hand_over).map(drop)
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,12 +1,12 @@
 //! End-of-round checks: wait for convergence, read every replica, run the oracles.
 
-use super::super::cluster::name;
-use super::super::halves::{CALM_DEADLINE_MS, for_each, patiently, unrest_of};
-use super::super::until;
-use super::super::verdict::{Aftermath, judge_after, judge_listing};
-use super::super::witness::Witness;
-use super::crowd::Crowd;
-use super::stage::Stage;
+use super::injector::Stage;
+use super::workload::Crowd;
+use crate::chaos::checker::{Aftermath, judge_after, judge_listing};
+use crate::chaos::cluster::name;
+use crate::chaos::partition::{CALM_DEADLINE_MS, for_each, patiently, unrest_of};
+use crate::chaos::recorder::Witness;
+use crate::chaos::until;
 use crate::dice::Dice;
 use crate::history::{KeyId, Values};
 use crate::oracle::Violation;
@@ -131,7 +131,7 @@ async fn ask(witness: &Witness, keys: &[KeyId], r: Quorum) -> Result<Vec<(KeyId,
         let witness = witness.clone();
         async move { patiently(|| witness.read(key, r, CALM_DEADLINE_MS)).await }
     });
-    let answer = |(key, seen): (KeyId, Option<super::super::witness::Seen>)| match seen {
+    let answer = |(key, seen): (KeyId, Option<crate::chaos::recorder::Seen>)| match seen {
         Some(seen) => Ok((key, seen.live)),
         None => Err(format!("{} does not answer for key {} after healing", name(witness.peer), key.0)),
     };
