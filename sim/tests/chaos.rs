@@ -3,8 +3,8 @@
 #[path = "../../tests/harness/tools.rs"]
 mod tools;
 
-use super::ALONE;
-use sim::chaos::cluster::Shape;
+use super::CLUSTER_LOCK;
+use sim::chaos::cluster::ClusterConfig;
 use sim::chaos::nemesis::faults::{KINDS, Kind};
 use sim::chaos::nemesis::{self, Network, Options};
 use sim::chaos::program::Program;
@@ -13,38 +13,42 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 fn options(faults: &[Kind], seconds: u64) -> Options {
-    let (shape, time) = (Shape::default(), Duration::from_secs(seconds));
-    Options { shape, time, faults: faults.to_vec(), seed: 1, only_blackouts: false, network: Network::Auto }
+    let (config, time) = (ClusterConfig::default(), Duration::from_secs(seconds));
+    Options { config, time, faults: faults.to_vec(), seed: 1, only_full_power_cuts: false, network: Network::Auto }
 }
 
 #[tokio::test]
 async fn a_short_nemesis_run_finds_no_violations() {
-    let _alone = ALONE.lock().await;
+    let _guard = CLUSTER_LOCK.lock().await;
     let program = Program::build().expect("cargo builds henge");
-    let home = network();
+    let original_network = network();
     let summary = nemesis::run(&program, &options(&KINDS.map(|(_, kind)| kind), 50), |_| ()).await;
     println!("{summary}");
     summary.skipped.iter().for_each(|(kind, reason)| report_skipped(kind, reason));
     assert_eq!(summary.violations, Vec::<String>::new());
     assert!(summary.rounds > 0 && summary.acked > 0 && summary.reads > 0, "something was tried");
-    assert!(summary.answered_share() >= 0.6, "most requests came to an answer: {:.2}", summary.answered_share());
+    assert!(summary.success_rate() >= 0.6, "most requests came to an answer: {:.2}", summary.success_rate());
     // With namespaces every cut is verified, so an ineffective one would have been a violation.
     let is_cut = summary.network.starts_with("namespaces; the cut is real");
     assert!(is_cut || summary.skipped.contains_key("loss"), "{} and {:?}", summary.network, summary.skipped);
     assert!(summary.rounds < 2 || summary.faults.contains_key("cuts"), "of two rounds, one has a cut");
-    assert_eq!(network(), home, "this thread is back from the network between the peers, and nothing of that is seen here");
+    assert_eq!(
+        network(),
+        original_network,
+        "this thread is back from the network between the peers, and nothing of that is seen here"
+    );
     for kind in ["kill", "power"] {
-        let is_done = summary.faults.get(kind).is_some_and(|count| *count > 0);
-        assert!(is_done || summary.skipped.contains_key(kind), "{kind} belongs to every round");
+        let is_injected = summary.faults.get(kind).is_some_and(|count| *count > 0);
+        assert!(is_injected || summary.skipped.contains_key(kind), "{kind} belongs to every round");
     }
-    nothing_is_left();
+    assert_no_leaks();
 }
 
 #[tokio::test]
 async fn no_op_syncs_are_detected() {
-    let _alone = ALONE.lock().await;
-    let program = Program::build().expect("cargo builds henge").with_lying_syncs();
-    let options = Options { only_blackouts: true, ..options(&[Kind::Power, Kind::Fsync], 50) };
+    let _guard = CLUSTER_LOCK.lock().await;
+    let program = Program::build().expect("cargo builds henge").with_noop_syncs();
+    let options = Options { only_full_power_cuts: true, ..options(&[Kind::Power, Kind::Fsync], 50) };
     let summary = nemesis::run(&program, &options, |_| ()).await;
     println!("{summary}");
     // This test needs both per-peer disks (as for `Power`) and strace (as for `Fsync`).
@@ -54,10 +58,10 @@ async fn no_op_syncs_are_detected() {
     }
     let is_lost = |line: &&String| line.contains("oracle a: LOST") || line.contains("oracle e:");
     assert!(summary.violations.iter().any(|line| is_lost(&line)), "{:#?}", summary.violations);
-    let folder = summary.violations.last().and_then(|line| line.rsplit(' ').next()).expect("the folder is named");
-    assert!(std::fs::metadata(folder).is_ok_and(|folder| folder.is_dir()), "it is kept for somebody to look at: {folder}");
-    std::fs::remove_dir_all(folder).expect("nobody does");
-    nothing_is_left();
+    let dir = summary.violations.last().and_then(|line| line.rsplit(' ').next()).expect("the folder is named");
+    assert!(std::fs::metadata(dir).is_ok_and(|dir| dir.is_dir()), "it is kept for somebody to look at: {dir}");
+    std::fs::remove_dir_all(dir).expect("nobody does");
+    assert_no_leaks();
 }
 
 /// Reports a fault that could not be injected. In CI a missing tool fails the test; missing privileges, which no installation
@@ -81,14 +85,14 @@ fn network() -> (Option<PathBuf>, Vec<String>) {
 }
 
 /// Asserts that this process left no mount or loop device. The kernel releases loop devices asynchronously.
-fn nothing_is_left() {
-    let own = format!("henge-chaos-{}-", std::process::id());
+fn assert_no_leaks() {
+    let prefix = format!("henge-chaos-{}-", std::process::id());
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    assert!(!mounts.contains(&own), "{mounts}");
+    assert!(!mounts.contains(&prefix), "{mounts}");
     let is_attached = || {
         let devices = std::fs::read_dir("/sys/block").into_iter().flatten().flatten();
         let files = devices.filter_map(|device| std::fs::read_to_string(device.path().join("loop/backing_file")).ok());
-        files.filter(|file| file.contains(&own)).count() > 0
+        files.filter(|file| file.contains(&prefix)).count() > 0
     };
     for _ in 0..600 {
         if !is_attached() {

@@ -1,25 +1,25 @@
 //! A short fuzz run of every decoder, plus deliberately faulty decoders that test the fuzzer itself. `cargo sim fuzz` runs longer.
 
 use sim::dice::Dice;
-use sim::fuzz::{Extent, Failure, Law, Outcome, Probe, Report, Target, fuzz, judge, outcome_class, shrink, targets};
+use sim::fuzz::{Failure, FuzzConfig, Outcome, Probe, Property, Report, Target, fuzz, outcome_class, run_input, shrink, targets};
 
-const EXTENT: Extent = Extent { runs: 3_000, seed: 1, jobs: 2, shows_progress: false };
+const CONFIG: FuzzConfig = FuzzConfig { runs: 3_000, seed: 1, jobs: 2, shows_progress: false };
 
 /// A target for a toy format: `henge`, a length byte, then data.
-fn wrong(check: fn(&[u8], &mut Probe) -> Result<Outcome, String>) -> Target {
+fn toy_target(check: fn(&[u8], &mut Probe) -> Result<Outcome, String>) -> Target {
     Target {
         name: "wrong",
         seeds: || vec![b"henge\x04four".to_vec()],
-        words: &[],
-        mend: |_| {},
-        perturb: |_: &mut Vec<u8>, _: &[u8], _: &mut Dice| {},
+        dictionary: &[],
+        fix_up: |_| {},
+        mutate_structure: |_: &mut Vec<u8>, _: &[u8], _: &mut Dice| {},
         check,
         memory_max: |bytes| 64 + bytes,
     }
 }
 
 /// Strips the magic prefix and returns the length byte and the data.
-fn rest(input: &[u8]) -> Option<(u8, &[u8])> {
+fn split_header(input: &[u8]) -> Option<(u8, &[u8])> {
     input.strip_prefix(b"henge")?.split_first().map(|(count, rest)| (*count, rest))
 }
 
@@ -28,78 +28,78 @@ fn accepted(bytes: usize) -> Result<Outcome, String> {
 }
 
 fn panics(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    let Some((count, rest)) = rest(input) else { return Ok(Outcome::Refused(0)) };
+    let Some((count, rest)) = split_header(input) else { return Ok(Outcome::Rejected(0)) };
     // Deliberate bug: trusts the length.
     accepted(probe.decode(|| rest[..usize::from(count)].len()))
 }
 
-fn takes_memory(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    let Some((count, rest)) = rest(input) else { return Ok(Outcome::Refused(0)) };
+fn over_allocates(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let Some((count, rest)) = split_header(input) else { return Ok(Outcome::Rejected(0)) };
     // Deliberate bug: allocates before validating the length.
     let read = probe.decode(|| {
-        let mut room: Vec<u8> = Vec::with_capacity(usize::from(count) * 8);
-        room.extend(rest.iter().take(usize::from(count)));
-        room
+        let mut buffer: Vec<u8> = Vec::with_capacity(usize::from(count) * 8);
+        buffer.extend(rest.iter().take(usize::from(count)));
+        buffer
     });
     accepted(read.len())
 }
 
-fn has_two_spellings(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    let Some((count, rest)) = rest(input) else { return Ok(Outcome::Refused(0)) };
+fn ignores_trailing_bytes(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let Some((count, rest)) = split_header(input) else { return Ok(Outcome::Rejected(0)) };
     // Deliberate bug: ignores trailing bytes.
-    let Some(read) = probe.decode(|| rest.get(..usize::from(count))) else { return Ok(Outcome::Refused(1)) };
+    let Some(read) = probe.decode(|| rest.get(..usize::from(count))) else { return Ok(Outcome::Rejected(1)) };
     let written = [b"henge", &[count][..], read].concat();
     if written == input { accepted(read.len()) } else { Err(format!("{written:?} instead of {input:?}")) }
 }
 
-fn is_right(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    let Some((count, rest)) = rest(input) else { return Ok(Outcome::Refused(0)) };
+fn correct_decoder(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+    let Some((count, rest)) = split_header(input) else { return Ok(Outcome::Rejected(0)) };
     let read = probe.decode(|| (rest.len() == usize::from(count)).then(|| rest.to_vec()));
-    read.map_or(Ok(Outcome::Refused(1)), |read| accepted(read.len()))
+    read.map_or(Ok(Outcome::Rejected(1)), |read| accepted(read.len()))
 }
 
 /// Fuzzes a decoder and returns the failure with its minimised input.
-fn found(check: fn(&[u8], &mut Probe) -> Result<Outcome, String>) -> Option<(Failure, Vec<u8>)> {
-    let target = wrong(check);
-    let (input, failure) = fuzz(&[target], EXTENT).remove(0).failure?;
-    let shortest = shrink(&target, &input, failure.law);
-    assert_eq!(judge(&target, &shortest).0.expect_err("it still fails").law, failure.law);
+fn find_failure(check: fn(&[u8], &mut Probe) -> Result<Outcome, String>) -> Option<(Failure, Vec<u8>)> {
+    let target = toy_target(check);
+    let (input, failure) = fuzz(&[target], CONFIG).remove(0).failure?;
+    let shortest = shrink(&target, &input, failure.property);
+    assert_eq!(run_input(&target, &shortest).0.expect_err("it still fails").property, failure.property);
     Some((failure, shortest))
 }
 
 #[test]
 fn faulty_decoders_are_caught_and_their_inputs_minimised() {
-    let (failure, shortest) = found(panics).expect("a panic");
-    assert_eq!((failure.law, shortest.len()), (Law::NoPanic, 6), "{failure}");
-    assert!(failure.what.contains("out of range"), "{failure}");
-    let (failure, shortest) = found(takes_memory).expect("too much memory");
-    assert_eq!((failure.law, shortest.len()), (Law::Memory, 6), "{failure}");
-    let (failure, shortest) = found(has_two_spellings).expect("another spelling");
-    assert_eq!((failure.law, shortest), (Law::Own, b"henge\0\0".to_vec()), "{failure}");
-    assert_eq!(found(is_right), None);
+    let (failure, shortest) = find_failure(panics).expect("a panic");
+    assert_eq!((failure.property, shortest.len()), (Property::NoPanic, 6), "{failure}");
+    assert!(failure.message.contains("out of range"), "{failure}");
+    let (failure, shortest) = find_failure(over_allocates).expect("too much memory");
+    assert_eq!((failure.property, shortest.len()), (Property::Memory, 6), "{failure}");
+    let (failure, shortest) = find_failure(ignores_trailing_bytes).expect("another spelling");
+    assert_eq!((failure.property, shortest), (Property::TargetCheck, b"henge\0\0".to_vec()), "{failure}");
+    assert_eq!(find_failure(correct_decoder), None);
 }
 
 #[test]
 fn peak_memory_is_measured_only_inside_a_probe() {
-    let counted = |check| judge(&wrong(check), b"").1;
-    assert_eq!(counted(|_, probe| accepted(probe.decode(|| vec![0u8; 1_000]).len())), 1_000);
-    let one_after_the_other = |_: &[u8], probe: &mut Probe| {
+    let peak_memory = |check| run_input(&toy_target(check), b"").1;
+    assert_eq!(peak_memory(|_, probe| accepted(probe.decode(|| vec![0u8; 1_000]).len())), 1_000);
+    let sequential = |_: &[u8], probe: &mut Probe| {
         let read = probe.decode(|| {
             drop(vec![0u8; 1_000]);
             vec![1u8; 500].len()
         });
         accepted(read)
     };
-    assert_eq!(counted(one_after_the_other), 1_000);
-    assert_eq!(counted(|_, _| accepted(vec![0u8; 1_000].len())), 0);
+    assert_eq!(peak_memory(sequential), 1_000);
+    assert_eq!(peak_memory(|_, _| accepted(vec![0u8; 1_000].len())), 0);
 }
 
 #[test]
 fn decoders_round_trip_without_panics_or_excess_memory() {
-    let reports = fuzz(&targets::all(), EXTENT);
+    let reports = fuzz(&targets::all(), CONFIG);
     for Report { name, runs, accepted, outcomes, failure, .. } in reports {
         assert_eq!(failure, None, "{name}");
-        assert_eq!(runs, EXTENT.runs, "{name}");
+        assert_eq!(runs, CONFIG.runs, "{name}");
         // Guard against a run that never gets past the first validity checks.
         assert!(
             accepted * 100 >= runs && accepted < runs && outcomes.len() >= 3,
@@ -113,7 +113,7 @@ fn decoders_round_trip_without_panics_or_excess_memory() {
 fn results_depend_on_the_seed_but_not_the_thread_count() {
     let target = targets::named("requests").expect("a target");
     let run = |seed, jobs| {
-        let report = fuzz(&[target], Extent { seed, jobs, ..EXTENT }).remove(0);
+        let report = fuzz(&[target], FuzzConfig { seed, jobs, ..CONFIG }).remove(0);
         (report.accepted, report.outcomes, report.kept)
     };
     assert_eq!(run(3, 1), run(3, 2));
@@ -124,9 +124,9 @@ fn results_depend_on_the_seed_but_not_the_thread_count() {
 fn seed_inputs_decode() {
     for target in targets::all() {
         let seeds = (target.seeds)();
-        let accepted = seeds.iter().filter(|seed| matches!(judge(&target, seed).0, Ok(Outcome::Accepted(_)))).count();
+        let accepted = seeds.iter().filter(|seed| matches!(run_input(&target, seed).0, Ok(Outcome::Accepted(_)))).count();
         // The text corpora include invalid seeds.
-        let least = if matches!(target.name, "documents" | "patches" | "paths" | "load") { seeds.len() / 2 } else { seeds.len() };
-        assert!(accepted >= least, "{}: {accepted} of {}", target.name, seeds.len());
+        let min = if matches!(target.name, "documents" | "patches" | "paths" | "load") { seeds.len() / 2 } else { seeds.len() };
+        assert!(accepted >= min, "{}: {accepted} of {}", target.name, seeds.len());
     }
 }

@@ -16,14 +16,14 @@ fn options(wall_ms: u64) -> OpenOptions {
 /// Opens the store and also returns the recovered keys and LSNs.
 fn open_at(disk: &SimDisk, wall_ms: u64) -> (Opened, Vec<(Vec<u8>, Position)>) {
     let mut found = Vec::new();
-    let opened = open(disk, &options(wall_ms), &mut |_, position, record| match record {
-        Record::Entry { key, .. } => found.push((key.to_vec(), position)),
+    let opened = open(disk, &options(wall_ms), &mut |_, lsn, record| match record {
+        Record::Entry { key, .. } => found.push((key.to_vec(), lsn)),
         other => panic!("{other:?} was not appended"),
     });
     (opened.unwrap_or_else(|error| panic!("{error}")), found)
 }
 
-fn refusal(disk: &SimDisk) -> OpenError {
+fn open_error(disk: &SimDisk) -> OpenError {
     open(disk, &options(0), &mut |_, _, _| {}).err().expect("it is refused")
 }
 
@@ -32,7 +32,7 @@ fn entry<'a>(key: &'a [u8], entry: &'a [u8]) -> Record<'a> {
 }
 
 /// Runs all pending disk jobs. Returns the number of batches written and the number synced.
-fn run(disk: &SimDisk, log: &mut Log, sync: bool) -> (usize, usize) {
+fn run_disk_jobs(disk: &SimDisk, log: &mut Log, sync: bool) -> (usize, usize) {
     let mut files = OpenFiles::default();
     let (mut batches, mut synced) = (0, 0);
     loop {
@@ -54,22 +54,25 @@ fn run(disk: &SimDisk, log: &mut Log, sync: bool) -> (usize, usize) {
 fn all_records_are_recovered_across_segments_and_restarts() {
     let disk = SimDisk::new();
     let mut expected = Vec::new();
-    for life in 0..5u32 {
+    for generation in 0..5u32 {
         let (opened, found) = open_at(&disk, 0);
         assert_eq!(found, expected);
-        assert_eq!(opened.stopped_cleanly, life > 0);
-        assert_eq!((opened.identity.start, opened.previous), (Start(life + 1), (life > 0).then_some(Start(life))));
+        assert_eq!(opened.stopped_cleanly, generation > 0);
+        assert_eq!(
+            (opened.identity.start, opened.previous),
+            (Start(generation + 1), (generation > 0).then_some(Start(generation)))
+        );
         let mut log = opened.log;
         for number in 0..100u32 {
-            let key = [life.to_be_bytes(), number.to_be_bytes()].concat();
+            let key = [generation.to_be_bytes(), number.to_be_bytes()].concat();
             let appended = log.append(&entry(&key, &vec![7; number as usize * 5])).expect("it is small");
             expected.push((key, appended.position));
             if number % 7 == 0 {
-                run(&disk, &mut log, true);
+                run_disk_jobs(&disk, &mut log, true);
             }
         }
         log.stop();
-        run(&disk, &mut log, true);
+        run_disk_jobs(&disk, &mut log, true);
         assert!(log.is_stopped());
     }
     let (opened, _) = open_at(&disk, 0);
@@ -81,7 +84,7 @@ fn a_clean_stop_applies_only_to_its_own_generation() {
     let disk = SimDisk::new();
     let (mut opened, _) = open_at(&disk, 0);
     opened.log.stop();
-    run(&disk, &mut opened.log, true);
+    run_disk_jobs(&disk, &mut opened.log, true);
     // The next generation writes nothing and does not stop cleanly, but it may have issued dots.
     let (opened, _) = open_at(&disk, 0);
     assert!(opened.stopped_cleanly);
@@ -110,20 +113,20 @@ fn appends_during_a_write_form_the_next_batch() {
     assert_eq!(log.take_write(true), None);
     assert_eq!(log.progress().durable, Position(0));
     for (appended, key) in [(first, b"a"), (second, b"b"), (third, b"c")] {
-        let (position, record) = Record::read(log.peek(appended.location).expect("it is pending")).expect("it is whole");
-        assert!(position == appended.position && matches!(record, Record::Entry { key: got, .. } if got == key));
+        let (lsn, record) = Record::read(log.peek(appended.location).expect("it is pending")).expect("it is whole");
+        assert!(lsn == appended.position && matches!(record, Record::Entry { key: got, .. } if got == key));
     }
     let DiskDone::Written(done) = execute(&disk, &mut files, DiskJob::Write(write)) else { unreachable!() };
     assert_eq!(log.on_write_done(done).map(|progress| progress.durable), Ok(first.position));
     assert_eq!(log.peek(first.location), None);
-    assert_eq!(run(&disk, &mut log, true), (1, 1));
+    assert_eq!(run_disk_jobs(&disk, &mut log, true), (1, 1));
     assert_eq!(log.progress().durable, third.position);
     for appended in [first, second, third] {
         let DiskDone::Read(read) = execute(&disk, &mut files, DiskJob::Read(log.read_job(5, appended.location))) else {
             unreachable!()
         };
         let bytes = read.result.expect("it is on the disk");
-        assert_eq!(Record::read(&bytes).map(|(position, _)| position), Ok(appended.position));
+        assert_eq!(Record::read(&bytes).map(|(lsn, _)| lsn), Ok(appended.position));
     }
 }
 
@@ -132,11 +135,11 @@ fn written_records_are_not_durable_until_synced() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
     let appended = log.append(&entry(b"a", b"1")).expect("it is small");
-    assert_eq!(run(&disk, &mut log, false), (1, 0));
+    assert_eq!(run_disk_jobs(&disk, &mut log, false), (1, 0));
     assert_eq!((log.progress().written, log.progress().durable), (appended.position, Position(0)));
     assert_eq!(log.take_write(false), None);
     assert!(!log.needs_idle_mark());
-    assert_eq!(run(&disk, &mut log, true), (1, 1));
+    assert_eq!(run_disk_jobs(&disk, &mut log, true), (1, 1));
     assert!(log.progress().durable > appended.position);
     assert_eq!(log.take_write(true), None);
     let cut = disk.after_power_cut(|_| Fate::Lost);
@@ -150,7 +153,7 @@ fn an_idle_log_syncs_one_mark_and_then_nothing() {
     assert_eq!(log.take_idle_mark(), None);
     let appended = log.append(&entry(b"a", b"1")).expect("it is small");
     assert_eq!(log.take_idle_mark(), None);
-    run(&disk, &mut log, true);
+    run_disk_jobs(&disk, &mut log, true);
     let write = log.take_idle_mark().expect("the last batch has no mark behind it");
     assert!(write.sync);
     let DiskDone::Written(done) = execute(&disk, &mut OpenFiles::default(), DiskJob::Write(write)) else { unreachable!() };
@@ -158,8 +161,11 @@ fn an_idle_log_syncs_one_mark_and_then_nothing() {
     assert_eq!(log.take_idle_mark(), None);
     // The mark distinguishes corruption of that batch from a torn write.
     disk.damage(&segment_path(1), |bytes| bytes[appended.location.byte() as usize + 20] ^= 1);
-    let OpenError::Recovery(RecoveryError::Rot(rot)) = refusal(&disk) else { panic!("it is rot") };
-    assert_eq!((rot.file, rot.offset, rot.position), (segment_path(1), appended.location.byte(), appended.position));
+    let OpenError::Recovery(RecoveryError::Rot(corruption)) = open_error(&disk) else { panic!("it is rot") };
+    assert_eq!(
+        (corruption.file, corruption.offset, corruption.position),
+        (segment_path(1), appended.location.byte(), appended.position)
+    );
 }
 
 #[test]
@@ -183,7 +189,7 @@ fn writes_resume_without_loss_after_a_full_disk() {
     let mut log = open_at(&disk, 0).0.log;
     disk.set_faults(Faults { capacity: Some(20 << 10), ..Faults::default() });
     let appended: Vec<_> = (0..40u8).map(|number| log.append(&entry(&[number], &[7; 500])).expect("it is small")).collect();
-    run(&disk, &mut log, true);
+    run_disk_jobs(&disk, &mut log, true);
     assert!(log.is_full() && log.progress().durable < appended[0].position);
     assert_eq!(log.take_prepare(500, 0), None);
     disk.set_faults(Faults::default());
@@ -191,7 +197,7 @@ fn writes_resume_without_loss_after_a_full_disk() {
     let DiskDone::Prepared(done) = execute(&disk, &mut OpenFiles::default(), DiskJob::Prepare(prepare)) else { unreachable!() };
     log.on_prepared(done).expect("there is room now");
     assert!(!log.is_full());
-    run(&disk, &mut log, true);
+    run_disk_jobs(&disk, &mut log, true);
     assert_eq!(open_at(&disk.after_power_cut(|_| Fate::Lost), 0).1.len(), 40);
 }
 
@@ -202,7 +208,7 @@ fn a_record_larger_than_a_segment_gets_one_that_holds_it() {
     let large = vec![3; 2 << 20];
     let appended = log.append(&entry(b"large", &large)).expect("it is below the limit");
     log.append(&entry(b"small", b"1")).expect("it is small");
-    run(&disk, &mut log, true);
+    run_disk_jobs(&disk, &mut log, true);
     let DiskDone::Read(read) = execute(&disk, &mut OpenFiles::default(), DiskJob::Read(log.read_job(0, appended.location))) else {
         unreachable!()
     };
@@ -211,7 +217,7 @@ fn a_record_larger_than_a_segment_gets_one_that_holds_it() {
     let too_large = vec![3; RECORD_BYTES_MAX];
     assert!(log.append(&entry(b"too large", &too_large)).is_err());
     log.append(&entry(b"small again", b"2")).expect("it is small");
-    run(&disk, &mut log, true);
+    run_disk_jobs(&disk, &mut log, true);
     assert_eq!(open_at(&disk, 0).1.len(), 3);
 }
 
@@ -235,21 +241,21 @@ fn the_tail_of_a_torn_batch_never_joins_a_later_batch() {
     assert!(found.is_empty() && opened.recovered.cut_bytes > 700);
     // Append the first record again. It ends where the stale second record begins, which has the next LSN.
     opened.log.append(&entry(b"first", &[1; 500])).expect("it is small");
-    run(&disk, &mut opened.log, true);
+    run_disk_jobs(&disk, &mut opened.log, true);
     let keys: Vec<_> = open_at(&disk, 0).1.into_iter().map(|(key, _)| key).collect();
     assert_eq!(keys, [b"first".to_vec()]);
 }
 
 #[test]
 fn a_reappearing_sector_does_not_resurrect_truncated_records() {
-    let (unsynced, whole) = two_records_in_one_batch();
+    let (unsynced, intact) = two_records_in_one_batch();
     let disk = unsynced.after_power_cut(|piece| if piece == 2 { Fate::Lost } else { Fate::Kept });
     let (mut opened, found) = open_at(&disk, 0);
     assert_eq!(found.len(), 1);
     opened.log.append(&entry(b"third", &[3; 50])).expect("it is small");
-    run(&disk, &mut opened.log, true);
+    run_disk_jobs(&disk, &mut opened.log, true);
     let path = segment_path(1);
-    let bytes = whole.durable_files().into_iter().find(|(name, _)| *name == path).expect("it is there").1;
+    let bytes = intact.durable_files().into_iter().find(|(name, _)| *name == path).expect("it is there").1;
     disk.damage(&path, |to| to.copy_from_slice(&bytes));
     let keys: Vec<_> = open_at(&disk, 0).1.into_iter().map(|(key, _)| key).collect();
     assert_eq!(keys, [b"first".to_vec(), b"third".to_vec()]);
@@ -260,7 +266,7 @@ fn a_damaged_record_is_not_read() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
     let appended = log.append(&entry(b"a", &[7; 100])).expect("it is small");
-    run(&disk, &mut log, true);
+    run_disk_jobs(&disk, &mut log, true);
     let path = segment_path(appended.location.segment);
     for byte in appended.location.byte()..appended.location.byte() + 100 {
         let copy = disk.copy();
@@ -280,7 +286,7 @@ fn unknown_files_are_kept_and_temporary_files_removed() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
     log.append(&entry(b"a", b"1")).expect("it is small");
-    run(&disk, &mut log, true);
+    run_disk_jobs(&disk, &mut log, true);
     use henge::storage::{Disk, Mode};
     disk.open("log/notes.txt", Mode::Create).expect("it can be made");
     disk.open("tmp/half", Mode::Create).expect("it can be made");
@@ -297,15 +303,15 @@ fn one_corrupt_identity_slot_is_tolerated_but_not_two() {
     for slot in ["NODE.0", "NODE.1"] {
         let copy = disk.copy();
         copy.damage(slot, |bytes| bytes.truncate(7));
-        let again = open_at(&copy, 0).0.identity;
-        assert_eq!((again.member, again.start), (identity.member, Start(2)));
+        let reopened = open_at(&copy, 0).0.identity;
+        assert_eq!((reopened.member, reopened.start), (identity.member, Start(2)));
     }
     let both = disk.copy();
     ["NODE.0", "NODE.1"].into_iter().for_each(|slot| both.damage(slot, |bytes| bytes[30] ^= 1));
-    assert!(matches!(refusal(&both), OpenError::Identity(_)));
+    assert!(matches!(open_error(&both), OpenError::Identity(_)));
     let none = disk.copy();
     ["NODE.0", "NODE.1"].into_iter().for_each(|slot| none.lose(slot));
-    assert!(matches!(refusal(&none), OpenError::Nameless(_)));
+    assert!(matches!(open_error(&none), OpenError::Nameless(_)));
 }
 
 #[test]
@@ -315,7 +321,7 @@ fn the_same_seed_writes_the_same_bytes() {
         let mut log = open_at(&disk, 5_000).0.log;
         (0..50u8).for_each(|number| {
             log.append(&entry(&[number], &[number; 300])).expect("it is small");
-            run(&disk, &mut log, number % 3 == 0);
+            run_disk_jobs(&disk, &mut log, number % 3 == 0);
         });
         disk.durable_files()
     };

@@ -1,42 +1,43 @@
 //! A network partition between real peers. `cargo sim chaos` runs more variants.
 
-use super::ALONE;
-use sim::chaos::cluster::{Cluster, Shape};
+use super::CLUSTER_LOCK;
+use sim::chaos::cluster::{Cluster, ClusterConfig};
 use sim::chaos::partition;
 use sim::chaos::partition_plan::Cut;
 use sim::chaos::program::Program;
 
 #[tokio::test]
 async fn a_network_partition_neither_loses_nor_resurrects_data() {
-    let _alone = ALONE.lock().await;
+    let _guard = CLUSTER_LOCK.lock().await;
     let program = Program::build().expect("cargo builds henge");
     let report = partition::run(&program, Cut::Halves, 96).await.expect("the scenario can be played");
     println!("{report}");
-    assert!(report.objections.is_empty(), "{:#?}", report.objections);
+    assert!(report.failures.is_empty(), "{:#?}", report.failures);
 }
 
 #[tokio::test]
 async fn the_harness_kills_restarts_pauses_and_cleans_up_peers() {
-    let _alone = ALONE.lock().await;
+    let _guard = CLUSTER_LOCK.lock().await;
     let program = Program::build().expect("cargo builds henge");
-    let mut cluster = Cluster::form(&program, Shape { peers: 3, partitions: 8, ..Shape::default() }).await.expect("a cluster");
-    let start = cluster.status(1).await.expect("it answers").member.start;
+    let mut cluster =
+        Cluster::form(&program, ClusterConfig { peers: 3, partitions: 8, ..ClusterConfig::default() }).await.expect("a cluster");
+    let generation = cluster.status(1).await.expect("it answers").member.start;
     cluster.kill(1);
     assert!(cluster.status(1).await.is_none(), "a killed peer does not answer");
     cluster.start(&program, 1).await.expect("it starts again");
-    assert!(cluster.status(1).await.expect("it answers").member.start > start, "from the same folder");
-    cluster.linked().await.expect("through their proxies, wherever it listens now");
+    assert!(cluster.status(1).await.expect("it answers").member.start > generation, "from the same folder");
+    cluster.wait_for_links().await.expect("through their proxies, wherever it listens now");
 
     cluster.pause(2);
     assert!(cluster.status(2).await.is_none(), "a paused peer does not answer");
     cluster.resume(2);
-    cluster.linked().await.expect("it goes on");
-    assert_eq!(cluster.complaints(), Vec::<String>::new());
+    cluster.wait_for_links().await.expect("it goes on");
+    assert_eq!(cluster.crashes(), Vec::<String>::new());
     cluster.kill(0);
-    assert_eq!(cluster.complaints(), Vec::<String>::new(), "whoever was killed on purpose is no complaint");
+    assert_eq!(cluster.crashes(), Vec::<String>::new(), "whoever was killed on purpose is no complaint");
 
-    let (listen, folder) = (cluster.listen(2).to_string(), cluster.folder().to_path_buf());
-    assert!(std::net::TcpStream::connect(&listen).is_ok() && folder.exists());
+    let (address, dir) = (cluster.client_address(2).to_string(), cluster.dir().to_path_buf());
+    assert!(std::net::TcpStream::connect(&address).is_ok() && dir.exists());
     drop(cluster);
-    assert!(std::net::TcpStream::connect(&listen).is_err() && !folder.exists(), "nothing is left behind");
+    assert!(std::net::TcpStream::connect(&address).is_err() && !dir.exists(), "nothing is left behind");
 }

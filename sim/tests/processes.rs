@@ -7,4 +7,4 @@ mod soak;
 use tokio::sync::Mutex;
 
 /// Runs one cluster at a time; in parallel they would only slow each other down.
-static ALONE: Mutex<()> = Mutex::const_new(());
+static CLUSTER_LOCK: Mutex<()> = Mutex::const_new(());

@@ -3,7 +3,7 @@
 use super::disks::Disks;
 use super::keeper::run;
 use super::namespaces::Namespaces;
-use super::proxy::Way;
+use super::proxy::Link;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 
 /// Host capabilities. An `Err` explains why one is unavailable.
 #[derive(Clone, Debug)]
-pub struct Machine {
+pub struct Capabilities {
     /// File systems for power-loss and disk-full faults.
     pub disks: Result<(), String>,
     /// System call fault injection with strace.
@@ -23,29 +23,29 @@ pub struct Machine {
     pub namespaces: Result<(), String>,
 }
 
-impl Machine {
-    /// Probes every capability. `folder` must exist and is used as scratch space.
-    pub async fn probe(folder: &Path) -> Machine {
-        let (disks, tracing, faketime) = (disks(folder).await, tracing().await, faketime().await);
-        Machine { disks, tracing, faketime, namespaces: namespaces().await }
+impl Capabilities {
+    /// Probes every capability. `dir` must exist and is used as scratch space.
+    pub async fn probe(dir: &Path) -> Capabilities {
+        let (disks, tracing, faketime) = (disks(dir).await, tracing().await, faketime().await);
+        Capabilities { disks, tracing, faketime, namespaces: namespaces().await }
     }
 }
 
 /// Checks that a power cut keeps synced data and loses unsynced data.
-async fn disks(folder: &Path) -> Result<(), String> {
-    let at_first = |error: String| format!("{error} (root is needed, and mkfs.ext4, perl, loop devices)");
-    let disks = Disks::open(folder).map_err(at_first)?;
-    disks.make(0).await.map_err(at_first)?;
-    let place = disks.seen_from_outside(&disks.place(0));
+async fn disks(dir: &Path) -> Result<(), String> {
+    let with_requirements = |error: String| format!("{error} (root is needed, and mkfs.ext4, perl, loop devices)");
+    let disks = Disks::open(dir).map_err(with_requirements)?;
+    disks.create(0).await.map_err(with_requirements)?;
+    let mount_point = disks.host_path(&disks.mount_point(0));
     let write = |name: &str, is_synced: bool| -> std::io::Result<()> {
-        let mut file = std::fs::File::create(place.join(name))?;
+        let mut file = std::fs::File::create(mount_point.join(name))?;
         file.write_all(b"probe")?;
-        if is_synced { file.sync_all().and_then(|()| std::fs::File::open(&place)?.sync_all()) } else { Ok(()) }
+        if is_synced { file.sync_all().and_then(|()| std::fs::File::open(&mount_point)?.sync_all()) } else { Ok(()) }
     };
     write("synced", true).and_then(|()| write("unsynced", false)).map_err(|error| format!("a new ext4 cannot be used: {error}"))?;
     disks.lose_power(&[0]).await?;
     disks.power_on(&[0]).await?;
-    let kept = ["synced", "unsynced"].map(|name| std::fs::read(place.join(name)).is_ok_and(|bytes| bytes == b"probe"));
+    let kept = ["synced", "unsynced"].map(|name| std::fs::read(mount_point.join(name)).is_ok_and(|bytes| bytes == b"probe"));
     match kept {
         [true, false] => Ok(()),
         [synced, unsynced] => Err(format!("after a power cut, synced bytes: {synced}, others: {unsynced}")),
@@ -59,11 +59,11 @@ async fn disks(folder: &Path) -> Result<(), String> {
 /// The reason why namespaces are unavailable.
 pub async fn namespaces() -> Result<(), String> {
     let cut = async |network: Namespaces| {
-        network.set(BTreeSet::from([Way { from: 0, to: 1 }])).await?;
+        network.set(BTreeSet::from([Link { from: 0, to: 1 }])).await?;
         network.set(BTreeSet::new()).await
     };
-    let made = async { cut(Namespaces::open(2).await?).await };
-    made.await.map_err(|error| {
+    let result = async { cut(Namespaces::open(2).await?).await };
+    result.await.map_err(|error| {
         format!("{error} (root is needed, or a user namespace, which cargo sim chaos makes; and ip, unshare, nsenter)")
     })
 }
@@ -72,22 +72,22 @@ pub async fn namespaces() -> Result<(), String> {
 /// the host. Returns only if already root or if user namespaces are unavailable.
 ///
 /// Also enters a new network namespace, because the harness could not switch back to one owned by the real root.
-pub fn begin_anew_in_user_namespace() {
+pub fn reexec_in_user_namespace() {
     let unshare = || {
         let mut command = Command::new("unshare");
         command.args(["--user", "--map-root-user", "--net", "sh", "-c", r#"ip link set lo up && exec "$@""#, "unshare"]);
         command
     };
     let is_allowed = || {
-        let tried = unshare().arg("true").stdin(Stdio::null()).stderr(Stdio::null()).status();
-        tried.is_ok_and(|status| status.success())
+        let result = unshare().arg("true").stdin(Stdio::null()).stderr(Stdio::null()).status();
+        result.is_ok_and(|status| status.success())
     };
     if !rustix::process::geteuid().is_root()
         && is_allowed()
-        && let Ok(own) = std::env::current_exe()
+        && let Ok(executable) = std::env::current_exe()
     {
         // `exec` returns only on failure; continue without a user namespace.
-        let _ = unshare().arg(own).args(std::env::args_os().skip(1)).exec();
+        let _ = unshare().arg(executable).args(std::env::args_os().skip(1)).exec();
     }
 }
 
@@ -104,12 +104,12 @@ async fn run_quietly(mut command: Command, arguments: &[&str]) -> Result<(), Str
 
 /// Locates libfaketime and checks that it shifts a process's clock.
 async fn faketime() -> Result<PathBuf, String> {
-    let named = std::env::var_os("HENGE_CHAOS_FAKETIME").map(PathBuf::from);
+    let configured = std::env::var_os("HENGE_CHAOS_FAKETIME").map(PathBuf::from);
     let installed = || {
-        let folders = std::fs::read_dir("/usr/lib").ok()?.flatten().map(|entry| entry.path());
-        folders.map(|folder| folder.join("faketime/libfaketime.so.1")).find(|path| path.exists())
+        let dirs = std::fs::read_dir("/usr/lib").ok()?.flatten().map(|entry| entry.path());
+        dirs.map(|dir| dir.join("faketime/libfaketime.so.1")).find(|path| path.exists())
     };
-    let path = named.or_else(installed).ok_or("libfaketime is not installed")?;
+    let path = configured.or_else(installed).ok_or("libfaketime is not installed")?;
     let mut command = Command::new("date");
     command.arg("+%Y").stdin(Stdio::null()).env("LD_PRELOAD", &path).env("FAKETIME", "+36525d");
     let year = run(command).await?;

@@ -1,6 +1,6 @@
 //! Applies the simulator's oracles to the responses of a real cluster, after it has healed and converged.
 
-use super::recorder::key_named;
+use super::recorder::parse_key;
 use crate::history::{History, KeyId, Values};
 use crate::oracle::siblings::Healed;
 use crate::oracle::{Violation, reads, siblings};
@@ -9,17 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Observations of the final state.
 #[derive(Clone, Default, Debug)]
-pub struct Aftermath {
+pub struct FinalState {
     /// For each key, every observer and the live values that it returned.
     pub states: BTreeMap<KeyId, Vec<(String, Values)>>,
     /// Each scan's observer and keys.
     pub listings: Vec<(String, Vec<Bytes>)>,
 }
 
-impl Aftermath {
-    /// Records the live values that `who` returned for `key`.
-    pub fn note(&mut self, who: String, key: KeyId, live: Values) {
-        self.states.entry(key).or_default().push((who, live));
+impl FinalState {
+    /// Records the live values that `observer` returned for `key`.
+    pub fn record(&mut self, observer: String, key: KeyId, live: Values) {
+        self.states.entry(key).or_default().push((observer, live));
     }
 
     /// True if all observers agree on every key.
@@ -30,11 +30,11 @@ impl Aftermath {
 
 /// Faults that weaken the guarantees.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Trouble {
+pub struct Allowances {
     /// A disk was lost or rolled back.
     pub disks_lost: bool,
     /// A peer started from a stale data directory, which it cannot detect until it contacts another peer.
-    pub old_disk_back: bool,
+    pub stale_disk_restored: bool,
     /// A wall clock jumped.
     pub clocks_jumped: bool,
 }
@@ -43,25 +43,25 @@ pub struct Trouble {
 ///
 /// Oracles a and b reject lost acknowledged writes, resurrected values and phantoms; c requires all observers to agree; d and e
 /// check the read guarantees.
-pub fn judge(history: &History, aftermath: &Aftermath, replicas: usize) -> Vec<Violation> {
-    judge_after(Trouble::default(), history, 0, aftermath, replicas)
+pub fn check_history(history: &History, final_state: &FinalState, replicas: usize) -> Vec<Violation> {
+    check_history_with(Allowances::default(), history, 0, final_state, replicas)
 }
 
-/// Like `judge`, allowing for `trouble`. Reads are checked from index `first_read` on.
-pub fn judge_after(
-    trouble: Trouble,
+/// Like `check_history`, allowing for `allowances`. Reads are checked from index `first_read` on.
+pub fn check_history_with(
+    allowances: Allowances,
     history: &History,
     first_read: usize,
-    aftermath: &Aftermath,
+    final_state: &FinalState,
     replicas: usize,
 ) -> Vec<Violation> {
-    let least = if trouble.disks_lost { replicas / 2 + 1 } else { 1 };
-    let mut violations = reads::judge_from(history, first_read, replicas, least);
-    violations.retain(|violation| !trouble.old_disk_back || violation.oracle != "e");
-    for (key, states) in &aftermath.states {
+    let min_acks = if allowances.disks_lost { replicas / 2 + 1 } else { 1 };
+    let mut violations = reads::judge_from(history, first_read, replicas, min_acks);
+    violations.retain(|violation| !allowances.stale_disk_restored || violation.oracle != "e");
+    for (key, states) in &final_state.states {
         let distinct: BTreeSet<&Values> = states.iter().map(|(_, live)| live).collect();
         for live in &distinct {
-            let Trouble { disks_lost, clocks_jumped, .. } = trouble;
+            let Allowances { disks_lost, clocks_jumped, .. } = allowances;
             let (live, clocks_agree) = ((*live).clone(), !clocks_jumped);
             let healed = Healed { key: *key, live, replicas, disks_lost, clocks_agree, wall_ms: 0 };
             violations.extend(siblings::judge(history, &healed));
@@ -70,29 +70,29 @@ pub fn judge_after(
             violations.push(Violation::new("c", format!("peers disagree about key {}: {states:?}", key.0)));
         }
     }
-    violations.extend(aftermath.listings.iter().flat_map(|(who, names)| judge_listing(who, names, aftermath)));
+    violations.extend(final_state.listings.iter().flat_map(|(observer, names)| check_listing(observer, names, final_state)));
     violations
 }
 
 /// Checks that a scan returned exactly the live keys, each once.
-pub fn judge_listing(who: &str, names: &[Bytes], aftermath: &Aftermath) -> Vec<Violation> {
+pub fn check_listing(observer: &str, names: &[Bytes], final_state: &FinalState) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut listed = BTreeSet::new();
     for name in names {
-        match key_named(name).filter(|key| aftermath.states.contains_key(key)) {
+        match parse_key(name).filter(|key| final_state.states.contains_key(key)) {
             Some(key) if listed.insert(key) => {}
-            Some(key) => violations.push(Violation::new("c", format!("{who} lists a key twice: {}", key.0))),
-            None => violations.push(Violation::new("b: phantom", format!("{who} lists {name:?}, which nobody wrote"))),
+            Some(key) => violations.push(Violation::new("c", format!("{observer} lists a key twice: {}", key.0))),
+            None => violations.push(Violation::new("b: phantom", format!("{observer} lists {name:?}, which nobody wrote"))),
         }
     }
-    for (key, states) in &aftermath.states {
-        let is_there = states.iter().any(|(_, live)| !live.is_empty());
-        let what = match (is_there, listed.contains(key)) {
+    for (key, states) in &final_state.states {
+        let is_live = states.iter().any(|(_, live)| !live.is_empty());
+        let problem = match (is_live, listed.contains(key)) {
             (true, false) => "does not list a key that is there",
             (false, true) => "lists a key that is gone",
             _ => continue,
         };
-        violations.push(Violation::new("c", format!("{who} {what}: {}", key.0)));
+        violations.push(Violation::new("c", format!("{observer} {problem}: {}", key.0)));
     }
     violations
 }
@@ -129,68 +129,68 @@ mod tests {
 
     /// A history in which both sides overwrote key 0 and one deleted key 1. All peers then return `one` and `other` for them and
     /// list `keys`.
-    fn told(one: &[u64], other: &[u64], keys: &[&'static str]) -> (History, Aftermath) {
-        let (mut history, mut aftermath) = (History::default(), Aftermath::default());
+    fn scenario(one: &[u64], other: &[u64], keys: &[&'static str]) -> (History, FinalState) {
+        let (mut history, mut final_state) = (History::default(), FinalState::default());
         write(&mut history, 0, Some(LOADED), &[]);
         write(&mut history, 0, Some(LEFT), &[LOADED]);
         write(&mut history, 0, Some(RIGHT), &[LOADED]);
         write(&mut history, 1, Some(11), &[]);
         write(&mut history, 1, None, &[11]);
-        for who in ["peer-1", "peer-2"] {
-            aftermath.note(who.to_string(), KeyId(0), ids(one));
-            aftermath.note(who.to_string(), KeyId(1), ids(other));
-            aftermath.listings.push((who.to_string(), keys.iter().map(|key| Bytes::from_static(key.as_bytes())).collect()));
+        for observer in ["peer-1", "peer-2"] {
+            final_state.record(observer.to_string(), KeyId(0), ids(one));
+            final_state.record(observer.to_string(), KeyId(1), ids(other));
+            final_state.listings.push((observer.to_string(), keys.iter().map(|key| Bytes::from_static(key.as_bytes())).collect()));
         }
-        (history, aftermath)
+        (history, final_state)
     }
 
-    fn oracles((history, aftermath): (History, Aftermath)) -> BTreeSet<&'static str> {
-        judge(&history, &aftermath, 3).into_iter().map(|violation| violation.oracle).collect()
+    fn oracles((history, final_state): (History, FinalState)) -> BTreeSet<&'static str> {
+        check_history(&history, &final_state, 3).into_iter().map(|violation| violation.oracle).collect()
     }
 
     #[test]
     fn expected_siblings_and_deletes_are_accepted() {
-        assert_eq!(oracles(told(&[LEFT, RIGHT], &[], &["key:0"])), BTreeSet::new());
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[], &["key:0"])), BTreeSet::new());
     }
 
     #[test]
     fn a_lost_write_is_refused() {
-        assert_eq!(oracles(told(&[LEFT], &[], &["key:0"])), BTreeSet::from(["a"]));
-        assert_eq!(oracles(told(&[], &[], &[])), BTreeSet::from(["a"]));
+        assert_eq!(oracles(scenario(&[LEFT], &[], &["key:0"])), BTreeSet::from(["a"]));
+        assert_eq!(oracles(scenario(&[], &[], &[])), BTreeSet::from(["a"]));
     }
 
     #[test]
     fn resurrected_values_are_refused() {
-        assert_eq!(oracles(told(&[LOADED, LEFT, RIGHT], &[], &["key:0"])), BTreeSet::from(["b: false sibling"]));
-        assert_eq!(oracles(told(&[LEFT, RIGHT], &[11], &["key:0", "key:1"])), BTreeSet::from(["b: resurrected"]));
+        assert_eq!(oracles(scenario(&[LOADED, LEFT, RIGHT], &[], &["key:0"])), BTreeSet::from(["b: false sibling"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[11], &["key:0", "key:1"])), BTreeSet::from(["b: resurrected"]));
     }
 
     #[test]
     fn phantom_values_are_refused() {
-        assert_eq!(oracles(told(&[LEFT, RIGHT, 99], &[], &["key:0"])), BTreeSet::from(["b: phantom"]));
-        assert_eq!(oracles(told(&[LEFT, RIGHT, 11], &[], &["key:0"])), BTreeSet::from(["b: phantom"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT, 99], &[], &["key:0"])), BTreeSet::from(["b: phantom"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT, 11], &[], &["key:0"])), BTreeSet::from(["b: phantom"]));
     }
 
     #[test]
     fn a_listing_that_lacks_a_key_or_has_one_too_many_is_refused() {
-        assert_eq!(oracles(told(&[LEFT, RIGHT], &[], &[])), BTreeSet::from(["c"]));
-        assert_eq!(oracles(told(&[LEFT, RIGHT], &[], &["key:0", "key:1"])), BTreeSet::from(["c"]));
-        assert_eq!(oracles(told(&[LEFT, RIGHT], &[], &["key:0", "nonsense"])), BTreeSet::from(["b: phantom"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[], &[])), BTreeSet::from(["c"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[], &["key:0", "key:1"])), BTreeSet::from(["c"]));
+        assert_eq!(oracles(scenario(&[LEFT, RIGHT], &[], &["key:0", "nonsense"])), BTreeSet::from(["b: phantom"]));
     }
 
     #[test]
     fn peers_that_disagree_are_refused() {
-        let (history, mut aftermath) = told(&[LEFT, RIGHT], &[], &["key:0"]);
-        aftermath.note("peer-3".to_string(), KeyId(0), ids(&[RIGHT]));
-        assert_eq!(oracles((history, aftermath)), BTreeSet::from(["a", "c"]));
+        let (history, mut final_state) = scenario(&[LEFT, RIGHT], &[], &["key:0"]);
+        final_state.record("peer-3".to_string(), KeyId(0), ids(&[RIGHT]));
+        assert_eq!(oracles((history, final_state)), BTreeSet::from(["a", "c"]));
     }
 
     #[test]
     fn a_read_that_has_missed_an_acknowledged_write_is_refused() {
-        let (mut history, aftermath) = told(&[LEFT, RIGHT], &[], &["key:0"]);
+        let (mut history, final_state) = scenario(&[LEFT, RIGHT], &[], &["key:0"]);
         let (client, path, session) = (0, String::new(), Values::new());
         let (invoked, ended) = (60_000, 70_000);
         history.note_read(Read { client, key: KeyId(0), path, r: 3, invoked, ended, wall_ms: 0, shown: ids(&[LOADED]), session });
-        assert_eq!(oracles((history, aftermath)), BTreeSet::from(["e"]));
+        assert_eq!(oracles((history, final_state)), BTreeSet::from(["e"]));
     }
 }

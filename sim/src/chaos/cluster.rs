@@ -6,12 +6,12 @@
 
 use super::disks::Disks;
 use super::keeper::run;
-use super::namespaces::{DOOR_PORT, Namespaces, PEER_PORT, PROXY_PORT};
+use super::namespaces::{CLIENT_PORT, Namespaces, PEER_PORT, PROXY_PORT};
 use super::process::Process;
 use super::program::{Launch, Program};
-use super::proxy::{Cuts, Proxy, Way};
-use super::temp_dir::Folder;
-use super::until;
+use super::proxy::{Link, LinkFaults, Proxy};
+use super::temp_dir::TempDir;
+use super::wait_until;
 use henge::client::{Client, Options};
 use henge::message::{Status, SyncMode};
 use rustix::process::Signal;
@@ -24,7 +24,7 @@ use tokio::net::TcpListener;
 
 /// Cluster configuration.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct ClusterConfig {
     /// Number of peers.
     pub peers: usize,
     /// Replicas of each key (N).
@@ -39,9 +39,9 @@ pub struct Shape {
     pub in_namespaces: bool,
 }
 
-impl Default for Shape {
-    fn default() -> Shape {
-        Shape { peers: 5, replicas: 3, partitions: 32, sync: SyncMode::Always, has_disks: false, in_namespaces: false }
+impl Default for ClusterConfig {
+    fn default() -> ClusterConfig {
+        ClusterConfig { peers: 5, replicas: 3, partitions: 32, sync: SyncMode::Always, has_disks: false, in_namespaces: false }
     }
 }
 
@@ -49,11 +49,11 @@ impl Default for Shape {
 pub struct Cluster {
     // Declared first, so that the processes exit before their directory is removed.
     peers: Vec<Peer>,
-    cuts: Cuts,
+    link_faults: LinkFaults,
     sync: SyncMode,
     disks: Option<Disks>,
     network: Option<Namespaces>,
-    folder: Folder,
+    dir: TempDir,
 }
 
 /// One peer, running or not.
@@ -62,7 +62,7 @@ struct Peer {
     /// Listen address of the process.
     listen: String,
     /// With network namespaces: the address and fault-free proxy used by the peer's local clients.
-    door: Option<(String, Proxy)>,
+    client_proxy: Option<(String, Proxy)>,
     /// Address of the peer's proxy.
     advertised: String,
     proxy: Proxy,
@@ -73,8 +73,8 @@ struct Peer {
 
 impl Peer {
     /// The address that bypasses fault injection.
-    fn near(&self) -> &str {
-        self.door.as_ref().map_or(&self.listen, |(address, _)| address)
+    fn client_address(&self) -> &str {
+        self.client_proxy.as_ref().map_or(&self.listen, |(address, _)| address)
     }
 }
 
@@ -83,76 +83,77 @@ impl Cluster {
     ///
     /// # Errors
     /// Describes the step that failed.
-    pub async fn form(program: &Program, shape: Shape) -> Result<Cluster, String> {
-        let folder = Folder::new(&program.folders).map_err(|error| format!("no folder for the cluster: {error}"))?;
-        let cuts = Cuts::default();
-        let network = if shape.in_namespaces { Some(Namespaces::open(shape.peers).await?) } else { None };
-        let (mut listeners, mut doors) = (Vec::new(), Vec::new());
-        for number in 0..shape.peers {
+    pub async fn form(program: &Program, config: ClusterConfig) -> Result<Cluster, String> {
+        let dir = TempDir::new(&program.temp_root).map_err(|error| format!("no folder for the cluster: {error}"))?;
+        let link_faults = LinkFaults::default();
+        let network = if config.in_namespaces { Some(Namespaces::open(config.peers).await?) } else { None };
+        let (mut listeners, mut client_listeners) = (Vec::new(), Vec::new());
+        for index in 0..config.peers {
             let listener = match &network {
-                Some(network) => network.listen(number, PROXY_PORT),
+                Some(network) => network.listen(index, PROXY_PORT),
                 None => TcpListener::bind("127.0.0.1:0").await,
             };
             listeners.push(listener.map_err(|error| format!("no port for a proxy: {error}"))?);
-            let door = network.as_ref().map(|network| network.listen(number, DOOR_PORT)).transpose();
-            doors.push(door.map_err(|error| format!("no port for the neighbours of a peer: {error}"))?);
+            let client_proxy = network.as_ref().map(|network| network.listen(index, CLIENT_PORT)).transpose();
+            client_listeners.push(client_proxy.map_err(|error| format!("no port for the neighbours of a peer: {error}"))?);
         }
         let address_of = |listener: &TcpListener| {
             listener.local_addr().map(|address| address.to_string()).map_err(|error| format!("a proxy has no address: {error}"))
         };
         let advertised: Arc<[String]> = listeners.iter().map(address_of).collect::<Result<Vec<_>, _>>()?.into();
         let mut disks = None;
-        if shape.has_disks {
-            let made = disks.insert(Disks::open(&folder.path)?);
-            for number in 0..shape.peers {
-                made.make(number).await?;
+        if config.has_disks {
+            let created = disks.insert(Disks::open(&dir.path)?);
+            for index in 0..config.peers {
+                created.create(index).await?;
             }
         }
-        let place = |number| disks.as_ref().map_or_else(|| folder.path.clone(), |disks| disks.place(number));
+        let parent_dir = |index| disks.as_ref().map_or_else(|| dir.path.clone(), |disks| disks.mount_point(index));
         let mut peers = Vec::new();
-        for (number, (listener, door)) in listeners.into_iter().zip(doors).enumerate() {
-            let home = || (number, network.as_ref().map(|network| network.place(number).clone()));
-            let door = door.map(|door| {
+        for (index, (listener, client_proxy)) in listeners.into_iter().zip(client_listeners).enumerate() {
+            let upstream = || (index, network.as_ref().map(|network| network.namespace(index).clone()));
+            let client_proxy = client_proxy.map(|client_proxy| {
                 // With an empty peer list, the proxy treats every connection as a client's.
-                address_of(&door).map(|address| (address, Proxy::stand_before(door, home(), Arc::default(), cuts.clone())))
+                address_of(&client_proxy)
+                    .map(|address| (address, Proxy::spawn(client_proxy, upstream(), Arc::default(), link_faults.clone())))
             });
             peers.push(Peer {
-                name: name(number),
+                name: name(index),
                 listen: String::new(),
-                door: door.transpose()?,
-                data: place(number).join(name(number)),
-                advertised: advertised[number].clone(),
-                proxy: Proxy::stand_before(listener, home(), advertised.clone(), cuts.clone()),
+                client_proxy: client_proxy.transpose()?,
+                data: parent_dir(index).join(name(index)),
+                advertised: advertised[index].clone(),
+                proxy: Proxy::spawn(listener, upstream(), advertised.clone(), link_faults.clone()),
                 process: None,
             });
         }
-        let mut cluster = Cluster { peers, cuts, sync: shape.sync, disks, network, folder };
-        for number in 0..shape.peers {
-            cluster.start(program, number).await?;
+        let mut cluster = Cluster { peers, link_faults, sync: config.sync, disks, network, dir };
+        for index in 0..config.peers {
+            cluster.start(program, index).await?;
         }
-        let formed = program
+        let child = program
             .command()
             .arg("form")
             .args(advertised.iter())
-            .args(["--replicas", &shape.replicas.to_string(), "--partitions", &shape.partitions.to_string()])
+            .args(["--replicas", &config.replicas.to_string(), "--partitions", &config.partitions.to_string()])
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn();
-        let mut formed = formed.map_err(|error| format!("henge form cannot be started: {error}"))?;
+        let mut child = child.map_err(|error| format!("henge form cannot be started: {error}"))?;
         // Poll instead of blocking: the proxies run on this thread.
-        let ended = until("the end of henge form", async || formed.try_wait().ok().flatten()).await?;
-        if !ended.success() {
-            let said = formed.wait_with_output().map(|output| String::from_utf8_lossy(&output.stderr).into_owned());
-            return Err(format!("henge form has failed: {}", said.unwrap_or_default().trim()));
+        let exit_status = wait_until("the end of henge form", async || child.try_wait().ok().flatten()).await?;
+        if !exit_status.success() {
+            let stderr = child.wait_with_output().map(|output| String::from_utf8_lossy(&output.stderr).into_owned());
+            return Err(format!("henge form has failed: {}", stderr.unwrap_or_default().trim()));
         }
-        cluster.linked().await?;
+        cluster.wait_for_links().await?;
         Ok(cluster)
     }
 
     /// Fault controls for the proxies.
-    pub fn cuts(&self) -> &Cuts {
-        &self.cuts
+    pub fn link_faults(&self) -> &LinkFaults {
+        &self.link_faults
     }
 
     /// The network namespaces, if used.
@@ -165,12 +166,12 @@ impl Cluster {
     ///
     /// # Errors
     /// A system command failed, or traffic still passes.
-    pub async fn cut(&self, ways: &[Way]) -> Result<(), String> {
+    pub async fn cut(&self, links: &[Link]) -> Result<(), String> {
         let Some(network) = &self.network else {
-            self.cuts.cut(ways.iter().copied());
+            self.link_faults.cut(links.iter().copied());
             return Ok(());
         };
-        network.set(network.cut().into_iter().chain(ways.iter().copied()).collect()).await?;
+        network.set(network.cut().into_iter().chain(links.iter().copied()).collect()).await?;
         network.check().await
     }
 
@@ -178,16 +179,16 @@ impl Cluster {
     ///
     /// # Errors
     /// A system command failed, or a link is still blocked.
-    pub async fn calm(&self) -> Result<(), String> {
-        self.cuts.calm();
+    pub async fn clear_faults(&self) -> Result<(), String> {
+        self.link_faults.clear_faults();
         let Some(network) = self.network.as_ref().filter(|network| !network.cut().is_empty()) else { return Ok(()) };
         network.set(BTreeSet::new()).await?;
         network.check().await
     }
 
     /// The peer's address for local clients, bypassing fault injection.
-    pub fn listen(&self, number: usize) -> &str {
-        self.peers[number].near()
+    pub fn client_address(&self, index: usize) -> &str {
+        self.peers[index].client_address()
     }
 
     /// Number of peers.
@@ -201,69 +202,69 @@ impl Cluster {
     }
 
     /// Address of the peer's proxy.
-    pub fn advertised(&self, number: usize) -> &str {
-        &self.peers[number].advertised
+    pub fn advertised(&self, index: usize) -> &str {
+        &self.peers[index].advertised
     }
 
     /// Parent of the peers' data directories and logs.
-    pub fn folder(&self) -> &Path {
-        &self.folder.path
+    pub fn dir(&self) -> &Path {
+        &self.dir.path
     }
 
     /// Keeps the directory after drop, for inspection.
-    pub fn keep_folder(&mut self) {
-        self.folder.is_kept = true;
+    pub fn keep_dir(&mut self) {
+        self.dir.is_kept = true;
     }
 
-    /// Undoes `keep_folder`.
-    pub fn drop_folder(&mut self) {
-        self.folder.is_kept = false;
+    /// Undoes `keep_dir`.
+    pub fn discard_dir(&mut self) {
+        self.dir.is_kept = false;
     }
 
     /// Starts or restarts a peer and waits until it responds.
     ///
     /// # Errors
     /// The peer fails to start or times out.
-    pub async fn start(&mut self, program: &Program, number: usize) -> Result<(), String> {
-        self.start_as(program, number, &Launch::Plain).await
+    pub async fn start(&mut self, program: &Program, index: usize) -> Result<(), String> {
+        self.start_with(program, index, &Launch::Plain).await
     }
 
     /// Like `start`, with launch options.
     ///
     /// # Errors
     /// The peer fails to start or times out.
-    pub async fn start_as(&mut self, program: &Program, number: usize, launch: &Launch) -> Result<(), String> {
-        self.spawn(program, number, launch)?;
-        self.answers(program, number, launch).await
+    pub async fn start_with(&mut self, program: &Program, index: usize, launch: &Launch) -> Result<(), String> {
+        self.spawn(program, index, launch)?;
+        self.wait_until_ready(program, index, launch).await
     }
 
     /// Waits until a newly spawned peer responds.
     ///
     /// # Errors
     /// The peer is not running or times out.
-    pub async fn answers(&mut self, program: &Program, number: usize, launch: &Launch) -> Result<(), String> {
+    pub async fn wait_until_ready(&mut self, program: &Program, index: usize, launch: &Launch) -> Result<(), String> {
         loop {
-            let peer = &mut self.peers[number];
-            let near = peer.near().to_string();
+            let peer = &mut self.peers[index];
+            let client_address = peer.client_address().to_string();
             let Some(process) = &mut peer.process else { return Err(format!("{} does not run", peer.name)) };
-            let listen = std::slice::from_ref(&near);
-            let what = format!("an answer of {}", peer.name);
-            let answers = until(&what, async || match process.has_ended() {
+            let listen = std::slice::from_ref(&client_address);
+            let condition = format!("an answer of {}", peer.name);
+            let ready = wait_until(&condition, async || match process.has_exited() {
                 true => Some(false),
                 false => Client::connect(listen, Options::default()).await.is_ok().then_some(true),
             });
-            if answers.await? {
-                peer.proxy.lead_to(&peer.listen);
+            if ready.await? {
+                peer.proxy.set_upstream(&peer.listen);
                 return Ok(());
             }
             // Ignore the output of earlier runs.
-            let said = process.said_now();
-            if !said.contains("the port of") {
-                return Err(format!("{} has ended: {}", peer.name, said.trim()));
+            let output = process.output();
+            if !output.contains("the port of") {
+                return Err(format!("{} has ended: {}", peer.name, output.trim()));
             }
             // Another process took the port. Retry with a new one.
             peer.listen.clear();
-            self.spawn(program, number, launch)?;
+            self.spawn(program, index, launch)?;
         }
     }
 
@@ -271,11 +272,11 @@ impl Cluster {
     ///
     /// # Errors
     /// The process cannot be spawned.
-    pub fn spawn(&mut self, program: &Program, number: usize, launch: &Launch) -> Result<(), String> {
-        let peer = &mut self.peers[number];
-        if let Some((_, door)) = &peer.door {
+    pub fn spawn(&mut self, program: &Program, index: usize, launch: &Launch) -> Result<(), String> {
+        let peer = &mut self.peers[index];
+        if let Some((_, client_proxy)) = &peer.client_proxy {
             peer.listen = format!("127.0.0.1:{PEER_PORT}");
-            door.lead_to(&peer.listen);
+            client_proxy.set_upstream(&peer.listen);
         } else if peer.listen.is_empty() {
             peer.listen = format!("127.0.0.1:{}", free_port().ok_or("no port is free")?);
         }
@@ -285,39 +286,39 @@ impl Cluster {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(format!("{} stays: {error}", trace.display())),
             _ => {}
         }
-        let mut command = program.serve(number, (self.disks.as_ref(), self.network.as_ref()), &trace, launch);
+        let mut command = program.serve(index, (self.disks.as_ref(), self.network.as_ref()), &trace, launch);
         command.arg("--dir").arg(&peer.data).args(["--listen", &peer.listen, "--advertise", &peer.advertised, "--stop-at-eof"]);
         command.args(["--sync", &sync_flag(self.sync)]);
-        let started = Process::start(command, &self.folder.path.join(format!("{}.log", peer.name)));
+        let started = Process::start(command, &self.dir.path.join(format!("{}.log", peer.name)));
         peer.process = Some(started.map_err(|error| format!("{} cannot be started: {error}", peer.name))?);
         Ok(())
     }
 
     /// True if the peer has been spawned and has not exited.
-    pub fn is_running(&mut self, number: usize) -> bool {
-        self.peers[number].process.as_mut().is_some_and(|process| !process.has_ended())
+    pub fn is_running(&mut self, index: usize) -> bool {
+        self.peers[index].process.as_mut().is_some_and(|process| !process.has_exited())
     }
 
     /// The peer's output since its last startup.
-    pub fn said(&self, number: usize) -> String {
-        self.peers[number].process.as_ref().map_or_else(String::new, Process::said_now)
+    pub fn output(&self, index: usize) -> String {
+        self.peers[index].process.as_ref().map_or_else(String::new, Process::output)
     }
 
     /// Waits for a peer to exit and returns its output.
     ///
     /// # Errors
     /// The wait times out.
-    pub async fn ended(&mut self, number: usize) -> Result<String, String> {
-        let peer = &mut self.peers[number];
-        let what = format!("the end of {}", peer.name);
+    pub async fn wait_for_exit(&mut self, index: usize) -> Result<String, String> {
+        let peer = &mut self.peers[index];
+        let condition = format!("the end of {}", peer.name);
         let Some(process) = &mut peer.process else { return Ok(String::new()) };
-        until(&what, async || process.has_ended().then_some(())).await?;
-        Ok(process.said_now())
+        wait_until(&condition, async || process.has_exited().then_some(())).await?;
+        Ok(process.output())
     }
 
     /// True if strace has injected a system call failure into the peer.
-    pub fn has_injected(&self, number: usize) -> bool {
-        std::fs::read_to_string(self.data(number).with_extension("trace")).is_ok_and(|trace| trace.contains("(INJECTED)"))
+    pub fn has_injected(&self, index: usize) -> bool {
+        std::fs::read_to_string(self.data(index).with_extension("trace")).is_ok_and(|trace| trace.contains("(INJECTED)"))
     }
 
     /// The per-peer file systems, if used.
@@ -326,33 +327,33 @@ impl Cluster {
     }
 
     /// The peer's data directory, as seen from the harness.
-    pub fn data(&self, number: usize) -> PathBuf {
-        let data = &self.peers[number].data;
-        self.disks.as_ref().map_or_else(|| data.clone(), |disks| disks.seen_from_outside(data))
+    pub fn data(&self, index: usize) -> PathBuf {
+        let data = &self.peers[index].data;
+        self.disks.as_ref().map_or_else(|| data.clone(), |disks| disks.host_path(data))
     }
 
     /// Cuts power to these peers simultaneously. Only synced data is sure to survive.
     ///
     /// # Errors
     /// There are no per-peer file systems, or a system command failed.
-    pub async fn cut_power(&mut self, numbers: &[usize]) -> Result<(), String> {
+    pub async fn cut_power(&mut self, indices: &[usize]) -> Result<(), String> {
         let disks = self.disks.as_ref().ok_or("the peers have no disks of their own")?;
         // Disks first: all further I/O fails, so the processes cannot acknowledge anything new.
-        disks.lose_power(numbers).await?;
-        for number in numbers {
-            self.peers[*number].process = None;
+        disks.lose_power(indices).await?;
+        for index in indices {
+            self.peers[*index].process = None;
         }
-        disks.power_on(numbers).await
+        disks.power_on(indices).await
     }
 
     /// Kills all peers and keeps their data for inspection, copying it off any per-peer file systems, which vanish on drop.
     pub async fn preserve(&mut self) {
-        self.keep_folder();
-        for number in 0..self.len() {
-            self.kill(number);
+        self.keep_dir();
+        for index in 0..self.len() {
+            self.kill(index);
             if self.disks.is_some() {
                 let mut copy = Command::new("cp");
-                copy.arg("-a").arg(self.data(number)).arg(&self.folder.path);
+                copy.arg("-a").arg(self.data(index)).arg(&self.dir.path);
                 // Best effort.
                 let _ = run(copy).await;
             }
@@ -360,30 +361,30 @@ impl Cluster {
     }
 
     /// Kills a peer with SIGKILL.
-    pub fn kill(&mut self, number: usize) {
+    pub fn kill(&mut self, index: usize) {
         // Dropping the process kills and reaps it.
-        self.peers[number].process = None;
+        self.peers[index].process = None;
     }
 
     /// Pauses a peer with SIGSTOP.
-    pub fn pause(&mut self, number: usize) {
-        self.signal(number, Signal::STOP);
+    pub fn pause(&mut self, index: usize) {
+        self.signal(index, Signal::STOP);
     }
 
     /// Resumes a peer with SIGCONT.
-    pub fn resume(&mut self, number: usize) {
-        self.signal(number, Signal::CONT);
+    pub fn resume(&mut self, index: usize) {
+        self.signal(index, Signal::CONT);
     }
 
-    fn signal(&mut self, number: usize, signal: Signal) {
-        if let Some(process) = &mut self.peers[number].process {
+    fn signal(&mut self, index: usize, signal: Signal) {
+        if let Some(process) = &mut self.peers[index].process {
             process.signal(signal);
         }
     }
 
     /// The peer's status, or `None` if it does not respond.
-    pub async fn status(&self, number: usize) -> Option<Status> {
-        let address = self.listen(number).to_string();
+    pub async fn status(&self, index: usize) -> Option<Status> {
+        let address = self.client_address(index).to_string();
         let client = Client::connect(std::slice::from_ref(&address), Options::default()).await.ok()?;
         client.status_at(&address).await.ok()
     }
@@ -392,11 +393,11 @@ impl Cluster {
     ///
     /// # Errors
     /// The wait times out.
-    pub async fn linked(&self) -> Result<(), String> {
+    pub async fn wait_for_links(&self) -> Result<(), String> {
         let others = self.len() - 1;
-        until("links between all peers", async || {
-            for number in 0..self.len() {
-                let status = self.status(number).await?;
+        wait_until("links between all peers", async || {
+            for index in 0..self.len() {
+                let status = self.status(index).await?;
                 (status.links.iter().filter(|link| link.up).count() == others).then_some(())?;
             }
             Some(())
@@ -405,29 +406,29 @@ impl Cluster {
     }
 
     /// Describes each peer that has exited or logged a panic.
-    pub fn complaints(&mut self) -> Vec<String> {
-        let mut complaints = Vec::new();
+    pub fn crashes(&mut self) -> Vec<String> {
+        let mut crashes = Vec::new();
         for peer in &mut self.peers {
             let Some(process) = &mut peer.process else { continue };
-            let said = process.said();
-            if process.has_ended() || said.contains("panicked at") {
-                let last = said.lines().rev().take(5).collect::<Vec<_>>().join(" | ");
-                complaints.push(format!("{} has ended or panicked: {last}", peer.name));
+            let full_log = process.full_log();
+            if process.has_exited() || full_log.contains("panicked at") {
+                let last = full_log.lines().rev().take(5).collect::<Vec<_>>().join(" | ");
+                crashes.push(format!("{} has ended or panicked: {last}", peer.name));
             }
         }
-        complaints
+        crashes
     }
 
     /// All directed links between peers.
-    pub fn ways(&self) -> impl Iterator<Item = Way> + use<> {
+    pub fn links(&self) -> impl Iterator<Item = Link> + use<> {
         let count = self.len();
-        (0..count).flat_map(move |from| (0..count).filter(move |to| *to != from).map(move |to| Way { from, to }))
+        (0..count).flat_map(move |from| (0..count).filter(move |to| *to != from).map(move |to| Link { from, to }))
     }
 }
 
 /// Name of the peer with this index.
-pub fn name(number: usize) -> String {
-    format!("peer-{}", number + 1)
+pub fn name(index: usize) -> String {
+    format!("peer-{}", index + 1)
 }
 
 fn sync_flag(sync: SyncMode) -> String {
@@ -450,9 +451,9 @@ pub(super) fn free_port() -> Option<u16> {
     static NEXT: Mutex<Option<u16>> = Mutex::new(None);
     let mut next = NEXT.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
     let span = PORTS_TO - PORTS_FROM;
-    let begin = next.unwrap_or((std::process::id().wrapping_mul(101) % u32::from(span)) as u16);
+    let start = next.unwrap_or((std::process::id().wrapping_mul(101) % u32::from(span)) as u16);
     let free = (0..span)
-        .map(|step| (begin + step) % span)
+        .map(|step| (start + step) % span)
         .find(|offset| std::net::TcpListener::bind(("127.0.0.1", PORTS_FROM + offset)).is_ok())?;
     *next = Some((free + 1) % span);
     Some(PORTS_FROM + free)

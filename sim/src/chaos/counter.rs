@@ -3,8 +3,8 @@
 //! Each client adds to its own bit field ("digit"), so the total shows how many of each client's increments were applied. It must
 //! include all acknowledged increments, may include those with an unknown outcome, and must include no others.
 
-use super::partition::{CALM_DEADLINE_MS, patiently};
-use super::recorder::Witness;
+use super::partition::{HEALTHY_DEADLINE_MS, with_retries};
+use super::recorder::Recorder;
 use bytes::Bytes;
 use henge::message::{FailureKind, Get, Quorum, Reply, Request, Update, Value};
 use tokio::task::JoinSet;
@@ -14,7 +14,7 @@ pub(super) const KEY: Bytes = Bytes::from_static(b"counter");
 /// Concurrent increments per client.
 const IN_FLIGHT: u64 = 8;
 /// Bits per client; enough that no field overflows.
-const DIGIT: u32 = 12;
+const BITS_PER_CLIENT: u32 = 12;
 
 /// Increment counts by outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -29,36 +29,36 @@ pub struct Count {
 
 impl Count {
     /// Field-wise sum.
-    pub fn and(self, other: Count) -> Count {
+    pub fn plus(self, other: Count) -> Count {
         Count { acked: self.acked + other.acked, unknown: self.unknown + other.unknown, refused: self.refused + other.refused }
     }
 }
 
 /// Has each client increment `times` times. Returns the outcomes in client order.
-pub(super) async fn add(clients: &[Witness], times: u64, deadline_ms: u32) -> Vec<Count> {
+pub(super) async fn add(clients: &[Recorder], times: u64, deadline_ms: u32) -> Vec<Count> {
     let mut running = JoinSet::new();
-    for (client, digit) in clients.iter().zip(0..) {
-        for turn in 0..IN_FLIGHT {
-            let (client, times) = (client.clone(), (turn..times).step_by(IN_FLIGHT as usize).count());
+    for (client, field) in clients.iter().zip(0..) {
+        for worker in 0..IN_FLIGHT {
+            let (client, times) = (client.clone(), (worker..times).step_by(IN_FLIGHT as usize).count());
             running.spawn(async move {
                 let mut count = Count::default();
                 for _ in 0..times {
-                    count = count.and(add_once(&client, 1 << (DIGIT * digit), deadline_ms).await);
+                    count = count.plus(add_once(&client, 1 << (BITS_PER_CLIENT * field), deadline_ms).await);
                 }
-                (digit as usize, count)
+                (field as usize, count)
             });
         }
     }
     let mut counts = vec![Count::default(); clients.len()];
-    for (digit, count) in running.join_all().await {
-        counts[digit] = counts[digit].and(count);
+    for (field, count) in running.join_all().await {
+        counts[field] = counts[field].plus(count);
     }
     counts
 }
 
-async fn add_once(client: &Witness, amount: i64, deadline_ms: u32) -> Count {
+async fn add_once(client: &Recorder, amount: i64, deadline_ms: u32) -> Count {
     let request = Request::Update(Update { deadline_ms, ..Update::increment(KEY, "", amount) });
-    match client.ask(request).await {
+    match client.send(request).await {
         Reply::Written(_) => Count { acked: 1, ..Count::default() },
         Reply::Failed(failure) if failure.kind != FailureKind::Unknown => Count { refused: 1, ..Count::default() },
         _ => Count { unknown: 1, ..Count::default() },
@@ -66,24 +66,24 @@ async fn add_once(client: &Witness, amount: i64, deadline_ms: u32) -> Count {
 }
 
 /// Reads the counter through every peer with R=all and describes any violations.
-pub(super) async fn judge(clients: &[Witness], counts: &[Count]) -> Vec<String> {
-    let mut objections = Vec::new();
+pub(super) async fn check(clients: &[Recorder], counts: &[Count]) -> Vec<String> {
+    let mut failures = Vec::new();
     for client in clients {
-        let asked = client.peer + 1;
-        let Some(value) = patiently(|| sum(client)).await else {
-            objections.push(format!("peer {asked} does not say after healing what the counter is"));
+        let peer = client.peer + 1;
+        let Some(value) = with_retries(|| read_total(client)).await else {
+            failures.push(format!("peer {peer} does not say after healing what the counter is"));
             continue;
         };
-        objections.extend(weigh(value, counts).into_iter().map(|what| format!("VIOLATED n: peer {asked}: {what}")));
+        failures.extend(check_total(value, counts).into_iter().map(|message| format!("VIOLATED n: peer {peer}: {message}")));
     }
-    objections
+    failures
 }
 
-async fn sum(client: &Witness) -> Option<i64> {
+async fn read_total(client: &Recorder) -> Option<i64> {
     let (key, path, session) = (KEY, String::new(), Bytes::new());
     let get =
-        Get { key, path, r: Quorum::All, session, last_writer_wins: false, deadline_ms: CALM_DEADLINE_MS, wants_context: true };
-    match client.ask(Request::Get(get)).await {
+        Get { key, path, r: Quorum::All, session, last_writer_wins: false, deadline_ms: HEALTHY_DEADLINE_MS, wants_context: true };
+    match client.send(Request::Get(get)).await {
         Reply::Missing(_) => Some(0),
         Reply::Found(found) => match found.value {
             Some(Value::Counter(text)) => std::str::from_utf8(&text).ok()?.parse().ok(),
@@ -94,24 +94,24 @@ async fn sum(client: &Witness) -> Option<i64> {
 }
 
 /// Checks a total against the clients' outcomes.
-fn weigh(sum: i64, counts: &[Count]) -> Vec<String> {
+fn check_total(sum: i64, counts: &[Count]) -> Vec<String> {
     let mut rest = sum;
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for (count, client) in counts.iter().zip(1..) {
-        let shown = (rest & ((1 << DIGIT) - 1)) as u64;
-        rest >>= DIGIT;
-        let most = count.acked + count.unknown;
-        if shown < count.acked || shown > most {
+        let applied = (rest & ((1 << BITS_PER_CLIENT) - 1)) as u64;
+        rest >>= BITS_PER_CLIENT;
+        let max = count.acked + count.unknown;
+        if applied < count.acked || applied > max {
             let Count { acked, unknown, .. } = count;
-            wrong.push(format!(
-                "the counter holds {shown} increments of client {client}, of which {acked} were acknowledged and {unknown} are unknown"
+            violations.push(format!(
+                "the counter holds {applied} increments of client {client}, of which {acked} were acknowledged and {unknown} are unknown"
             ));
         }
     }
     if rest != 0 {
-        wrong.push(format!("the counter is {sum}, which no increments of these clients make"));
+        violations.push(format!("the counter is {sum}, which no increments of these clients make"));
     }
-    wrong
+    violations
 }
 
 #[cfg(test)]
@@ -121,12 +121,12 @@ mod tests {
     #[test]
     fn a_sum_with_one_increment_too_few_or_too_many_is_wrong() {
         let counts = [Count { acked: 3, unknown: 1, refused: 5 }, Count { acked: 2, ..Count::default() }];
-        let sum = |first: i64, second: i64| first | second << DIGIT;
-        assert!(weigh(sum(3, 2), &counts).is_empty() && weigh(sum(4, 2), &counts).is_empty());
+        let sum = |first: i64, second: i64| first | second << BITS_PER_CLIENT;
+        assert!(check_total(sum(3, 2), &counts).is_empty() && check_total(sum(4, 2), &counts).is_empty());
         for (first, second) in [(2, 2), (5, 2), (3, 1), (3, 3), (0, 0)] {
-            assert_eq!(weigh(sum(first, second), &counts).len(), if first == 0 { 2 } else { 1 }, "{first} {second}");
+            assert_eq!(check_total(sum(first, second), &counts).len(), if first == 0 { 2 } else { 1 }, "{first} {second}");
         }
-        assert_eq!(weigh(sum(3, 2) | 1 << (2 * DIGIT), &counts).len(), 1);
-        assert_eq!(weigh(-1, &counts).len(), 3);
+        assert_eq!(check_total(sum(3, 2) | 1 << (2 * BITS_PER_CLIENT), &counts).len(), 1);
+        assert_eq!(check_total(-1, &counts).len(), 3);
     }
 }

@@ -19,9 +19,9 @@ pub struct Disks {
 const DISK_MIB: usize = 256;
 
 /// Keeper script: mounts the tmpfs, then blocks until stdin closes.
-const KEEP: &str = r#"mount -t tmpfs -o size=90% henge-chaos "$1" && echo ready && exec cat"#;
+const KEEPER_SCRIPT: &str = r#"mount -t tmpfs -o size=90% henge-chaos "$1" && echo ready && exec cat"#;
 /// Creates a file system without reserved blocks, so that a full disk is full for root too.
-const MAKE: &str = r#"
+const CREATE: &str = r#"
 truncate -s "$2"M "$1.img"
 mkfs.ext4 -q -F -m 0 -E lazy_itable_init=1,nodiscard "$1.img"
 mkdir -p "$1"
@@ -44,38 +44,38 @@ const FILL: &str = r#"
 fallocate -l "$(df -B1 --output=avail "$1" | tail -n 1 | tr -d ' ')" "$1/ballast" 2>/dev/null || true
 dd if=/dev/zero of="$1/ballast" oflag=append conv=notrunc bs=4096 2>/dev/null || true"#;
 /// Syncs the removal, so that a power cut cannot bring the ballast back.
-const MAKE_ROOM: &str = r#"rm -f -- "$1/ballast"; sync "$1""#;
+const FREE_SPACE: &str = r#"rm -f -- "$1/ballast"; sync "$1""#;
 
 impl Disks {
-    /// Creates a mount namespace with an empty tmpfs on `folder`, which must exist.
+    /// Creates a mount namespace with an empty tmpfs on `dir`, which must exist.
     ///
     /// # Errors
     /// The namespace or tmpfs cannot be created.
-    pub fn open(folder: &Path) -> Result<Disks, String> {
-        let keeper = Keeper::of(&["--mount", "--propagation", "private"], KEEP, folder)
+    pub fn open(dir: &Path) -> Result<Disks, String> {
+        let keeper = Keeper::spawn(&["--mount", "--propagation", "private"], KEEPER_SCRIPT, dir)
             .map_err(|reason| format!("no mount namespace with a tmpfs can be made: {reason}"))?;
-        Ok(Disks { keeper, root: folder.to_path_buf() })
+        Ok(Disks { keeper, root: dir.to_path_buf() })
     }
 
     /// A command that execs `program` in the namespace, without an intermediate process.
-    pub fn inside(&self, program: &Path) -> Command {
+    pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
-        command.arg(self.entrance()).arg("--").arg(program);
+        command.arg(self.nsenter_arg()).arg("--").arg(program);
         command
     }
 
     /// The `nsenter` argument for this namespace.
-    pub fn entrance(&self) -> String {
+    pub fn nsenter_arg(&self) -> String {
         format!("--mount=/proc/{}/ns/mnt", self.keeper.id())
     }
 
     /// The peer's mount point inside the namespace.
-    pub fn place(&self, number: usize) -> PathBuf {
-        self.root.join(format!("disk-{}", number + 1))
+    pub fn mount_point(&self, index: usize) -> PathBuf {
+        self.root.join(format!("disk-{}", index + 1))
     }
 
     /// Translates a path inside the namespace to one that the harness can open.
-    pub fn seen_from_outside(&self, path: &Path) -> PathBuf {
+    pub fn host_path(&self, path: &Path) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{}", self.keeper.id(), path.display()))
     }
 
@@ -83,56 +83,56 @@ impl Disks {
     ///
     /// # Errors
     /// A system command failed.
-    pub async fn make(&self, number: usize) -> Result<(), String> {
-        self.run("sh", "-ec", MAKE, &[self.place(number).into_os_string(), DISK_MIB.to_string().into()]).await
+    pub async fn create(&self, index: usize) -> Result<(), String> {
+        self.run("sh", "-ec", CREATE, &[self.mount_point(index).into_os_string(), DISK_MIB.to_string().into()]).await
     }
 
     /// Cuts power to these file systems together, so that all further I/O fails. The caller must then kill their peers.
     ///
     /// # Errors
     /// A system command failed.
-    pub async fn lose_power(&self, numbers: &[usize]) -> Result<(), String> {
-        let places: Vec<_> = numbers.iter().map(|number| self.place(*number).into_os_string()).collect();
-        self.run("perl", "-e", LOSE_POWER, &places).await
+    pub async fn lose_power(&self, indices: &[usize]) -> Result<(), String> {
+        let mount_points: Vec<_> = indices.iter().map(|index| self.mount_point(*index).into_os_string()).collect();
+        self.run("perl", "-e", LOSE_POWER, &mount_points).await
     }
 
     /// Remounts these file systems, keeping only data that reached the disk. No process may be using them.
     ///
     /// # Errors
     /// A system command failed.
-    pub async fn power_on(&self, numbers: &[usize]) -> Result<(), String> {
-        let places: Vec<_> = numbers.iter().map(|number| self.place(*number).into_os_string()).collect();
-        self.run("sh", "-ec", POWER_ON, &places).await
+    pub async fn power_on(&self, indices: &[usize]) -> Result<(), String> {
+        let mount_points: Vec<_> = indices.iter().map(|index| self.mount_point(*index).into_os_string()).collect();
+        self.run("sh", "-ec", POWER_ON, &mount_points).await
     }
 
     /// Syncs these file systems independently of the peers.
     ///
     /// # Errors
     /// A system command failed.
-    pub async fn write_out(&self, numbers: &[usize]) -> Result<(), String> {
-        let places: Vec<_> = numbers.iter().map(|number| self.place(*number).into_os_string()).collect();
-        self.run("sync", "-f", "--", &places).await
+    pub async fn sync(&self, indices: &[usize]) -> Result<(), String> {
+        let mount_points: Vec<_> = indices.iter().map(|index| self.mount_point(*index).into_os_string()).collect();
+        self.run("sync", "-f", "--", &mount_points).await
     }
 
     /// Fills a peer's file system.
     ///
     /// # Errors
     /// A system command failed.
-    pub async fn fill(&self, number: usize) -> Result<(), String> {
-        self.run("sh", "-ec", FILL, &[self.place(number).into_os_string()]).await
+    pub async fn fill(&self, index: usize) -> Result<(), String> {
+        self.run("sh", "-ec", FILL, &[self.mount_point(index).into_os_string()]).await
     }
 
     /// Undoes `fill`.
     ///
     /// # Errors
     /// A system command failed.
-    pub async fn make_room(&self, number: usize) -> Result<(), String> {
-        self.run("sh", "-ec", MAKE_ROOM, &[self.place(number).into_os_string()]).await
+    pub async fn free_space(&self, index: usize) -> Result<(), String> {
+        self.run("sh", "-ec", FREE_SPACE, &[self.mount_point(index).into_os_string()]).await
     }
 
     /// Runs an sh or Perl script in the namespace without blocking this thread, which runs the proxies.
     async fn run(&self, program: &str, flag: &str, script: &str, arguments: &[std::ffi::OsString]) -> Result<(), String> {
-        let mut command = self.inside(Path::new(program));
+        let mut command = self.command(Path::new(program));
         command.args([flag, script]);
         if program == "sh" {
             command.arg("script");

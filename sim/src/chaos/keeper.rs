@@ -15,7 +15,7 @@ impl Keeper {
     ///
     /// # Errors
     /// The spawn error, or the command's stderr.
-    pub fn of(flags: &[&str], script: &str, argument: impl AsRef<OsStr>) -> Result<Keeper, String> {
+    pub fn spawn(flags: &[&str], script: &str, argument: impl AsRef<OsStr>) -> Result<Keeper, String> {
         let child = Command::new("unshare")
             .args(flags)
             .args(["sh", "-c", script, "keeper"])
@@ -28,19 +28,19 @@ impl Keeper {
             .spawn()
             .map_err(|error| format!("unshare cannot be started: {error}"))?;
         let mut keeper = Keeper(child);
-        let mut first = String::new();
-        let read = keeper.0.stdout.take().map(|out| BufReader::new(out).read_line(&mut first));
+        let mut first_line = String::new();
+        let read = keeper.0.stdout.take().map(|out| BufReader::new(out).read_line(&mut first_line));
         match read {
-            Some(Ok(_)) if first.trim() == "ready" => Ok(keeper),
-            _ => Err(keeper.complaint()),
+            Some(Ok(_)) if first_line.trim() == "ready" => Ok(keeper),
+            _ => Err(keeper.into_stderr()),
         }
     }
 
-    fn complaint(mut self) -> String {
+    fn into_stderr(mut self) -> String {
         let _ = self.0.kill();
-        let mut said = String::new();
-        let _ = self.0.stderr.take().map(|mut err| err.read_to_string(&mut said));
-        said.trim().to_string()
+        let mut output = String::new();
+        let _ = self.0.stderr.take().map(|mut err| err.read_to_string(&mut output));
+        output.trim().to_string()
     }
 
     /// The keeper's PID.

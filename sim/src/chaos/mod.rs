@@ -36,23 +36,23 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Timeout for conditions that must eventually hold. Long enough to catch only hangs, even on a slow host.
-const PATIENCE: Duration = Duration::from_secs(240);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(240);
 /// Polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Polls `look` until it returns a value.
+/// Polls `poll` until it returns a value.
 ///
 /// # Errors
-/// The wait times out. `what` names the condition in the message.
-async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> Result<T, String> {
-    let deadline = Instant::now() + PATIENCE;
+/// The wait times out. `condition` names the condition in the message.
+async fn wait_until<T>(condition: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> Result<T, String> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = poll().await {
             return Ok(found);
         }
         if Instant::now() >= deadline {
-            return Err(format!("after {} s still missing: {what}", PATIENCE.as_secs()));
+            return Err(format!("after {} s still missing: {condition}", WAIT_TIMEOUT.as_secs()));
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

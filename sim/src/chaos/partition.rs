@@ -4,14 +4,14 @@
 //! contexts read before the cut. Every response is recorded. Once hints are delivered and anti-entropy finds no differences,
 //! `checker` checks the history.
 
-use super::checker::{Aftermath, judge};
-use super::cluster::{Cluster, Shape, name};
+use super::checker::{FinalState, check_history};
+use super::cluster::{Cluster, ClusterConfig, name};
 use super::counter::{self, Count};
-use super::partition_plan::{Cut, Fate, PEERS, Side, Step};
+use super::partition_plan::{Cut, KeyPlan, PEERS, Side, Step};
 use super::program::Program;
-use super::proxy::Way;
-use super::recorder::{Story, Token, Witness};
-use super::until;
+use super::proxy::Link;
+use super::recorder::{Context, Recorder, SharedHistory};
+use super::wait_until;
 use crate::history::{KeyId, Outcome, ValueId, Values};
 use henge::message::{ComparisonStatus, Quorum, Status, ViewState};
 use henge::ring::MemberId;
@@ -25,7 +25,7 @@ use tokio::time::Instant;
 #[derive(Clone, Default, Debug)]
 pub struct Report {
     /// Writes issued during the cut, as `[left, right]`.
-    pub asked: [u64; 2],
+    pub issued: [u64; 2],
     /// Acknowledged writes.
     pub acked: [u64; 2],
     /// Writes with an unknown outcome.
@@ -33,23 +33,23 @@ pub struct Report {
     /// The subset of `unknown` issued after the cut was detected.
     pub unknown_later: [u64; 2],
     /// Writes acknowledged by at least one fallback node.
-    pub stood_in: u64,
+    pub fallback_writes: u64,
     /// Successful reads before, during and after the cut.
     pub reads: usize,
     /// Outcomes of all counter increments during the cut.
-    pub counted: Count,
+    pub increments: Count,
     /// Keys with siblings after healing.
     pub conflicts: usize,
     /// Deleted keys that stayed deleted.
-    pub gone: usize,
+    pub deleted: usize,
     /// Live keys.
-    pub there: usize,
+    pub live: usize,
     /// Time from healing until hinted handoff and anti-entropy finished.
     pub healing: Duration,
     /// The last condition that delayed convergence.
     pub waited_for: String,
     /// Violations, and reasons why the run is inconclusive. Empty on success.
-    pub objections: Vec<String>,
+    pub failures: Vec<String>,
 }
 
 /// The pairs of peers that must start an anti-entropy exchange after healing.
@@ -64,8 +64,8 @@ enum Pairs {
 /// A run of the scenario.
 struct Run {
     cluster: Cluster,
-    story: Story,
-    witnesses: Vec<Witness>,
+    shared_history: SharedHistory,
+    recorders: Vec<Recorder>,
     keys: Vec<KeyId>,
     cut: Cut,
 }
@@ -73,105 +73,108 @@ struct Run {
 /// Keys processed concurrently.
 const IN_FLIGHT: usize = 24;
 /// Short timeout for requests issued before the cut is detected.
-const SURPRISED_DEADLINE_MS: u32 = 1_000;
+const EARLY_DEADLINE_MS: u32 = 1_000;
 /// Timeout on a healthy network, where every request must succeed even on a loaded host.
-pub(super) const CALM_DEADLINE_MS: u32 = 60_000;
+pub(super) const HEALTHY_DEADLINE_MS: u32 = 60_000;
 /// Attempts per request on a healthy network.
-const CALM_TRIES: usize = 20;
+const HEALTHY_ATTEMPTS: usize = 20;
 /// One key in this many is written before the cut is detected.
-const SURPRISED_EVERY: u16 = 8;
+const EARLY_KEY_STRIDE: u16 = 8;
 /// Counter increments per client.
 const INCREMENTS: u64 = 200;
 /// Minimum fraction of each side's writes that must be acknowledged for the run to be conclusive.
-const ACKED_SHARE_LEAST: f64 = 0.6;
+const ACKED_SHARE_MIN: f64 = 0.6;
 
 /// Runs and checks the scenario once with `keys` keys.
 ///
 /// # Errors
 /// The run could not be completed. The message names any directory kept for inspection.
 pub async fn run(program: &Program, cut: Cut, keys: u16) -> Result<Report, String> {
-    run_over(program, Shape::default(), cut, keys).await
+    run_with(program, ClusterConfig::default(), cut, keys).await
 }
 
 /// Like `run`, with a custom cluster configuration such as network namespaces.
 ///
 /// # Errors
 /// The run could not be completed. The message names any directory kept for inspection.
-pub async fn run_over(program: &Program, shape: Shape, cut: Cut, keys: u16) -> Result<Report, String> {
-    let mut cluster = Cluster::form(program, Shape { peers: PEERS, ..shape }).await?;
-    let folder = cluster.folder().to_path_buf();
-    let ring = ring_at(cluster.listen(0)).await?;
-    let story = Story::new(ring);
-    let mut witnesses = Vec::new();
+pub async fn run_with(program: &Program, config: ClusterConfig, cut: Cut, keys: u16) -> Result<Report, String> {
+    let mut cluster = Cluster::form(program, ClusterConfig { peers: PEERS, ..config }).await?;
+    let dir = cluster.dir().to_path_buf();
+    let ring = fetch_ring(cluster.client_address(0)).await?;
+    let shared_history = SharedHistory::new(ring);
+    let mut recorders = Vec::new();
     for peer in 0..PEERS {
-        witnesses.push(Witness::beside(peer, cluster.listen(peer), &story).await?);
+        recorders.push(Recorder::pinned(peer, cluster.client_address(peer), &shared_history).await?);
     }
     // Keep the directory on any failure from here on.
-    cluster.keep_folder();
-    let mut run = Run { cluster, story, witnesses, keys: (0..keys).map(KeyId).collect(), cut };
-    let told = run.tell().await;
-    let looked_at = |reason: String| format!("{reason}; the peers' folders and logs are in {}", folder.display());
-    let mut report = told.map_err(looked_at)?;
-    match report.objections.is_empty() {
-        true => run.cluster.drop_folder(),
-        false => report.objections.push(looked_at("the run was not accepted".to_string())),
+    cluster.keep_dir();
+    let mut run = Run { cluster, shared_history, recorders, keys: (0..keys).map(KeyId).collect(), cut };
+    let result = run.execute().await;
+    let with_log_path = |reason: String| format!("{reason}; the peers' folders and logs are in {}", dir.display());
+    let mut report = result.map_err(with_log_path)?;
+    match report.failures.is_empty() {
+        true => run.cluster.discard_dir(),
+        false => report.failures.push(with_log_path("the run was not accepted".to_string())),
     }
     Ok(report)
 }
 
-pub(super) async fn ring_at(address: &str) -> Result<std::sync::Arc<henge::message::RingTable>, String> {
+pub(super) async fn fetch_ring(address: &str) -> Result<std::sync::Arc<henge::message::RingTable>, String> {
     let client = henge::client::Client::connect(&[address.to_string()], henge::client::Options::default()).await;
     let client = client.map_err(|error| error.to_string())?;
     client.ring_table().await.map_err(|failure| format!("the ring cannot be learnt: {}", failure.message))
 }
 
 impl Run {
-    async fn tell(&mut self) -> Result<Report, String> {
+    async fn execute(&mut self) -> Result<Report, String> {
         self.load().await?;
-        let tokens = self.read_before().await;
-        let ways: Vec<Way> = self.cluster.ways().filter(|way| self.cut.severs(*way)).collect();
-        let before = self.story.told().history.writes().len();
+        let contexts = self.read_contexts().await;
+        let links: Vec<Link> = self.cluster.links().filter(|link| self.cut.severs(*link)).collect();
+        let before = self.shared_history.lock().history.writes().len();
 
-        self.cluster.cut(&ways).await?;
-        let passed: Vec<u64> = ways.iter().map(|way| self.cluster.cuts().passed(*way)).collect();
-        let (surprised, others): (Vec<KeyId>, Vec<KeyId>) = self.keys.iter().copied().partition(is_surprised);
-        let (clients, surprised_adds) = (&self.witnesses, INCREMENTS / SURPRISED_EVERY as u64);
-        let (_, at_once) = tokio::join!(
-            self.work(&surprised, &tokens, SURPRISED_DEADLINE_MS),
-            counter::add(clients, surprised_adds, SURPRISED_DEADLINE_MS)
+        self.cluster.cut(&links).await?;
+        let forwarded_bytes: Vec<u64> = links.iter().map(|link| self.cluster.link_faults().forwarded_bytes(*link)).collect();
+        let (early_keys, later_keys): (Vec<KeyId>, Vec<KeyId>) = self.keys.iter().copied().partition(is_early);
+        let (clients, early_increments) = (&self.recorders, INCREMENTS / EARLY_KEY_STRIDE as u64);
+        let (_, early) = tokio::join!(
+            self.write_both_sides(&early_keys, &contexts, EARLY_DEADLINE_MS),
+            counter::add(clients, early_increments, EARLY_DEADLINE_MS)
         );
-        self.noticed().await?;
-        let (_, later) = tokio::join!(self.work(&others, &tokens, 0), counter::add(clients, INCREMENTS - surprised_adds, 0));
-        let counts: Vec<Count> = at_once.into_iter().zip(later).map(|(one, other)| one.and(other)).collect();
-        self.read_during().await;
-        let passed_after: Vec<u64> = ways.iter().map(|way| self.cluster.cuts().passed(*way)).collect();
+        self.wait_for_detection().await?;
+        let (_, later) =
+            tokio::join!(self.write_both_sides(&later_keys, &contexts, 0), counter::add(clients, INCREMENTS - early_increments, 0));
+        let counts: Vec<Count> = early.into_iter().zip(later).map(|(one, other)| one.plus(other)).collect();
+        self.read_during_cut().await;
+        let forwarded_after: Vec<u64> = links.iter().map(|link| self.cluster.link_faults().forwarded_bytes(*link)).collect();
         let still_cut = match self.cluster.network() {
             Some(network) => network.check().await,
             // Only valid without a router: during a router cut, a proxy may still forward bytes that it read earlier.
-            None if passed != passed_after => Err(format!("bytes have passed the cut: {passed:?}, then {passed_after:?}")),
+            None if forwarded_bytes != forwarded_after => {
+                Err(format!("bytes have passed the cut: {forwarded_bytes:?}, then {forwarded_after:?}"))
+            }
             None => Ok(()),
         };
-        self.cluster.calm().await?;
+        self.cluster.clear_faults().await?;
 
         let healed = Instant::now();
-        let waited_for = self.at_rest(healed, Pairs::Cut).await?;
+        let waited_for = self.wait_for_convergence(healed, Pairs::Cut).await?;
         let mut report = Report { healing: healed.elapsed(), waited_for, ..Report::default() };
-        let mut aftermath = self.own_copies(&mut report).await;
-        if !aftermath.is_agreed() {
+        let mut final_state = self.read_local_copies(&mut report).await;
+        if !final_state.is_agreed() {
             // Peers on the same side can differ if a write reached only one of them. Only the periodic anti-entropy round repairs
             // that.
-            report.waited_for = self.at_rest(healed, Pairs::All).await?;
+            report.waited_for = self.wait_for_convergence(healed, Pairs::All).await?;
             report.healing = healed.elapsed();
-            aftermath = self.own_copies(&mut report).await;
+            final_state = self.read_local_copies(&mut report).await;
         }
-        self.all_copies(&mut aftermath, &mut report).await;
-        report.objections.extend(still_cut.err());
+        self.read_all_copies(&mut final_state, &mut report).await;
+        report.failures.extend(still_cut.err());
         self.count(before, &mut report);
-        report.counted = counts.iter().fold(Count::default(), |all, count| all.and(*count));
-        report.objections.extend(counter::judge(&self.witnesses, &counts).await);
-        self.weigh(&aftermath, &mut report);
-        report.objections.extend(self.cluster.complaints());
-        if report.objections.is_empty() {
+        report.increments = counts.iter().fold(Count::default(), |all, count| all.plus(*count));
+        report.failures.extend(counter::check(&self.recorders, &counts).await);
+        self.check(&final_state, &mut report);
+        report.failures.extend(self.cluster.crashes());
+        if report.failures.is_empty() {
             self.tamper(&mut report).await;
         }
         Ok(report)
@@ -181,70 +184,74 @@ impl Run {
     /// detect all three from the peers' responses.
     async fn tamper(&self, report: &mut Report) {
         let value_of = |key: KeyId| {
-            let told = self.story.told();
-            told.history.of_key(key).flat_map(|write| write.values.first()).map(|(_, value)| *value).next()
+            let recorded = self.shared_history.lock();
+            recorded.history.of_key(key).flat_map(|write| write.values.first()).map(|(_, value)| *value).next()
         };
-        let is_settled = |key: &KeyId| self.story.told().history.of_key(*key).all(|write| write.is_acked());
-        let of = |fate: Fate| self.keys.iter().copied().filter(move |key| Fate::of(*key) == fate).filter(is_settled);
-        let (mut untouched, mut removed) = (of(Fate::Untouched), of(Fate::Removed));
-        let (Some(lost), Some(invented), Some(back)) = (untouched.next(), untouched.next(), removed.next()) else {
-            return report.objections.push("too little was tried: no keys for the control".to_string());
+        let is_settled = |key: &KeyId| self.shared_history.lock().history.of_key(*key).all(|write| write.is_acked());
+        let keys_with =
+            |plan: KeyPlan| self.keys.iter().copied().filter(move |key| KeyPlan::for_key(*key) == plan).filter(is_settled);
+        let (mut untouched, mut removed) = (keys_with(KeyPlan::Untouched), keys_with(KeyPlan::Removed));
+        let (Some(lost), Some(invented), Some(resurrected)) = (untouched.next(), untouched.next(), removed.next()) else {
+            return report.failures.push("too little was tried: no keys for the control".to_string());
         };
-        for (key, value, oracle) in
-            [(lost, None, "a"), (invented, Some(ValueId(u64::MAX)), "b: phantom"), (back, value_of(back), "b: resurrected")]
-        {
-            let (writer, reader) = (&self.witnesses[Side::Left.peer(key)], &self.witnesses[Side::Right.peer(key)]);
-            let mut aftermath = Aftermath::default();
-            if patiently(|| async { writer.tamper(key, value, CALM_DEADLINE_MS).await.then_some(()) }).await.is_none() {
-                report.objections.push(format!("key {} could not be tampered with", key.0));
+        for (key, value, oracle) in [
+            (lost, None, "a"),
+            (invented, Some(ValueId(u64::MAX)), "b: phantom"),
+            (resurrected, value_of(resurrected), "b: resurrected"),
+        ] {
+            let (writer, reader) = (&self.recorders[Side::Left.peer(key)], &self.recorders[Side::Right.peer(key)]);
+            let mut final_state = FinalState::default();
+            if with_retries(|| async { writer.tamper(key, value, HEALTHY_DEADLINE_MS).await.then_some(()) }).await.is_none() {
+                report.failures.push(format!("key {} could not be tampered with", key.0));
                 continue;
             }
-            if let Some(seen) = patiently(|| reader.read(key, Quorum::All, CALM_DEADLINE_MS)).await {
-                aftermath.note("the control".to_string(), key, seen.live);
+            if let Some(result) = with_retries(|| reader.read(key, Quorum::All, HEALTHY_DEADLINE_MS)).await {
+                final_state.record("the control".to_string(), key, result.live);
             }
-            let verdict = judge(&self.story.told().history, &aftermath, self.story.replicas());
-            if !verdict.iter().any(|violation| violation.oracle == oracle) {
-                report.objections.push(format!("the control failed: nobody noticed what should break oracle {oracle}"));
+            let violations = check_history(&self.shared_history.lock().history, &final_state, self.shared_history.replicas());
+            if !violations.iter().any(|violation| violation.oracle == oracle) {
+                report.failures.push(format!("the control failed: nobody noticed what should break oracle {oracle}"));
             }
         }
     }
 
     /// Creates the keys, round-robin across peers.
     async fn load(&self) -> Result<(), String> {
-        let keys: Vec<KeyId> = self.keys.iter().copied().filter(|key| Fate::of(*key).making().is_some()).collect();
-        let made = for_each(&keys, |key| {
-            let witness = self.witnesses[usize::from(key.0) % PEERS].clone();
+        let keys: Vec<KeyId> = self.keys.iter().copied().filter(|key| KeyPlan::for_key(*key).initial_write().is_some()).collect();
+        let created = for_each(&keys, |key| {
+            let recorder = self.recorders[usize::from(key.0) % PEERS].clone();
             async move {
-                let Some(deed) = Fate::of(key).making() else { return true };
-                patiently(|| witness.write(key, deed, None, CALM_DEADLINE_MS)).await.is_some()
+                let Some(op) = KeyPlan::for_key(key).initial_write() else { return true };
+                with_retries(|| recorder.write(key, op, None, HEALTHY_DEADLINE_MS)).await.is_some()
             }
         });
-        match made.await.values().filter(|is_made| !**is_made).count() {
+        match created.await.values().filter(|is_created| !**is_created).count() {
             0 => Ok(()),
             failed => Err(format!("{failed} of {} keys could not be made while all was well", keys.len())),
         }
     }
 
     /// Reads every key on both sides to obtain the contexts used during the cut.
-    async fn read_before(&self) -> BTreeMap<KeyId, [Option<Token>; 2]> {
+    async fn read_contexts(&self) -> BTreeMap<KeyId, [Option<Context>; 2]> {
         for_each(&self.keys, |key| {
-            let [left, right] = [Side::Left, Side::Right].map(|side| self.witnesses[side.peer(key)].clone());
+            let [left, right] = [Side::Left, Side::Right].map(|side| self.recorders[side.peer(key)].clone());
             async move {
-                [left.read(key, Quorum::Default, 0).await, right.read(key, Quorum::Default, 0).await].map(|seen| Some(seen?.token))
+                [left.read(key, Quorum::Default, 0).await, right.read(key, Quorum::Default, 0).await]
+                    .map(|result| Some(result?.context))
             }
         })
         .await
     }
 
     /// Applies each key's steps on both sides concurrently.
-    async fn work(&self, keys: &[KeyId], tokens: &BTreeMap<KeyId, [Option<Token>; 2]>, deadline_ms: u32) {
+    async fn write_both_sides(&self, keys: &[KeyId], contexts: &BTreeMap<KeyId, [Option<Context>; 2]>, deadline_ms: u32) {
         for_each(keys, |key| {
-            let [left, right] = [Side::Left, Side::Right].map(|side| self.witnesses[side.peer(key)].clone());
-            let [left_token, right_token] = tokens.get(&key).cloned().unwrap_or_default();
+            let [left, right] = [Side::Left, Side::Right].map(|side| self.recorders[side.peer(key)].clone());
+            let [left_context, right_context] = contexts.get(&key).cloned().unwrap_or_default();
             async move {
                 tokio::join!(
-                    go_steps(left, key, Fate::steps_of(key, Side::Left), left_token, deadline_ms),
-                    go_steps(right, key, Fate::steps_of(key, Side::Right), right_token, deadline_ms)
+                    apply_steps(left, key, KeyPlan::steps_for(key, Side::Left), left_context, deadline_ms),
+                    apply_steps(right, key, KeyPlan::steps_for(key, Side::Right), right_context, deadline_ms)
                 )
             }
         })
@@ -252,16 +259,16 @@ impl Run {
     }
 
     /// Waits until every peer has marked the other side dead. A partial cut leaves all peers alive.
-    async fn noticed(&self) -> Result<(), String> {
+    async fn wait_for_detection(&self) -> Result<(), String> {
         if self.cut == Cut::Partial {
             return Ok(());
         }
-        until("all peers take those beyond the cut for dead", async || {
+        wait_until("all peers take those beyond the cut for dead", async || {
             for peer in 0..PEERS {
-                let beyond = (0..PEERS).filter(|other| Side::of(*other) != Side::of(peer)).count();
+                let unreachable = (0..PEERS).filter(|other| Side::of_peer(*other) != Side::of_peer(peer)).count();
                 let status = self.cluster.status(peer).await?;
                 let dead = status.gossip.others.iter().filter(|view| view.state == ViewState::Dead).count();
-                (dead == beyond).then_some(())?;
+                (dead == unreachable).then_some(())?;
             }
             Some(())
         })
@@ -269,191 +276,194 @@ impl Run {
     }
 
     /// Reads every key on both sides. These reads may fail.
-    async fn read_during(&self) {
-        self.read_before().await;
+    async fn read_during_cut(&self) {
+        self.read_contexts().await;
     }
 
     /// Waits until all peers are linked, alive, free of hints and in sync, and the exchanges of `pairs` started after healing.
     /// Returns the last condition waited for.
-    async fn at_rest(&self, healed: Instant, pairs: Pairs) -> Result<String, String> {
-        let is_compared_anew = |peer: usize, other: usize| {
-            let way = Way { from: peer, to: other };
-            pairs == Pairs::All || self.cut.severs(way) || self.cut.severs(way.back())
+    async fn wait_for_convergence(&self, healed: Instant, pairs: Pairs) -> Result<String, String> {
+        let needs_fresh_exchange = |peer: usize, other: usize| {
+            let link = Link { from: peer, to: other };
+            pairs == Pairs::All || self.cut.severs(link) || self.cut.severs(link.reverse())
         };
-        let mut unrest = String::new();
-        let rest = until("no hints left, and all peers in step after healing", async || {
+        let mut blocker = String::new();
+        let converged = wait_until("no hints left, and all peers in step after healing", async || {
             for peer in 0..PEERS {
-                let anew: Vec<MemberId> = (0..PEERS)
-                    .filter(|other| is_compared_anew(peer, *other))
-                    .filter_map(|other| self.story.member(&name(other)))
+                let fresh_with: Vec<MemberId> = (0..PEERS)
+                    .filter(|other| needs_fresh_exchange(peer, *other))
+                    .filter_map(|other| self.shared_history.member(&name(other)))
                     .collect();
                 let status = self.cluster.status(peer).await?;
-                if let Some(what) = unrest_of(&status, &anew, healed.elapsed()) {
-                    unrest = what;
+                if let Some(reason) = convergence_blocker(&status, &fresh_with, healed.elapsed()) {
+                    blocker = reason;
                     return None;
                 }
             }
             Some(())
         });
-        match rest.await {
-            Ok(()) => Ok(unrest),
-            Err(error) => Err(format!("{error}; last of all {unrest}")),
+        match converged.await {
+            Ok(()) => Ok(blocker),
+            Err(error) => Err(format!("{error}; last of all {blocker}")),
         }
     }
 
     /// Reads each owner's local copy. R=1 reads trigger no read repair.
-    async fn own_copies(&self, report: &mut Report) -> Aftermath {
-        let mut aftermath = Aftermath::default();
-        for witness in &self.witnesses {
-            let is_owner = |key: &KeyId| self.story.is_owner(*key, &name(witness.peer));
+    async fn read_local_copies(&self, report: &mut Report) -> FinalState {
+        let mut final_state = FinalState::default();
+        for recorder in &self.recorders {
+            let is_owner = |key: &KeyId| self.shared_history.is_owner(*key, &name(recorder.peer));
             let keys: Vec<KeyId> = self.keys.iter().copied().filter(is_owner).collect();
-            self.ask(witness, &keys, Quorum::Exactly(1), &mut aftermath, report).await;
+            self.read_keys(recorder, &keys, Quorum::Exactly(1), &mut final_state, report).await;
         }
-        aftermath
+        final_state
     }
 
     /// Reads every key through every peer with R=all, then scans through every peer.
-    async fn all_copies(&self, aftermath: &mut Aftermath, report: &mut Report) {
-        for witness in &self.witnesses {
-            self.ask(witness, &self.keys, Quorum::All, aftermath, report).await;
+    async fn read_all_copies(&self, final_state: &mut FinalState, report: &mut Report) {
+        for recorder in &self.recorders {
+            self.read_keys(recorder, &self.keys, Quorum::All, final_state, report).await;
         }
-        for witness in &self.witnesses {
-            match patiently(|| witness.list(CALM_DEADLINE_MS)).await {
+        for recorder in &self.recorders {
+            match with_retries(|| recorder.list(HEALTHY_DEADLINE_MS)).await {
                 Some(mut keys) => {
                     match keys.iter().position(|key| *key == counter::KEY) {
-                        Some(place) => drop(keys.remove(place)),
-                        None => report.objections.push(format!("{} does not list the counter", name(witness.peer))),
+                        Some(index) => drop(keys.remove(index)),
+                        None => report.failures.push(format!("{} does not list the counter", name(recorder.peer))),
                     }
-                    aftermath.listings.push((name(witness.peer), keys));
+                    final_state.listings.push((name(recorder.peer), keys));
                 }
-                None => report.objections.push(format!("{} does not list its keys after healing", name(witness.peer))),
+                None => report.failures.push(format!("{} does not list its keys after healing", name(recorder.peer))),
             }
         }
     }
 
-    async fn ask(&self, witness: &Witness, keys: &[KeyId], r: Quorum, aftermath: &mut Aftermath, report: &mut Report) {
-        let seen = for_each(keys, |key| {
-            let witness = witness.clone();
-            async move { patiently(|| witness.read(key, r, CALM_DEADLINE_MS)).await }
+    async fn read_keys(&self, recorder: &Recorder, keys: &[KeyId], r: Quorum, final_state: &mut FinalState, report: &mut Report) {
+        let result = for_each(keys, |key| {
+            let recorder = recorder.clone();
+            async move { with_retries(|| recorder.read(key, r, HEALTHY_DEADLINE_MS)).await }
         });
-        let who = name(witness.peer);
-        for (key, seen) in seen.await {
-            let Some(seen) = seen else {
-                report.objections.push(format!("{who} does not answer for key {} after healing", key.0));
+        let observer = name(recorder.peer);
+        for (key, result) in result.await {
+            let Some(result) = result else {
+                report.failures.push(format!("{observer} does not answer for key {} after healing", key.0));
                 continue;
             };
-            let is_complete = r != Quorum::All || (seen.is_agreed && seen.owners == self.story.replicas());
+            let is_complete = r != Quorum::All || (result.is_agreed && result.owners == self.shared_history.replicas());
             if !is_complete {
-                report.objections.push(format!("{who} finds that the owners of key {} do not agree", key.0));
+                report.failures.push(format!("{observer} finds that the owners of key {} do not agree", key.0));
             }
-            aftermath.note(format!("{who} with R={r:?}"), key, seen.live);
+            final_state.record(format!("{observer} with R={r:?}"), key, result.live);
         }
     }
 
     /// Counts the writes issued during the cut, which start at index `before`.
     fn count(&self, before: usize, report: &mut Report) {
-        let told = self.story.told();
-        for write in &told.history.writes()[before..] {
-            let side = usize::from(Side::of(write.client as usize) == Side::Right);
-            report.asked[side] += 1;
+        let recorded = self.shared_history.lock();
+        for write in &recorded.history.writes()[before..] {
+            let side = usize::from(Side::of_peer(write.client as usize) == Side::Right);
+            report.issued[side] += 1;
             report.acked[side] += u64::from(write.is_acked());
             let is_unknown = write.outcome == Outcome::Unknown;
             report.unknown[side] += u64::from(is_unknown);
-            report.unknown_later[side] += u64::from(is_unknown && !is_surprised(&write.key));
+            report.unknown_later[side] += u64::from(is_unknown && !is_early(&write.key));
         }
-        report.stood_in = told.stood_in;
-        report.reads = told.history.reads().len();
+        report.fallback_writes = recorded.fallback_writes;
+        report.reads = recorded.history.reads().len();
     }
 
     /// Runs the oracles and checks that the run exercised enough to be conclusive.
-    fn weigh(&self, aftermath: &Aftermath, report: &mut Report) {
-        let told = self.story.told();
-        let objections = &mut report.objections;
-        objections.extend(told.violations.iter().map(|violation| format!("VIOLATED {violation}")));
-        let verdict = judge(&told.history, aftermath, self.story.replicas());
-        objections.extend(verdict.iter().map(|violation| format!("VIOLATED {violation}")));
+    fn check(&self, final_state: &FinalState, report: &mut Report) {
+        let recorded = self.shared_history.lock();
+        let failures = &mut report.failures;
+        failures.extend(recorded.violations.iter().map(|violation| format!("VIOLATED {violation}")));
+        let violations = check_history(&recorded.history, final_state, self.shared_history.replicas());
+        failures.extend(violations.iter().map(|violation| format!("VIOLATED {violation}")));
 
         let mut missing = 0;
         for key in &self.keys {
             let live =
-                aftermath.states.get(key).and_then(|states| states.first()).map(|(_, live)| live.clone()).unwrap_or_default();
+                final_state.states.get(key).and_then(|states| states.first()).map(|(_, live)| live.clone()).unwrap_or_default();
             let last_of = |side: Side| -> Values {
-                let own = told.history.of_key(*key).filter(|write| write.is_acked() && Side::of(write.client as usize) == side);
+                let own =
+                    recorded.history.of_key(*key).filter(|write| write.is_acked() && Side::of_peer(write.client as usize) == side);
                 own.last().map(|write| write.values.iter().map(|(_, value)| *value).collect()).unwrap_or_default()
             };
-            let are_both_there =
-                [Side::Left, Side::Right].map(last_of).iter().all(|last| !last.is_empty() && last.is_subset(&live));
-            let fate = Fate::of(*key);
-            let all_acked = told.history.of_key(*key).all(|write| write.is_acked());
+            let both_survive = [Side::Left, Side::Right].map(last_of).iter().all(|last| !last.is_empty() && last.is_subset(&live));
+            let plan = KeyPlan::for_key(*key);
+            let all_acked = recorded.history.of_key(*key).all(|write| write.is_acked());
             // Both sides' last writes survive, as siblings of the whole value or of one path.
-            report.conflicts += usize::from(are_both_there);
-            report.there += usize::from(!live.is_empty());
-            report.gone += usize::from(fate.is_end() && live.is_empty());
-            missing += usize::from(fate.is_conflict() && all_acked && !are_both_there);
+            report.conflicts += usize::from(both_survive);
+            report.live += usize::from(!live.is_empty());
+            report.deleted += usize::from(plan.ends_deleted() && live.is_empty());
+            missing += usize::from(plan.is_conflict() && all_acked && !both_survive);
         }
         if missing > 0 {
-            objections.push(format!("{missing} keys were written in both parts, and have no siblings"));
+            failures.push(format!("{missing} keys were written in both parts, and have no siblings"));
         }
-        let mut demand = |is_met: bool, what: &str| {
+        let mut require = |is_met: bool, reason: &str| {
             if !is_met {
-                objections.push(format!("too little was tried: {what}"));
+                failures.push(format!("too little was tried: {reason}"));
             }
         };
         for (side, name) in ["left", "right"].into_iter().enumerate() {
-            let share = report.acked[side] as f64 / report.asked[side].max(1) as f64;
-            let what = format!("the {name} part had {} of {} writes acknowledged", report.acked[side], report.asked[side]);
-            demand(share >= ACKED_SHARE_LEAST, &what);
+            let share = report.acked[side] as f64 / report.issued[side].max(1) as f64;
+            let reason = format!("the {name} part had {} of {} writes acknowledged", report.acked[side], report.issued[side]);
+            require(share >= ACKED_SHARE_MIN, &reason);
         }
-        let share = report.counted.acked as f64 / (INCREMENTS as f64 * PEERS as f64);
-        demand(share >= ACKED_SHARE_LEAST, &format!("of {INCREMENTS} increments of each client {:?}", report.counted));
-        demand(report.conflicts > 0, "no key has siblings");
-        demand(report.gone > 0, "no key was removed");
-        demand(self.cut == Cut::Partial || report.stood_in > 0, "nobody stood in");
+        let share = report.increments.acked as f64 / (INCREMENTS as f64 * PEERS as f64);
+        require(share >= ACKED_SHARE_MIN, &format!("of {INCREMENTS} increments of each client {:?}", report.increments));
+        require(report.conflicts > 0, "no key has siblings");
+        require(report.deleted > 0, "no key was removed");
+        require(self.cut == Cut::Partial || report.fallback_writes > 0, "nobody stood in");
     }
 }
 
 /// True if the key is written before the cut is detected.
-fn is_surprised(key: &KeyId) -> bool {
-    key.0 % SURPRISED_EVERY == SURPRISED_EVERY - 1
+fn is_early(key: &KeyId) -> bool {
+    key.0 % EARLY_KEY_STRIDE == EARLY_KEY_STRIDE - 1
 }
 
-/// Why a peer has not converged, or `None` if it has. `healed` is the time since healing; exchanges with the members in `anew` must
+/// Why a peer has not converged, or `None` if it has. `healed` is the time since healing; exchanges with the members in `fresh_with` must
 /// be more recent than that.
-pub(super) fn unrest_of(status: &Status, anew: &[MemberId], healed: Duration) -> Option<String> {
+pub(super) fn convergence_blocker(status: &Status, fresh_with: &[MemberId], healed: Duration) -> Option<String> {
     let Status { member, links, comparisons, gossip } = status;
     let incomplete = member.incomplete_partitions;
     if incomplete > 0 {
         return Some(format!("{} has lost something of {incomplete} partitions", member.name));
     }
-    let name = |of| links.iter().find(|link| link.member == of).map_or("a member", |link| &link.name);
+    let name = |id| links.iter().find(|link| link.member == id).map_or("a member", |link| &link.name);
     let no_link = links.iter().find(|link| !link.up).map(|link| format!("has no link to {}", link.name));
     let dead = gossip.others.iter().find(|view| view.state != ViewState::Alive);
-    let debt = member.debts.iter().find(|debt| debt.hints > 0);
-    let is_fresh = |with: &ComparisonStatus| {
-        !anew.contains(&with.member) || with.all_within_ms.is_some_and(|ms| u128::from(ms) < healed.as_millis())
+    let hint_target = member.debts.iter().find(|hint_target| hint_target.hints > 0);
+    let is_fresh = |exchange: &ComparisonStatus| {
+        !fresh_with.contains(&exchange.member) || exchange.all_within_ms.is_some_and(|ms| u128::from(ms) < healed.as_millis())
     };
-    let differs = comparisons.iter().find(|with| with.in_step != with.partitions || !is_fresh(with));
-    let what = no_link
+    let differs = comparisons.iter().find(|exchange| exchange.in_step != exchange.partitions || !is_fresh(exchange));
+    let reason = no_link
         .or_else(|| dead.map(|view| format!("takes {} for {:?}", name(view.member), view.state)))
-        .or_else(|| debt.map(|debt| format!("keeps {} keys for {}", debt.hints, debt.name)))
+        .or_else(|| hint_target.map(|hint_target| format!("keeps {} keys for {}", hint_target.hints, hint_target.name)))
         .or_else(|| {
-            differs.map(|with| {
-                let (name, within) = (name(with.member), with.all_within_ms.map_or(u64::MAX, |ms| ms / 1_000));
-                format!("is in step with {name} in {} of {} partitions, compared within {within} s", with.in_step, with.partitions)
+            differs.map(|exchange| {
+                let (name, within) = (name(exchange.member), exchange.all_within_ms.map_or(u64::MAX, |ms| ms / 1_000));
+                format!(
+                    "is in step with {name} in {} of {} partitions, compared within {within} s",
+                    exchange.in_step, exchange.partitions
+                )
             })
         });
-    what.map(|what| format!("{} {what}", member.name))
+    reason.map(|reason| format!("{} {reason}", member.name))
 }
 
 /// Applies one side's steps to a key, passing on the context of each response.
-async fn go_steps(witness: Witness, key: KeyId, steps: &[Step], mut token: Option<Token>, deadline_ms: u32) {
-    for (deed, has_context) in steps {
-        let with = token.as_ref().filter(|_| *has_context);
-        if *has_context && with.is_none() {
+async fn apply_steps(recorder: Recorder, key: KeyId, steps: &[Step], mut context: Option<Context>, deadline_ms: u32) {
+    for (op, has_context) in steps {
+        let sent_context = context.as_ref().filter(|_| *has_context);
+        if *has_context && sent_context.is_none() {
             return;
         }
-        match witness.write(key, *deed, with, deadline_ms).await {
-            Some(next) => token = Some(next),
+        match recorder.write(key, *op, sent_context, deadline_ms).await {
+            Some(next) => context = Some(next),
             // Stop at the first unacknowledged write.
             None => return,
         }
@@ -461,9 +471,9 @@ async fn go_steps(witness: Witness, key: KeyId, steps: &[Step], mut token: Optio
 }
 
 /// Retries a request on a healthy network: on a loaded host, a peer may be slow or briefly marked dead.
-pub(super) async fn patiently<T, F: Future<Output = Option<T>>>(mut ask: impl FnMut() -> F) -> Option<T> {
-    for _ in 0..CALM_TRIES {
-        if let Some(answer) = ask().await {
+pub(super) async fn with_retries<T, F: Future<Output = Option<T>>>(mut request: impl FnMut() -> F) -> Option<T> {
+    for _ in 0..HEALTHY_ATTEMPTS {
+        if let Some(answer) = request().await {
             return Some(answer);
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -494,27 +504,28 @@ where
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (side, name) in ["two peers:", "three peers:"].into_iter().enumerate() {
-            let (asked, acked, unknown, later) = (self.asked[side], self.acked[side], self.unknown[side], self.unknown_later[side]);
-            let refused = asked - acked - unknown;
+            let (issued, acked, unknown, later) =
+                (self.issued[side], self.acked[side], self.unknown[side], self.unknown_later[side]);
+            let refused = issued - acked - unknown;
             writeln!(
                 f,
-                "  {name:<12} {acked} of {asked} writes acknowledged, {unknown} unknown ({} surprised by the cut), {refused} refused",
+                "  {name:<12} {acked} of {issued} writes acknowledged, {unknown} unknown ({} surprised by the cut), {refused} refused",
                 unknown - later
             )?;
         }
         writeln!(
             f,
             "  {} writes with the help of stand-ins; at rest {:.1} s after healing (before that: {})",
-            self.stood_in,
+            self.fallback_writes,
             self.healing.as_secs_f64(),
             if self.waited_for.is_empty() { "nothing" } else { &self.waited_for }
         )?;
-        let Count { acked, unknown, refused } = self.counted;
+        let Count { acked, unknown, refused } = self.increments;
         writeln!(f, "  one counter: {acked} increments acknowledged by five peers, {unknown} unknown, {refused} refused")?;
         write!(
             f,
             "  {} keys are there, {} of them with siblings; {} were removed and are gone; {} reads",
-            self.there, self.conflicts, self.gone, self.reads
+            self.live, self.conflicts, self.deleted, self.reads
         )
     }
 }

@@ -1,7 +1,7 @@
 //! Network partition shapes, and the operations that each side applies to each key.
 
-use super::proxy::Way;
-use super::recorder::Deed;
+use super::proxy::Link;
+use super::recorder::WriteOp;
 use crate::history::KeyId;
 
 /// The shape of a network partition.
@@ -20,12 +20,12 @@ impl Cut {
     pub const ALL: [(&str, Cut); 3] = [("halves", Cut::Halves), ("one-way", Cut::OneWay), ("partial", Cut::Partial)];
 
     /// True if this directed link is cut.
-    pub fn severs(self, way: Way) -> bool {
-        let (from, to) = (Side::of(way.from), Side::of(way.to));
+    pub fn severs(self, link: Link) -> bool {
+        let (from, to) = (Side::of_peer(link.from), Side::of_peer(link.to));
         match self {
             Cut::Halves => from != to,
             Cut::OneWay => from == Side::Left && to == Side::Right,
-            Cut::Partial => matches!((way.from.min(way.to), way.from.max(way.to)), (0, 2) | (1, 3)),
+            Cut::Partial => matches!((link.from.min(link.to), link.from.max(link.to)), (0, 2) | (1, 3)),
         }
     }
 }
@@ -45,7 +45,7 @@ const LEFT_PEERS: usize = 2;
 
 impl Side {
     /// The side that a peer is on.
-    pub fn of(peer: usize) -> Side {
+    pub fn of_peer(peer: usize) -> Side {
         if peer < LEFT_PEERS { Side::Left } else { Side::Right }
     }
 
@@ -60,7 +60,7 @@ impl Side {
 
 /// The operations on a key during the network partition. The sides swap roles for half of the keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum KeyPlan {
     /// No writes.
     Untouched,
     /// One side overwrites the key.
@@ -76,83 +76,83 @@ pub enum Fate {
     /// One side deletes it and the other overwrites it.
     RemovedAndReplaced,
     /// One side deletes and recreates it and the other overwrites it.
-    AnewAndReplaced,
+    RecreatedAndReplaced,
     /// Each side sets its own document path and a shared one.
     BothPatch,
     /// Both sides overwrite it without a context.
     BothBlind,
     /// Both sides create it.
-    BothMake,
+    BothCreate,
     /// One side deletes it without a context, which requires reachable owners.
     RemovedBlind,
 }
 
-const FATES: [Fate; 12] = [
-    Fate::Untouched,
-    Fate::Replaced,
-    Fate::BothReplace,
-    Fate::TwiceAndOnce,
-    Fate::Removed,
-    Fate::BothRemove,
-    Fate::RemovedAndReplaced,
-    Fate::AnewAndReplaced,
-    Fate::BothPatch,
-    Fate::BothBlind,
-    Fate::BothMake,
-    Fate::RemovedBlind,
+const KEY_PLANS: [KeyPlan; 12] = [
+    KeyPlan::Untouched,
+    KeyPlan::Replaced,
+    KeyPlan::BothReplace,
+    KeyPlan::TwiceAndOnce,
+    KeyPlan::Removed,
+    KeyPlan::BothRemove,
+    KeyPlan::RemovedAndReplaced,
+    KeyPlan::RecreatedAndReplaced,
+    KeyPlan::BothPatch,
+    KeyPlan::BothBlind,
+    KeyPlan::BothCreate,
+    KeyPlan::RemovedBlind,
 ];
 
 /// An operation, and whether it carries the context from that side's last response.
-pub type Step = (Deed, bool);
+pub type Step = (WriteOp, bool);
 
-impl Fate {
+impl KeyPlan {
     /// The operations assigned to `key`.
-    pub fn of(key: KeyId) -> Fate {
-        FATES[usize::from(key.0) % FATES.len()]
+    pub fn for_key(key: KeyId) -> KeyPlan {
+        KEY_PLANS[usize::from(key.0) % KEY_PLANS.len()]
     }
 
     /// The write that creates the key before the cut, if any.
-    pub fn making(self) -> Option<Deed> {
+    pub fn initial_write(self) -> Option<WriteOp> {
         match self {
-            Fate::BothMake => None,
-            Fate::BothPatch => Some(Deed::PutAt(&["one", "other", "shared"])),
-            _ => Some(Deed::Put),
+            KeyPlan::BothCreate => None,
+            KeyPlan::BothPatch => Some(WriteOp::PutDocument(&["one", "other", "shared"])),
+            _ => Some(WriteOp::Put),
         }
     }
 
     fn steps(self) -> [&'static [Step]; 2] {
-        const PUT: Step = (Deed::Put, true);
-        const REMOVE: Step = (Deed::Remove, true);
-        const SHARED: Step = (Deed::Set("shared"), true);
+        const PUT: Step = (WriteOp::Put, true);
+        const REMOVE: Step = (WriteOp::Remove, true);
+        const SHARED: Step = (WriteOp::Set("shared"), true);
         match self {
-            Fate::Untouched => [&[], &[]],
-            Fate::Replaced => [&[PUT], &[]],
-            Fate::BothReplace => [&[PUT], &[PUT]],
-            Fate::TwiceAndOnce => [&[PUT, PUT], &[PUT]],
-            Fate::Removed => [&[REMOVE], &[]],
-            Fate::BothRemove => [&[REMOVE], &[REMOVE]],
-            Fate::RemovedAndReplaced => [&[REMOVE], &[PUT]],
-            Fate::AnewAndReplaced => [&[REMOVE, PUT], &[PUT]],
-            Fate::BothPatch => [&[(Deed::Set("one"), true), SHARED], &[(Deed::Set("other"), true), SHARED]],
-            Fate::BothBlind | Fate::BothMake => [&[(Deed::Put, false)], &[(Deed::Put, false)]],
-            Fate::RemovedBlind => [&[(Deed::Remove, false)], &[]],
+            KeyPlan::Untouched => [&[], &[]],
+            KeyPlan::Replaced => [&[PUT], &[]],
+            KeyPlan::BothReplace => [&[PUT], &[PUT]],
+            KeyPlan::TwiceAndOnce => [&[PUT, PUT], &[PUT]],
+            KeyPlan::Removed => [&[REMOVE], &[]],
+            KeyPlan::BothRemove => [&[REMOVE], &[REMOVE]],
+            KeyPlan::RemovedAndReplaced => [&[REMOVE], &[PUT]],
+            KeyPlan::RecreatedAndReplaced => [&[REMOVE, PUT], &[PUT]],
+            KeyPlan::BothPatch => [&[(WriteOp::Set("one"), true), SHARED], &[(WriteOp::Set("other"), true), SHARED]],
+            KeyPlan::BothBlind | KeyPlan::BothCreate => [&[(WriteOp::Put, false)], &[(WriteOp::Put, false)]],
+            KeyPlan::RemovedBlind => [&[(WriteOp::Remove, false)], &[]],
         }
     }
 
     /// The steps that `side` applies to `key`.
-    pub fn steps_of(key: KeyId, side: Side) -> &'static [Step] {
-        let [one, other] = Fate::of(key).steps();
-        let is_exchanged = (usize::from(key.0) / FATES.len()) % 2 == 1;
-        if (side == Side::Left) != is_exchanged { one } else { other }
+    pub fn steps_for(key: KeyId, side: Side) -> &'static [Step] {
+        let [one, other] = KeyPlan::for_key(key).steps();
+        let is_swapped = (usize::from(key.0) / KEY_PLANS.len()) % 2 == 1;
+        if (side == Side::Left) != is_swapped { one } else { other }
     }
 
     /// True if the sides conflict whatever traffic passes: neither side's contexts include the other's writes.
     pub fn is_conflict(self) -> bool {
-        matches!(self, Fate::BothReplace | Fate::TwiceAndOnce | Fate::AnewAndReplaced | Fate::BothPatch)
+        matches!(self, KeyPlan::BothReplace | KeyPlan::TwiceAndOnce | KeyPlan::RecreatedAndReplaced | KeyPlan::BothPatch)
     }
 
     /// True if the key ends up deleted.
-    pub fn is_end(self) -> bool {
-        matches!(self, Fate::Removed | Fate::BothRemove)
+    pub fn ends_deleted(self) -> bool {
+        matches!(self, KeyPlan::Removed | KeyPlan::BothRemove)
     }
 }

@@ -12,7 +12,7 @@ use std::process::Command;
 pub struct Program {
     path: PathBuf,
     /// Parent of the cluster directories.
-    pub(super) folders: PathBuf,
+    pub(super) temp_root: PathBuf,
     /// Extra environment variables for peers.
     environment: Vec<(String, String)>,
     /// An strace `inject` expression applied to all peers.
@@ -22,14 +22,14 @@ pub struct Program {
 impl Program {
     /// Uses the binary at `path`.
     pub fn at(path: &Path) -> Program {
-        Program { path: path.to_path_buf(), folders: std::env::temp_dir(), environment: Vec::new(), injected: None }
+        Program { path: path.to_path_buf(), temp_root: std::env::temp_dir(), environment: Vec::new(), injected: None }
     }
 
     /// Builds the binary with mutants (`henge::broken`) and enables the named one.
     ///
     /// # Errors
     /// The mutant is unknown, or cargo cannot be started or fails.
-    pub fn with_bug(name: &str) -> Result<Program, String> {
+    pub fn with_mutant(name: &str) -> Result<Program, String> {
         if !Rule::ALL.iter().any(|(known, ..)| *known == name) {
             return Err(format!("{name:?} is no bug that can be planted: src/broken.rs names them"));
         }
@@ -39,13 +39,13 @@ impl Program {
     }
 
     /// Makes every sync report success without syncing.
-    pub fn with_lying_syncs(self) -> Program {
+    pub fn with_noop_syncs(self) -> Program {
         Program { injected: Some("fdatasync,fsync,sync_file_range:retval=0".to_string()), ..self }
     }
 
     /// Parent of the cluster directories.
-    pub fn folders(&self) -> &Path {
-        &self.folders
+    pub fn temp_root(&self) -> &Path {
+        &self.temp_root
     }
 
     /// Builds `henge` with the harness's own profile and target directory.
@@ -63,16 +63,16 @@ impl Program {
         })?;
         let path = into.program("henge");
         match status.success() && path.exists() {
-            true => Ok(Program { folders: into.target.join("tmp"), ..Program::at(&path) }),
+            true => Ok(Program { temp_root: into.target.join("tmp"), ..Program::at(&path) }),
             false => Err(format!("cargo has not built {}: {status}", path.display())),
         }
     }
 
     pub(super) fn command(&self) -> Command {
-        self.as_told(Command::new(&self.path))
+        self.with_environment(Command::new(&self.path))
     }
 
-    fn as_told(&self, mut command: Command) -> Command {
+    fn with_environment(&self, mut command: Command) -> Command {
         // Peers must not inherit settings from the developer's shell.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HENGE_")) {
             command.env_remove(name);
@@ -83,35 +83,38 @@ impl Program {
 
     /// The `serve` command for a peer, in its mount and network namespaces and under strace if faults are injected. The spawned
     /// process is always the peer itself.
-    pub(super) fn serve(&self, number: usize, (disks, network): Places<'_>, trace: &Path, launch: &Launch) -> Command {
+    pub(super) fn serve(&self, index: usize, (disks, network): Isolation<'_>, trace: &Path, launch: &Launch) -> Command {
         let injected = match launch {
-            Launch::Failing(injected) => Some(injected),
+            Launch::InjectFaults(injected) => Some(injected),
             _ => self.injected.as_ref(),
         };
-        let begin = |program: &Path| match (disks, network) {
+        let base_command = |program: &Path| match (disks, network) {
             (None, None) => Command::new(program),
-            (Some(disks), None) => disks.inside(program),
-            (disks, Some(network)) => network.inside(number, disks.map(Disks::entrance).as_deref(), program),
+            (Some(disks), None) => disks.command(program),
+            (disks, Some(network)) => network.command(index, disks.map(Disks::nsenter_arg).as_deref(), program),
         };
         let mut command = match injected {
             Some(injected) => {
-                let mut command = begin(Path::new("strace"));
+                let mut command = base_command(Path::new("strace"));
                 let traced = injected.split(':').next().unwrap_or_default();
-                let told = if matches!(launch, Launch::Failing(_)) { trace } else { Path::new("/dev/null") };
-                command.args(["-D", "-f", "--seccomp-bpf", "-o"]).arg(told).arg("-e").arg(format!("trace={traced}"));
+                let trace_output = if matches!(launch, Launch::InjectFaults(_)) { trace } else { Path::new("/dev/null") };
+                command.args(["-D", "-f", "--seccomp-bpf", "-o"]).arg(trace_output).arg("-e").arg(format!("trace={traced}"));
                 command.arg("-e").arg(format!("inject={injected}")).arg(&self.path);
                 command
             }
-            None => begin(&self.path),
+            None => base_command(&self.path),
         };
         command.arg("serve");
-        let mut command = self.as_told(command);
+        let mut command = self.with_environment(command);
         match launch {
-            Launch::Plain | Launch::Failing(_) => {}
+            Launch::Plain | Launch::InjectFaults(_) => {}
             Launch::Quarantine => drop(command.arg("--quarantine")),
             Launch::Replace { member, from } => drop(command.args(["--replace", member, "--from", from])),
-            Launch::Clock { library, ahead_s } => {
-                command.env("LD_PRELOAD", library).env("FAKETIME", format!("{ahead_s:+}")).env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+            Launch::Clock { library, offset_s } => {
+                command
+                    .env("LD_PRELOAD", library)
+                    .env("FAKETIME", format!("{offset_s:+}"))
+                    .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
                 command.env("FAKETIME_DONT_RESET", "1");
             }
         }
@@ -120,7 +123,7 @@ impl Program {
 }
 
 /// The peers' mount and network namespaces, if used.
-pub(super) type Places<'a> = (Option<&'a Disks>, Option<&'a Namespaces>);
+pub(super) type Isolation<'a> = (Option<&'a Disks>, Option<&'a Namespaces>);
 
 /// How a peer is started.
 #[derive(Clone, Debug)]
@@ -137,12 +140,12 @@ pub enum Launch {
         from: String,
     },
     /// With system call faults, given as an strace `inject` expression.
-    Failing(String),
+    InjectFaults(String),
     /// With a skewed wall clock.
     Clock {
         /// Path of libfaketime.
         library: PathBuf,
         /// Offset in seconds; positive is ahead.
-        ahead_s: i64,
+        offset_s: i64,
     },
 }

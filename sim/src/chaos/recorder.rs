@@ -1,7 +1,7 @@
 //! Clients that record their requests and responses as a history for the oracles.
 //!
 //! A pinned client uses the real client library against one peer, bypassing the proxy and never failing over, so it is always on
-//! that peer's side of a cut. All clients record into one [`Story`].
+//! that peer's side of a cut. All clients record into one [`SharedHistory`].
 
 use crate::history::{Expiry, History, KeyId, Outcome, Read, Scope, Target, ValueId, Values, Write, WriteId, values_in};
 use crate::oracle::Violation;
@@ -20,15 +20,15 @@ use std::time::Instant;
 
 /// A shared handle to the history recorded by all clients.
 #[derive(Clone)]
-pub struct Story {
-    inner: Arc<Mutex<Told>>,
-    begin: Instant,
+pub struct SharedHistory {
+    inner: Arc<Mutex<Recorded>>,
+    started_at: Instant,
     ring: Arc<RingTable>,
 }
 
 /// The history and statistics recorded so far.
 #[derive(Default)]
-pub struct Told {
+pub struct Recorded {
     /// All writes and answered reads.
     pub history: History,
     /// The value of each dot seen in a receipt.
@@ -36,23 +36,23 @@ pub struct Told {
     /// Violations found in individual responses.
     pub violations: Vec<Violation>,
     /// Writes acknowledged by at least one fallback node.
-    pub stood_in: u64,
+    pub fallback_writes: u64,
     /// A disk fault was injected, so storage errors are allowed.
     pub may_fail_storage: bool,
     /// Reads issued, including failed ones.
-    pub reads_asked: u64,
+    pub reads_issued: u64,
     next_value: u64,
 }
 
 /// A write operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Deed {
+pub enum WriteOp {
     /// Writes a new plain value.
     Put,
     /// Writes a new plain value with this many bytes of padding.
-    PutLong(usize),
+    PutLarge(usize),
     /// Writes a document with a new value at each of these paths.
-    PutAt(&'static [&'static str]),
+    PutDocument(&'static [&'static str]),
     /// Sets a new value at a path.
     Set(&'static str),
     /// Deletes the key.
@@ -61,18 +61,18 @@ pub enum Deed {
 
 /// A signed context and the values that it supersedes.
 #[derive(Clone, Debug)]
-pub struct Token {
-    sealed: Bytes,
-    covers: Values,
+pub struct Context {
+    signed: Bytes,
+    supersedes: Values,
 }
 
 /// The result of a read.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct ReadResult {
     /// The values that are live.
     pub live: Values,
     /// The context that came with them.
-    pub token: Token,
+    pub context: Context,
     /// Number of owners with complete data that responded.
     pub owners: usize,
     /// True if all responders held the same state.
@@ -81,54 +81,55 @@ pub struct Seen {
 
 /// A history-recording client.
 #[derive(Clone)]
-pub struct Witness {
+pub struct Recorder {
     /// Index of the peer that this client is pinned to. Unpinned clients are numbered after the peers.
     pub peer: usize,
     client: Client,
     /// `None` for an unpinned client.
     address: Option<String>,
-    story: Story,
+    shared_history: SharedHistory,
 }
 
-impl Story {
+impl SharedHistory {
     /// An empty history for a cluster with this ring.
-    pub fn new(ring: Arc<RingTable>) -> Story {
-        Story { inner: Arc::default(), begin: Instant::now(), ring }
+    pub fn new(ring: Arc<RingTable>) -> SharedHistory {
+        SharedHistory { inner: Arc::default(), started_at: Instant::now(), ring }
     }
 
     /// Starts a new history for the same cluster, carrying over the known dots and the value counter.
-    pub fn sequel(&self) -> Story {
-        let mut told = self.told();
-        let (dots, next_value) = (std::mem::take(&mut told.dots), told.next_value);
-        let next = Told { dots, next_value, ..Told::default() };
-        drop(told);
-        Story { inner: Arc::new(Mutex::new(next)), begin: self.begin, ring: self.ring.clone() }
+    pub fn next_history(&self) -> SharedHistory {
+        let mut recorded = self.lock();
+        let (dots, next_value) = (std::mem::take(&mut recorded.dots), recorded.next_value);
+        let next = Recorded { dots, next_value, ..Recorded::default() };
+        drop(recorded);
+        SharedHistory { inner: Arc::new(Mutex::new(next)), started_at: self.started_at, ring: self.ring.clone() }
     }
 
     /// Formats the history with one operation per line, sorted by key.
     pub fn to_text(&self) -> String {
-        let told = self.told();
-        let line =
-            |key: KeyId, begin: u64, what: &dyn std::fmt::Debug| format!("key {:>4} {:>9} ms {what:?}", key.0, begin / 1_000);
-        let writes = told.history.writes().iter().map(|write| line(write.key, write.invoked, write));
-        let reads = told.history.reads().iter().map(|read| line(read.key, read.invoked, read));
+        let recorded = self.lock();
+        let line = |key: KeyId, invoked: u64, operation: &dyn std::fmt::Debug| {
+            format!("key {:>4} {:>9} ms {operation:?}", key.0, invoked / 1_000)
+        };
+        let writes = recorded.history.writes().iter().map(|write| line(write.key, write.invoked, write));
+        let reads = recorded.history.reads().iter().map(|read| line(read.key, read.invoked, read));
         let mut lines: Vec<String> = writes.chain(reads).collect();
         lines.sort_unstable();
         lines.join("\n") + "\n"
     }
 
     /// Marks the cluster as quiescent: unacknowledged writes can no longer take effect.
-    pub fn is_quiet(&self) {
+    pub fn mark_quiescent(&self) {
         let now = self.now();
-        let mut told = self.told();
-        for id in 0..told.history.writes().len() {
-            let write = told.history.write_mut(WriteId(id));
+        let mut recorded = self.lock();
+        for id in 0..recorded.history.writes().len() {
+            let write = recorded.history.write_mut(WriteId(id));
             write.until = write.until.min(now);
         }
     }
 
     /// Locks the recorded state.
-    pub fn told(&self) -> MutexGuard<'_, Told> {
+    pub fn lock(&self) -> MutexGuard<'_, Recorded> {
         // Poisoning can be ignored: a panic ends the run anyway.
         self.inner.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
@@ -159,27 +160,27 @@ impl Story {
 
     /// Microseconds since the run began.
     fn now(&self) -> u64 {
-        self.begin.elapsed().as_micros() as u64
+        self.started_at.elapsed().as_micros() as u64
     }
 
-    fn invoke(&self, client: u64, key: KeyId, deed: Deed, token: Option<&Token>) -> WriteId {
-        let mut told = self.told();
+    fn invoke(&self, client: u64, key: KeyId, op: WriteOp, context: Option<&Context>) -> WriteId {
+        let mut recorded = self.lock();
         let mut new = |path: &str| {
-            told.next_value += 1;
-            (path.to_string(), ValueId(told.next_value))
+            recorded.next_value += 1;
+            (path.to_string(), ValueId(recorded.next_value))
         };
-        let (scope, values) = match deed {
-            Deed::Put | Deed::PutLong(_) => (Scope::Whole, vec![new("")]),
-            Deed::PutAt(paths) => (Scope::Whole, paths.iter().map(|path| new(path)).collect()),
-            Deed::Set(path) => (Scope::Paths(vec![Target { path: path.to_string(), is_removal: false }]), vec![new(path)]),
-            Deed::Remove => (Scope::Whole, Vec::new()),
+        let (scope, values) = match op {
+            WriteOp::Put | WriteOp::PutLarge(_) => (Scope::Whole, vec![new("")]),
+            WriteOp::PutDocument(paths) => (Scope::Whole, paths.iter().map(|path| new(path)).collect()),
+            WriteOp::Set(path) => (Scope::Paths(vec![Target { path: path.to_string(), is_removal: false }]), vec![new(path)]),
+            WriteOp::Remove => (Scope::Whole, Vec::new()),
         };
-        told.history.invoke(Write {
+        recorded.history.invoke(Write {
             client,
             key,
             scope,
             values,
-            context: token.map(|token| token.covers.clone()),
+            context: context.map(|context| context.supersedes.clone()),
             expiry: Expiry::default(),
             invoked: self.now(),
             // A message held by a cut can be delivered arbitrarily late.
@@ -191,17 +192,17 @@ impl Story {
     }
 
     /// Records an acknowledged write and returns the client's new context.
-    fn on_written(&self, id: WriteId, receipt: &Receipt, may_be_retried: bool) -> Token {
-        let (now, owners, replicas) = (self.now(), self.owners(self.told().history.write(id).key), self.replicas());
-        let mut told = self.told();
-        let Told { history, dots, violations, stood_in, .. } = &mut *told;
+    fn on_written(&self, id: WriteId, receipt: &Receipt, may_be_retried: bool) -> Context {
+        let (now, owners, replicas) = (self.now(), self.owners(self.lock().history.write(id).key), self.replicas());
+        let mut recorded = self.lock();
+        let Recorded { history, dots, violations, fallback_writes, .. } = &mut *recorded;
         let key = history.write(id).key;
         let partition = self.partition(key);
         let acked: BTreeSet<MemberId> = receipt.acks.iter().map(|ack| ack.member).collect();
-        let takers = Takers { owners: &owners, acked: &acked, stood_in: &receipt.stood_in };
-        violations.extend(judge_acks(history.write(id), replicas / 2 + 1, &takers));
-        *stood_in += u64::from(!receipt.stood_in.is_empty());
-        violations.extend(note_dots(dots, history, id, partition, &receipt.dots));
+        let ackers = Takers { owners: &owners, acked: &acked, stood_in: &receipt.stood_in };
+        violations.extend(judge_acks(history.write(id), replicas / 2 + 1, &ackers));
+        *fallback_writes += u64::from(!receipt.stood_in.is_empty());
+        violations.extend(record_dots(dots, history, id, partition, &receipt.dots));
         let all_known = receipt.covered.iter().all(|dot| dots.is_known(partition, *dot));
         let covered = dots.values(partition, &receipt.covered);
         let write = history.write_mut(id);
@@ -212,34 +213,34 @@ impl Story {
         // The oracle cannot trace unknown dots, so the write is then allowed to have superseded any value present.
         write.is_retried = !all_known || may_be_retried;
         write.covered = covered;
-        let mut covers: Values = write.values.iter().map(|(_, value)| *value).collect();
-        covers.extend(write.covered.iter().chain(write.context.iter().flatten()));
-        Token { sealed: receipt.context.clone(), covers }
+        let mut supersedes: Values = write.values.iter().map(|(_, value)| *value).collect();
+        supersedes.extend(write.covered.iter().chain(write.context.iter().flatten()));
+        Context { signed: receipt.context.clone(), supersedes }
     }
 
-    fn on_not_written(&self, id: WriteId, failure: &Failure) {
-        let mut told = self.told();
+    fn on_write_failed(&self, id: WriteId, failure: &Failure) {
+        let mut recorded = self.lock();
         let outcome = if failure.kind == FailureKind::Unknown { Outcome::Unknown } else { Outcome::Refused };
-        told.history.write_mut(id).outcome = outcome;
-        let may_fail = told.may_fail_storage;
-        told.violations.extend(unfounded(failure, may_fail));
+        recorded.history.write_mut(id).outcome = outcome;
+        let may_fail = recorded.may_fail_storage;
+        recorded.violations.extend(unexpected_failure(failure, may_fail));
     }
 
-    fn on_read(&self, mut read: Read, reply: Reply) -> Option<Seen> {
-        let (live, context, owners, is_agreed, dots) = match reply {
+    fn on_read(&self, mut read: Read, reply: Reply) -> Option<ReadResult> {
+        let (live, signed, owners, is_agreed, dots) = match reply {
             Reply::Found(found) => {
                 let owners = found.answered.saturating_sub(found.stood_in);
                 (values_of(&found), found.context, owners, found.agreed == found.answered, found.dots)
             }
             Reply::Missing(missing) => (Values::new(), missing.context, missing.answered, true, Default::default()),
             Reply::Failed(failure) => {
-                let mut told = self.told();
-                let may_fail = told.may_fail_storage;
-                told.violations.extend(unfounded(&failure, may_fail));
+                let mut recorded = self.lock();
+                let may_fail = recorded.may_fail_storage;
+                recorded.violations.extend(unexpected_failure(&failure, may_fail));
                 return None;
             }
             other => {
-                self.told().violations.push(Violation::new("i", format!("a read is answered {other:?}")));
+                self.lock().violations.push(Violation::new("i", format!("a read is answered {other:?}")));
                 return None;
             }
         };
@@ -247,45 +248,45 @@ impl Story {
         read.r = read.r.min(usize::from(owners));
         read.shown = live.clone();
         let (key, partition) = (read.key, self.partition(read.key));
-        let mut told = self.told();
-        let named = told.dots.values(partition, &dots);
-        if dots.iter().all(|dot| told.dots.is_known(partition, *dot)) && named != live {
-            let what = format!("an answer for key {} shows {live:?}, and its dots name {named:?}", key.0);
-            told.violations.push(Violation::new("b: phantom", what));
+        let mut recorded = self.lock();
+        let named = recorded.dots.values(partition, &dots);
+        if dots.iter().all(|dot| recorded.dots.is_known(partition, *dot)) && named != live {
+            let message = format!("an answer for key {} shows {live:?}, and its dots name {named:?}", key.0);
+            recorded.violations.push(Violation::new("b: phantom", message));
         }
-        told.history.note_read(read);
-        Some(Seen { token: Token { sealed: context, covers: live.clone() }, live, owners: usize::from(owners), is_agreed })
+        recorded.history.note_read(read);
+        Some(ReadResult { context: Context { signed, supersedes: live.clone() }, live, owners: usize::from(owners), is_agreed })
     }
 }
 
-impl Witness {
+impl Recorder {
     /// A client pinned to `peer`, at an address that bypasses the proxy.
     ///
     /// # Errors
     /// The peer does not respond.
-    pub async fn beside(peer: usize, address: &str, story: &Story) -> Result<Witness, String> {
+    pub async fn pinned(peer: usize, address: &str, shared_history: &SharedHistory) -> Result<Recorder, String> {
         let client = Client::connect(&[address.to_string()], Options::default()).await;
         let client = client.map_err(|error| format!("no client at peer {}: {error}", peer + 1))?;
-        Ok(Witness { peer, client, address: Some(address.to_string()), story: story.clone() })
+        Ok(Recorder { peer, client, address: Some(address.to_string()), shared_history: shared_history.clone() })
     }
 
     /// An unpinned client, with normal routing, failover and retries.
     ///
     /// # Errors
     /// No peer responds.
-    pub async fn traveller(number: usize, addresses: &[String], story: &Story) -> Result<Witness, String> {
+    pub async fn unpinned(number: usize, addresses: &[String], shared_history: &SharedHistory) -> Result<Recorder, String> {
         let client = Client::connect(addresses, Options::default()).await;
         let client = client.map_err(|error| format!("no client: {error}"))?;
-        Ok(Witness { peer: number, client, address: None, story: story.clone() })
+        Ok(Recorder { peer: number, client, address: None, shared_history: shared_history.clone() })
     }
 
     /// The same client, recording into another history.
-    pub fn in_story(&self, story: &Story) -> Witness {
-        Witness { story: story.clone(), ..self.clone() }
+    pub fn with_history(&self, shared_history: &SharedHistory) -> Recorder {
+        Recorder { shared_history: shared_history.clone(), ..self.clone() }
     }
 
     /// Sends a request without recording it.
-    pub(super) async fn ask(&self, request: Request) -> Reply {
+    pub(super) async fn send(&self, request: Request) -> Reply {
         match &self.address {
             Some(address) => self.client.request_at(address, request).await,
             None => self.client.request(request).await,
@@ -294,18 +295,18 @@ impl Witness {
 
     /// Issues and records a write, with an optional context. A `deadline_ms` of 0 selects the default. Returns the new context if
     /// acknowledged.
-    pub async fn write(&self, key: KeyId, deed: Deed, token: Option<&Token>, deadline_ms: u32) -> Option<Token> {
-        let id = self.story.invoke(self.peer as u64, key, deed, token);
-        let values = self.story.told().history.write(id).values.clone();
-        let request = request(key, deed, &values, token.map(|token| token.sealed.clone()).unwrap_or_default(), deadline_ms);
-        match self.ask(request).await {
-            Reply::Written(receipt) => Some(self.story.on_written(id, &receipt, self.address.is_none())),
+    pub async fn write(&self, key: KeyId, op: WriteOp, context: Option<&Context>, deadline_ms: u32) -> Option<Context> {
+        let id = self.shared_history.invoke(self.peer as u64, key, op, context);
+        let values = self.shared_history.lock().history.write(id).values.clone();
+        let request = request(key, op, &values, context.map(|context| context.signed.clone()).unwrap_or_default(), deadline_ms);
+        match self.send(request).await {
+            Reply::Written(receipt) => Some(self.shared_history.on_written(id, &receipt, self.address.is_none())),
             Reply::Failed(failure) => {
-                self.story.on_not_written(id, &failure);
+                self.shared_history.on_write_failed(id, &failure);
                 None
             }
             other => {
-                self.story.told().violations.push(Violation::new("i", format!("a write is answered {other:?}")));
+                self.shared_history.lock().violations.push(Violation::new("i", format!("a write is answered {other:?}")));
                 None
             }
         }
@@ -314,24 +315,33 @@ impl Witness {
     /// Writes or deletes without recording it, to imitate a store that loses, resurrects or invents a value. Returns true if
     /// acknowledged.
     pub async fn tamper(&self, key: KeyId, value: Option<ValueId>, deadline_ms: u32) -> bool {
-        let deed = if value.is_some() { Deed::Put } else { Deed::Remove };
+        let op = if value.is_some() { WriteOp::Put } else { WriteOp::Remove };
         let values: Vec<(String, ValueId)> = value.map(|value| (String::new(), value)).into_iter().collect();
-        let reply = self.ask(request(key, deed, &values, Bytes::new(), deadline_ms)).await;
+        let reply = self.send(request(key, op, &values, Bytes::new(), deadline_ms)).await;
         matches!(reply, Reply::Written(_))
     }
 
     /// Issues and records a read. A `deadline_ms` of 0 selects the default. Returns `None` on failure.
-    pub async fn read(&self, key: KeyId, r: Quorum, deadline_ms: u32) -> Option<Seen> {
-        let replicas = self.story.replicas();
+    pub async fn read(&self, key: KeyId, r: Quorum, deadline_ms: u32) -> Option<ReadResult> {
+        let replicas = self.shared_history.replicas();
         let size = match r {
             Quorum::Default => replicas / 2 + 1,
             Quorum::Exactly(size) => usize::from(size),
             Quorum::All => replicas,
         };
         let (client, shown, session) = (self.peer as u64, Values::new(), Values::new());
-        self.story.told().reads_asked += 1;
-        let read =
-            Read { client, key, path: String::new(), r: size, invoked: self.story.now(), ended: 0, wall_ms: 0, shown, session };
+        self.shared_history.lock().reads_issued += 1;
+        let read = Read {
+            client,
+            key,
+            path: String::new(),
+            r: size,
+            invoked: self.shared_history.now(),
+            ended: 0,
+            wall_ms: 0,
+            shown,
+            session,
+        };
         let get = Get {
             key: name(key),
             path: String::new(),
@@ -341,8 +351,8 @@ impl Witness {
             deadline_ms,
             wants_context: true,
         };
-        let reply = self.ask(Request::Get(get)).await;
-        self.story.on_read(read, reply)
+        let reply = self.send(Request::Get(get)).await;
+        self.shared_history.on_read(read, reply)
     }
 
     /// Lists all keys. Returns `None` on failure.
@@ -350,7 +360,7 @@ impl Witness {
         let (mut keys, mut after) = (Vec::new(), Bytes::new());
         loop {
             let list = List { prefix: Bytes::new(), after, limit: 1_000, r: Quorum::All, deadline_ms };
-            let Reply::Listed(listed) = self.ask(Request::List(list)).await else { return None };
+            let Reply::Listed(listed) = self.send(Request::List(list)).await else { return None };
             keys.extend(listed.keys);
             if !listed.more {
                 return Some(keys);
@@ -366,48 +376,48 @@ pub fn name(key: KeyId) -> Bytes {
 }
 
 /// The inverse of `name`; `None` for a key outside the workload.
-pub fn key_named(name: &[u8]) -> Option<KeyId> {
+pub fn parse_key(name: &[u8]) -> Option<KeyId> {
     std::str::from_utf8(name).ok()?.strip_prefix("key:")?.parse().ok().map(KeyId)
 }
 
-fn request(key: KeyId, deed: Deed, values: &[(String, ValueId)], context: Bytes, deadline_ms: u32) -> Request {
+fn request(key: KeyId, op: WriteOp, values: &[(String, ValueId)], context: Bytes, deadline_ms: u32) -> Request {
     let (key, w, retry, strict, ttl_ms) = (name(key), Quorum::Default, None, false, 0);
     let put =
         |key, context, body| Request::Put(Put { key, body, context, w, deadline_ms, retry, strict, ttl_ms, wants_context: true });
-    match deed {
-        Deed::Put => put(key, context, Body::Bytes(values[0].1.to_string().into())),
-        Deed::PutLong(bytes) => put(key, context, Body::Bytes(format!("{}{}", values[0].1, " ".repeat(bytes)).into())),
-        Deed::PutAt(_) => {
+    match op {
+        WriteOp::Put => put(key, context, Body::Bytes(values[0].1.to_string().into())),
+        WriteOp::PutLarge(bytes) => put(key, context, Body::Bytes(format!("{}{}", values[0].1, " ".repeat(bytes)).into())),
+        WriteOp::PutDocument(_) => {
             let leaves: Vec<String> = values.iter().map(|(path, value)| format!("\"{path}\":\"{value}\"")).collect();
             put(key, context, Body::Json(format!("{{{}}}", leaves.join(",")).into()))
         }
-        Deed::Set(path) => {
+        WriteOp::Set(path) => {
             let patch = PatchBody::Set { path: path.to_string(), json: format!("\"{}\"", values[0].1).into() };
             Request::Update(Update { key, patch, context, w, deadline_ms, retry, strict, ttl_ms })
         }
-        Deed::Remove => Request::Remove(Remove { key, path: String::new(), context, w, deadline_ms, retry, strict }),
+        WriteOp::Remove => Request::Remove(Remove { key, path: String::new(), context, w, deadline_ms, retry, strict }),
     }
 }
 
 /// Maps a receipt's dots to the written values. The dots are in path order.
-fn note_dots(dots: &mut Dots, history: &History, id: WriteId, partition: u16, made: &[Dot]) -> Vec<Violation> {
+fn record_dots(dots: &mut Dots, history: &History, id: WriteId, partition: u16, issued: &[Dot]) -> Vec<Violation> {
     let write = history.write(id);
     let mut values = write.values.clone();
     values.sort_by_key(|(path, _)| Path::parse(path).ok());
-    if values.len() != made.len() {
-        let what = format!("a write of {} leaves of key {} made {} dots", values.len(), write.key.0, made.len());
-        return vec![Violation::new("a″", what)];
+    if values.len() != issued.len() {
+        let message = format!("a write of {} leaves of key {} made {} dots", values.len(), write.key.0, issued.len());
+        return vec![Violation::new("a″", message)];
     }
     let note =
         |((path, value), dot): ((String, ValueId), &Dot)| dots.note(partition, *dot, Named { key: write.key, path, value }).err();
-    values.into_iter().zip(made).filter_map(note).collect()
+    values.into_iter().zip(issued).filter_map(note).collect()
 }
 
 /// Reports a failure that the injected network or disk faults cannot explain.
-fn unfounded(failure: &Failure, may_fail_storage: bool) -> Option<Violation> {
-    let is_founded = matches!(failure.kind, FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Overloaded)
+fn unexpected_failure(failure: &Failure, may_fail_storage: bool) -> Option<Violation> {
+    let is_expected = matches!(failure.kind, FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Overloaded)
         || (may_fail_storage && failure.kind == FailureKind::Storage);
-    (!is_founded).then(|| Violation::new("i", format!("refused as {:?}: {}", failure.kind, failure.message)))
+    (!is_expected).then(|| Violation::new("i", format!("refused as {:?}: {}", failure.kind, failure.message)))
 }
 
 fn values_of(found: &Found) -> Values {

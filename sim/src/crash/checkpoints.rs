@@ -6,7 +6,7 @@
 
 use super::power_cuts::random_cut;
 use super::wal_run::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
-use super::{Counts, Extent, OTHER, each, formed};
+use super::{Counts, CrashConfig, OTHER, bootstrap_change, run_parallel};
 use crate::disk::{Fate, Faults, SimDisk};
 use bytes::Bytes;
 use henge::message::{Position, SyncMode};
@@ -18,12 +18,12 @@ use henge::storage::{
 use henge::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Start, Timestamp, Version, pack};
 
 /// Number of partitions written to. The others have no checkpoint file.
-const USED: u64 = 3;
+const PARTITIONS_USED: u64 = 3;
 /// Directory of the checkpoint files and manifest.
-const CHECKPOINT: &str = "checkpoint";
+const CHECKPOINT_DIR: &str = "checkpoint";
 
 /// A running store.
-struct Life {
+struct StoreRun {
     disk: SimDisk,
     files: OpenFiles<SimDisk>,
     store: Store,
@@ -31,9 +31,9 @@ struct Life {
     pending: Vec<(Position, PartitionId, Dot)>,
     /// Durable writes.
     acknowledged: Vec<(PartitionId, Dot)>,
-    ms: u64,
+    now_ms: u64,
     /// Compaction threshold, in bytes of garbage.
-    garbage: u64,
+    compaction_threshold: u64,
 }
 
 /// A threshold that disables compaction.
@@ -42,66 +42,68 @@ const NEVER: u64 = u64::MAX;
 const ALWAYS: u64 = 1_500;
 
 /// Injects an error and a power cut at each disk call, then flips bits in the resulting checkpoint.
-pub(super) fn checkpoints(seed: u64, extent: Extent) -> Result<Counts, Violation> {
-    let mut counts = each_call(seed, extent, NEVER)?;
-    counts.add(each_call(seed, extent, ALWAYS)?);
-    let mut whole = Life::new(seed, &SimDisk::new(), NEVER)?;
-    whole.live(seed, Faults::default());
-    counts.add(whole.flips(extent, &|what| format!("history {seed}, checkpoints, {what}"))?);
+pub(super) fn checkpoints(seed: u64, config: CrashConfig) -> Result<Counts, Violation> {
+    let mut counts = each_call(seed, config, NEVER)?;
+    counts.add(each_call(seed, config, ALWAYS)?);
+    let mut baseline = StoreRun::new(seed, &SimDisk::new(), NEVER)?;
+    baseline.run_workload(seed, Faults::default());
+    counts.add(baseline.bit_flips(config, &|description| format!("history {seed}, checkpoints, {description}"))?);
     Ok(counts)
 }
 
-fn each_call(seed: u64, extent: Extent, garbage: u64) -> Result<Counts, Violation> {
-    let mut whole = Life::new(seed, &SimDisk::new(), garbage)?;
-    whole.live(seed, Faults::default());
+fn each_call(seed: u64, config: CrashConfig, compaction_threshold: u64) -> Result<Counts, Violation> {
+    let mut baseline = StoreRun::new(seed, &SimDisk::new(), compaction_threshold)?;
+    baseline.run_workload(seed, Faults::default());
     let mut counts = Counts::default();
-    let what = if garbage == ALWAYS { "compaction" } else { "checkpoints" };
-    let place = |cut: String| format!("history {seed}, {what}, {cut}");
-    whole.judge(&whole.disk, &mut counts, &|| place("whole".into()))?;
-    if counts.from_images == 0 {
-        return Err(Violation::new("no image was read", place("whole".into())));
+    let description = if compaction_threshold == ALWAYS { "compaction" } else { "checkpoints" };
+    let scenario = |cut: String| format!("history {seed}, {description}, {cut}");
+    baseline.check_recovery(&baseline.disk, &mut counts, &|| scenario("whole".into()))?;
+    if counts.from_checkpoint == 0 {
+        return Err(Violation::new("no image was read", scenario("whole".into())));
     }
-    if garbage == ALWAYS && (whole.store.compacted_bytes() == 0 || open(&without_checkpoint(&whole.disk), 1, garbage).is_ok()) {
-        return Err(Violation::new("nothing was moved, or no segment was dropped", place("whole".into())));
+    if compaction_threshold == ALWAYS
+        && (baseline.store.compacted_bytes() == 0 || open(&without_checkpoint(&baseline.disk), 1, compaction_threshold).is_ok())
+    {
+        return Err(Violation::new("nothing was moved, or no segment was dropped", scenario("whole".into())));
     }
-    let calls: Vec<u64> = (0..whole.disk.calls()).step_by(extent.every_call).collect();
-    counts.add(each(extent, &calls, |_, call| {
+    let calls: Vec<u64> = (0..baseline.disk.calls()).step_by(config.call_stride).collect();
+    counts.add(run_parallel(config, &calls, |_, call| {
         let mut counts = Counts::default();
         let crash = Faults { crash: Some(*call), ..Faults::default() };
         let fail = Faults { fail: Some(*call), ..Faults::default() };
         for faults in [crash, fail] {
-            let mut life = Life::new(seed, &SimDisk::new(), garbage)?;
-            let has_ended = life.live(seed, faults);
-            let place = |cut: &str| place(format!("{faults:?}, {cut}"));
+            let mut run = StoreRun::new(seed, &SimDisk::new(), compaction_threshold)?;
+            let has_failed = run.run_workload(seed, faults);
+            let scenario = |cut: &str| scenario(format!("{faults:?}, {cut}"));
             // A segment that cannot be read is skipped by compaction or reported as corrupt. No data is lost, so the store may
             // continue.
-            let may_go_on = matches!(life.disk.failed(), Some(Call::Read | Call::Open | Call::Size));
-            if !has_ended && !may_go_on {
-                return Err(Violation::new("a failed call went unnoticed", place("")));
+            let may_continue = matches!(run.disk.failed(), Some(Call::Read | Call::Open | Call::Size));
+            if !has_failed && !may_continue {
+                return Err(Violation::new("a failed call went unnoticed", scenario("")));
             }
-            life.disk.set_faults(Faults::default());
-            let lost = life.disk.after_power_cut(|_| Fate::Lost);
-            let kept = life.disk.after_power_cut(|_| Fate::Kept);
-            life.judge(&life.disk, &mut counts, &|| place("started again"))?;
-            life.judge(&lost, &mut counts, &|| place("all is lost"))?;
-            life.judge(&kept, &mut counts, &|| place("all is kept"))?;
+            run.disk.set_faults(Faults::default());
+            let lost = run.disk.after_power_cut(|_| Fate::Lost);
+            let kept = run.disk.after_power_cut(|_| Fate::Kept);
+            run.check_recovery(&run.disk, &mut counts, &|| scenario("started again"))?;
+            run.check_recovery(&lost, &mut counts, &|| scenario("all is lost"))?;
+            run.check_recovery(&kept, &mut counts, &|| scenario("all is kept"))?;
             for cut in 0..6 {
-                life.judge(&random_cut(&life.disk, cut), &mut counts, &|| place(&format!("cut {cut}")))?;
+                run.check_recovery(&random_cut(&run.disk, cut), &mut counts, &|| scenario(&format!("cut {cut}")))?;
             }
             // Lose exactly one unsynced piece, or keep exactly one.
-            for piece in 0..life.disk.unsynced() {
-                let but = life.disk.after_power_cut(|at| if at == piece { Fate::Lost } else { Fate::Kept });
-                let only = life.disk.after_power_cut(|at| if at == piece { Fate::Kept } else { Fate::Lost });
-                life.judge(&but, &mut counts, &|| place(&format!("piece {piece} is lost")))?;
-                life.judge(&only, &mut counts, &|| place(&format!("piece {piece} is kept")))?;
+            for piece in 0..run.disk.unsynced() {
+                let one_lost = run.disk.after_power_cut(|at| if at == piece { Fate::Lost } else { Fate::Kept });
+                let one_kept = run.disk.after_power_cut(|at| if at == piece { Fate::Kept } else { Fate::Lost });
+                run.check_recovery(&one_lost, &mut counts, &|| scenario(&format!("piece {piece} is lost")))?;
+                run.check_recovery(&one_kept, &mut counts, &|| scenario(&format!("piece {piece} is kept")))?;
             }
-            for at in (0..512).step_by(extent.every_byte * 8) {
-                let torn = life.disk.after_power_cut(|_| Fate::Torn(at));
-                life.judge(&torn, &mut counts, &|| place(&format!("torn at {at}")))?;
+            for at in (0..512).step_by(config.byte_stride * 8) {
+                let torn = run.disk.after_power_cut(|_| Fate::Torn(at));
+                run.check_recovery(&torn, &mut counts, &|| scenario(&format!("torn at {at}")))?;
             }
             // A crash must never invalidate a checkpoint: once segments are freed there is no fallback.
-            if counts.refused > 0 {
-                return Err(Violation::new("a crash has left a checkpoint that is not believed", place("one of the cuts")));
+            if counts.checkpoints_rejected > 0 {
+                return Err(Violation::new("a crash has left a checkpoint that is not believed", scenario("one of the cuts")));
             }
         }
         Ok(counts)
@@ -115,50 +117,50 @@ fn options(seed: u64) -> StoreOptions {
     StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 16, log }
 }
 
-fn open(disk: &SimDisk, seed: u64, garbage: u64) -> Result<(Store, Found), String> {
-    let (mut store, found) = Store::open(disk, &options(seed)).map_err(|error| error.to_string())?;
-    let usual = StoreBounds::default();
+fn open(disk: &SimDisk, seed: u64, compaction_threshold: u64) -> Result<(Store, Found), String> {
+    let (mut store, recovery) = Store::open(disk, &options(seed)).map_err(|error| error.to_string())?;
+    let defaults = StoreBounds::default();
     store.set_bounds(StoreBounds {
         checkpoint_bytes_min: 1_000,
-        compaction_bytes_min: garbage,
+        compaction_bytes_min: compaction_threshold,
         compaction_piece_bytes: 500,
-        ..usual
+        ..defaults
     });
-    Ok((store, found))
+    Ok((store, recovery))
 }
 
 /// A copy of the disk without its checkpoint, which forces a full WAL replay.
 fn without_checkpoint(disk: &SimDisk) -> SimDisk {
-    let plain = disk.copy();
-    for name in plain.list(CHECKPOINT).unwrap_or_default() {
-        plain.lose(&format!("{CHECKPOINT}/{name}"));
+    let wal_only = disk.copy();
+    for name in wal_only.list(CHECKPOINT_DIR).unwrap_or_default() {
+        wal_only.lose(&format!("{CHECKPOINT_DIR}/{name}"));
     }
-    plain
+    wal_only
 }
 
-impl Life {
-    fn new(seed: u64, disk: &SimDisk, garbage: u64) -> Result<Life, Violation> {
+impl StoreRun {
+    fn new(seed: u64, disk: &SimDisk, compaction_threshold: u64) -> Result<StoreRun, Violation> {
         let disk = disk.copy();
-        let (store, _) = open(&disk, seed, garbage).map_err(|error| Violation::new(error, "an empty folder"))?;
+        let (store, _) = open(&disk, seed, compaction_threshold).map_err(|error| Violation::new(error, "an empty folder"))?;
         let (files, pending, acknowledged) = (OpenFiles::default(), Vec::new(), Vec::new());
-        let mut life = Life { disk, files, store, pending, acknowledged, ms: 0, garbage };
-        life.store.append_membership(&formed(life.store.member()));
-        life.settle();
-        Ok(life)
+        let mut run = StoreRun { disk, files, store, pending, acknowledged, now_ms: 0, compaction_threshold };
+        run.store.append_membership(&bootstrap_change(run.store.member()));
+        run.run_disk_jobs();
+        Ok(run)
     }
 
     /// Runs a mix of writes, completing all disk jobs after each. Returns true if the disk failed.
-    fn live(&mut self, seed: u64, faults: Faults) -> bool {
+    fn run_workload(&mut self, seed: u64, faults: Faults) -> bool {
         self.disk.set_faults(faults);
         // Compaction needs several full segments.
-        (0..if self.garbage == ALWAYS { 80 } else { 36 }).any(|number| {
+        (0..if self.compaction_threshold == ALWAYS { 80 } else { 36 }).any(|number| {
             self.write(number * 7 + seed);
-            !self.settle()
+            !self.run_disk_jobs()
         })
     }
 
     fn write(&mut self, number: u64) {
-        let partition = PartitionId((number % USED) as u16);
+        let partition = PartitionId((number % PARTITIONS_USED) as u16);
         let key = Bytes::from(format!("key {}", number % 11));
         let value = Bytes::from(vec![number as u8; 100 + (number % 5) as usize * 40]);
         let version = |dot| Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time: Timestamp(number), expiry_ms: 0 };
@@ -176,17 +178,17 @@ impl Life {
             _ => {
                 let dot = self.store.mint(partition, 1);
                 let entry = pack(&Entry::new(vec![version(dot)], self.store.clock(partition).clone()));
-                if let Some(taken) = self.with_records(|store| store.take(partition, &key, &entry, None)) {
-                    self.pending.push((taken.position, partition, dot));
+                if let Some(applied) = self.with_records(|store| store.take(partition, &key, &entry, None)) {
+                    self.pending.push((applied.position, partition, dot));
                 }
             }
         }
     }
 
-    /// Retries `act`, loading the cold records that it needs. Returns `None`, with no effect, if a read fails.
-    fn with_records<T>(&mut self, mut act: impl FnMut(&mut Store) -> Result<T, StoreError>) -> Option<T> {
+    /// Retries `operation`, loading the cold records that it needs. Returns `None`, with no effect, if a read fails.
+    fn with_records<T>(&mut self, mut operation: impl FnMut(&mut Store) -> Result<T, StoreError>) -> Option<T> {
         loop {
-            let location = match act(&mut self.store) {
+            let location = match operation(&mut self.store) {
                 Err(StoreError::Cold(location)) => location,
                 done => return Some(done.expect("what was written can be read")),
             };
@@ -199,10 +201,10 @@ impl Life {
     }
 
     /// Runs all pending disk jobs. Returns false if the disk fails.
-    fn settle(&mut self) -> bool {
+    fn run_disk_jobs(&mut self) -> bool {
         loop {
-            self.ms += 1_000;
-            let job = self.store.take_log_write(self.ms).or_else(|| self.store.take_background_job(self.ms, 0));
+            self.now_ms += 1_000;
+            let job = self.store.take_log_write(self.now_ms).or_else(|| self.store.take_background_job(self.now_ms, 0));
             let Some(job) = job else { return true };
             if let DiskEvent::Lost { .. } | DiskEvent::Failed { .. } = self.store.on_disk(execute(&self.disk, &mut self.files, job))
             {
@@ -217,58 +219,65 @@ impl Life {
     }
 
     /// Opens the store twice, comparing each recovery with a full WAL replay.
-    fn judge(&self, disk: &SimDisk, counts: &mut Counts, place: &dyn Fn() -> String) -> Result<(), Violation> {
-        let wrong = |what: String| Violation::new(what, place());
+    fn check_recovery(&self, disk: &SimDisk, counts: &mut Counts, scenario: &dyn Fn() -> String) -> Result<(), Violation> {
+        let violation = |description: String| Violation::new(description, scenario());
         let disk = disk.copy();
         for round in 0..2 {
-            let plain = without_checkpoint(&disk);
-            let (store, found) = open(&disk, 1_000 + round, self.garbage).map_err(|error| wrong(format!("refused: {error}")))?;
-            match open(&plain, 1_000 + round, self.garbage) {
-                Err(error) if self.garbage != ALWAYS => return Err(wrong(format!("refused without images: {error}"))),
-                Ok((all, _)) if (store.digest(), store.appended(), store.keys()) != (all.digest(), all.appended(), all.keys()) => {
-                    return Err(wrong("with images a start comes to something else than without".into()));
+            let wal_only = without_checkpoint(&disk);
+            let (store, recovery) =
+                open(&disk, 1_000 + round, self.compaction_threshold).map_err(|error| violation(format!("refused: {error}")))?;
+            match open(&wal_only, 1_000 + round, self.compaction_threshold) {
+                Err(error) if self.compaction_threshold != ALWAYS => {
+                    return Err(violation(format!("refused without images: {error}")));
+                }
+                Ok((replayed, _))
+                    if (store.digest(), store.appended(), store.keys())
+                        != (replayed.digest(), replayed.appended(), replayed.keys()) =>
+                {
+                    return Err(violation("with images a start comes to something else than without".into()));
                 }
                 _ => {}
             }
-            if self.garbage == ALWAYS {
-                let checked = check(&disk).map_err(|error| wrong(error.to_string()))?;
+            if self.compaction_threshold == ALWAYS {
+                let checked = check(&disk).map_err(|error| violation(error.to_string()))?;
                 if let Some(finding) = checked.findings.first() {
-                    return Err(wrong(format!("{}: {}", finding.file, finding.what)));
+                    return Err(violation(format!("{}: {}", finding.file, finding.what)));
                 }
             }
             if let Some((_, dot)) = self.acknowledged.iter().find(|(partition, dot)| !store.clock(*partition).contains(*dot)) {
-                return Err(wrong(format!("{dot:?} was acknowledged and is gone")));
+                return Err(violation(format!("{dot:?} was acknowledged and is gone")));
             }
             counts.checkpoints += 1;
-            counts.from_images += u64::from(found.has_images);
-            counts.refused += u64::from(found.is_checkpoint_hurt);
+            counts.from_checkpoint += u64::from(recovery.has_images);
+            counts.checkpoints_rejected += u64::from(recovery.is_checkpoint_hurt);
         }
         Ok(())
     }
 
     /// Flips bits in the checkpoint files and manifest. Recovery must still reach the same state.
-    fn flips(&self, extent: Extent, place: &(dyn Fn(String) -> String + Sync)) -> Result<Counts, Violation> {
+    fn bit_flips(&self, config: CrashConfig, scenario: &(dyn Fn(String) -> String + Sync)) -> Result<Counts, Violation> {
         let disk = self.disk.after_power_cut(|_| Fate::Lost);
         // Startup removes files that the manifest does not list.
-        open(&disk, 999, self.garbage).map_err(|error| Violation::new(error, place("before a bit flips".into())))?;
+        open(&disk, 999, self.compaction_threshold)
+            .map_err(|error| Violation::new(error, scenario("before a bit flips".into())))?;
         let disk = disk.after_power_cut(|_| Fate::Kept);
-        let files = disk.durable_files().into_iter().filter(|(path, _)| path.starts_with(CHECKPOINT));
+        let files = disk.durable_files().into_iter().filter(|(path, _)| path.starts_with(CHECKPOINT_DIR));
         let bits: Vec<(String, usize)> = files
-            .flat_map(|(path, bytes)| (0..bytes.len() * 8).step_by(extent.every_bit).map(move |bit| (path.clone(), bit)))
+            .flat_map(|(path, bytes)| (0..bytes.len() * 8).step_by(config.bit_stride).map(move |bit| (path.clone(), bit)))
             .collect();
         assert!(!bits.is_empty(), "there are images");
-        each(extent, &bits, |_, (path, bit)| {
+        run_parallel(config, &bits, |_, (path, bit)| {
             let mut counts = Counts::default();
-            let hurt = disk.copy();
-            hurt.damage(path, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
-            let place = || place(format!("{path}, bit {bit}"));
-            self.judge(&hurt, &mut counts, &place)?;
+            let corrupted = disk.copy();
+            corrupted.damage(path, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
+            let scenario = || scenario(format!("{path}, bit {bit}"));
+            self.check_recovery(&corrupted, &mut counts, &scenario)?;
             // A spare is read only if its primary is corrupt. A corrupt tables file is reported by both startups, since it has not
             // been rewritten yet; other corruption only by the first.
-            let is_of_tables = path.ends_with(".img") && disk.open(&path.replace(".img", ".spare"), Mode::Read).is_ok();
-            let expected = if is_of_tables { 2 } else { u64::from(!path.ends_with(".spare")) };
-            if counts.refused != expected {
-                return Err(Violation::new("an image or a manifest with a flipped bit was believed", place()));
+            let is_index_file = path.ends_with(".img") && disk.open(&path.replace(".img", ".spare"), Mode::Read).is_ok();
+            let expected = if is_index_file { 2 } else { u64::from(!path.ends_with(".spare")) };
+            if counts.checkpoints_rejected != expected {
+                return Err(Violation::new("an image or a manifest with a flipped bit was believed", scenario()));
             }
             Ok(counts)
         })

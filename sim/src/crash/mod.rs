@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const OTHER: MemberId = MemberId(77);
 
 /// The bootstrap membership change of that cluster.
-fn formed(me: MemberId) -> Change {
+fn bootstrap_change(me: MemberId) -> Change {
     let founder =
         |member, name: &str| Founder { member, name: name.into(), address: format!("{name}:1"), zone: String::new(), weight: 1 };
     Change::Formed {
@@ -35,40 +35,48 @@ fn formed(me: MemberId) -> Change {
 
 /// Test size and sampling rates.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Extent {
+pub struct CrashConfig {
     /// Number of histories, each with different record sizes.
     pub histories: u64,
     /// One state in this many gets a second crash, during or soon after recovery.
-    pub every_second: usize,
+    pub second_crash_stride: usize,
     /// Stride between flipped bits.
-    pub every_bit: usize,
+    pub bit_stride: usize,
     /// Stride between torn-write offsets, in bytes.
-    pub every_byte: usize,
+    pub byte_stride: usize,
     /// Stride between failed calls.
-    pub every_call: usize,
+    pub call_stride: usize,
     /// Maximum subsets of unsynced pieces per power cut. Exhaustive up to this limit.
     pub subsets_max: usize,
     /// Worker threads.
     pub threads: usize,
 }
 
-impl Extent {
+impl CrashConfig {
     /// The full run.
-    pub fn full() -> Extent {
+    pub fn full() -> CrashConfig {
         let threads = std::thread::available_parallelism().map_or(1, |count| count.get());
-        Extent { histories: 4, every_second: 61, every_bit: 1, every_byte: 1, every_call: 1, subsets_max: 4_096, threads }
+        CrashConfig {
+            histories: 4,
+            second_crash_stride: 61,
+            bit_stride: 1,
+            byte_stride: 1,
+            call_stride: 1,
+            subsets_max: 4_096,
+            threads,
+        }
     }
 
     /// A sample that takes a few seconds in a debug build.
-    pub fn slice() -> Extent {
-        Extent {
+    pub fn sample() -> CrashConfig {
+        CrashConfig {
             histories: 1,
-            every_second: 131,
-            every_bit: 127,
-            every_byte: 89,
-            every_call: 31,
+            second_crash_stride: 131,
+            bit_stride: 127,
+            byte_stride: 89,
+            call_stride: 31,
             subsets_max: 16,
-            ..Extent::full()
+            ..CrashConfig::full()
         }
     }
 }
@@ -91,24 +99,24 @@ pub struct Counts {
     /// Bit flips in the final batch, which no durability mark follows.
     pub flips_in_last_batch: u64,
     /// Zeroed, stale or swapped sectors; missing, emptied, truncated or extended files.
-    pub damages: u64,
+    pub corruptions: u64,
     /// Power cuts during corruption repair.
-    pub healings: u64,
-    /// The subset of `healings` after which the store opened without intervention.
-    pub healed: u64,
+    pub repairs: u64,
+    /// The subset of `repairs` after which the store opened without intervention.
+    pub repaired: u64,
     /// Startups of a checkpointing store after a power cut, failed call or bit flip.
     pub checkpoints: u64,
     /// The subset of `checkpoints` that loaded checkpoint files.
-    pub from_images: u64,
+    pub from_checkpoint: u64,
     /// The subset of `checkpoints` that rejected a checkpoint. Allowed only after a bit flip.
-    pub refused: u64,
+    pub checkpoints_rejected: u64,
 }
 
 impl Counts {
     /// All states together.
     pub fn total(&self) -> u64 {
         let flips = self.flips_refused + self.flips_harmless + self.flips_in_last_batch;
-        self.subsets + self.second_crashes + self.torn + self.faults + flips + self.damages + self.healings + self.checkpoints
+        self.subsets + self.second_crashes + self.torn + self.faults + flips + self.corruptions + self.repairs + self.checkpoints
     }
 
     fn add(&mut self, other: Counts) {
@@ -119,45 +127,45 @@ impl Counts {
         self.flips_refused += other.flips_refused;
         self.flips_harmless += other.flips_harmless;
         self.flips_in_last_batch += other.flips_in_last_batch;
-        self.damages += other.damages;
-        self.healings += other.healings;
-        self.healed += other.healed;
+        self.corruptions += other.corruptions;
+        self.repairs += other.repairs;
+        self.repaired += other.repaired;
         self.checkpoints += other.checkpoints;
-        self.from_images += other.from_images;
-        self.refused += other.refused;
+        self.from_checkpoint += other.from_checkpoint;
+        self.checkpoints_rejected += other.checkpoints_rejected;
     }
 }
 
 /// Runs every crash test, stopping at the first violation.
-pub fn exhaust(extent: Extent) -> Result<Counts, Violation> {
+pub fn run_all(config: CrashConfig) -> Result<Counts, Violation> {
     let mut counts = Counts::default();
-    for seed in 0..extent.histories {
-        counts.add(power_cuts::power_cuts(seed, extent)?);
-        counts.add(power_cuts::torn_writes(seed, extent)?);
-        counts.add(faults::failing_calls(seed, extent)?);
-        counts.add(corruption::flips(seed, extent)?);
-        counts.add(corruption::sectors_and_files(seed, extent)?);
-        counts.add(repair::healing(seed, extent)?);
-        counts.add(checkpoints::checkpoints(seed, extent)?);
+    for seed in 0..config.histories {
+        counts.add(power_cuts::power_cuts(seed, config)?);
+        counts.add(power_cuts::torn_writes(seed, config)?);
+        counts.add(faults::failing_calls(seed, config)?);
+        counts.add(corruption::bit_flips(seed, config)?);
+        counts.add(corruption::sectors_and_files(seed, config)?);
+        counts.add(repair::interrupted_repairs(seed, config)?);
+        counts.add(checkpoints::checkpoints(seed, config)?);
     }
     Ok(counts)
 }
 
 /// Negative control: true if the oracle detects a disk with no-op syncs.
-pub fn lying_disk_is_noticed() -> bool {
-    power_cuts::lying_disk(0).is_err()
+pub fn detects_noop_syncs() -> bool {
+    power_cuts::noop_syncs(0).is_err()
 }
 
 /// Runs `work` on each item in parallel. Returns the summed counts, or the violation with the lowest index.
-fn each<T: Sync>(
-    extent: Extent,
+fn run_parallel<T: Sync>(
+    config: CrashConfig,
     items: &[T],
     work: impl Fn(usize, &T) -> Result<Counts, Violation> + Sync,
 ) -> Result<Counts, Violation> {
     let next = AtomicUsize::new(0);
     let done = Mutex::new((Counts::default(), Vec::new()));
     std::thread::scope(|scope| {
-        for _ in 0..extent.threads.max(1) {
+        for _ in 0..config.threads.max(1) {
             scope.spawn(|| {
                 loop {
                     let index = next.fetch_add(1, Ordering::Relaxed);

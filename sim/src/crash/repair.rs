@@ -5,7 +5,7 @@
 
 use super::power_cuts::random_cut;
 use super::wal_run::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Violation};
-use super::{Counts, Extent, OTHER, each, formed};
+use super::{Counts, CrashConfig, OTHER, bootstrap_change, run_parallel};
 use crate::disk::{Fate, Faults, SimDisk};
 use bytes::Bytes;
 use henge::message::SyncMode;
@@ -26,72 +26,75 @@ fn hinted() -> Entry {
 
 /// Contents of the corrupt range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Bad {
+enum Corruption {
     /// One record.
     Record,
     /// Several keys, a fence, a clock and a delivered hint.
     Range,
     /// A delete, which leaves no state to repair it from.
-    Removal,
+    Delete,
     /// An undelivered hint.
     Hint,
 }
 
-impl Bad {
-    fn can_be_healed(self) -> bool {
-        self != Bad::Removal
+impl Corruption {
+    fn is_repairable(self) -> bool {
+        self != Corruption::Delete
     }
 }
 
 /// A running store with a corrupt WAL.
-struct Hurt {
+struct CorruptStore {
     disk: SimDisk,
     files: OpenFiles<SimDisk>,
     store: Store,
     /// Expected contents.
     entries: BTreeMap<Bytes, Entry>,
     clock: Seen,
-    ms: u64,
+    now_ms: u64,
 }
 
 /// For each kind of corruption, cuts power at each disk call of the repair.
-pub(super) fn healing(seed: u64, extent: Extent) -> Result<Counts, Violation> {
+pub(super) fn interrupted_repairs(seed: u64, config: CrashConfig) -> Result<Counts, Violation> {
     let mut counts = Counts::default();
-    for bad in [Bad::Record, Bad::Range, Bad::Removal, Bad::Hint] {
-        let place = |what: &str| format!("history {seed}, damaged: {bad:?}, {what}");
-        let hurt = Hurt::new(seed, bad);
-        if hurt.comes_up(&hurt.disk.copy(), &|| place("not healed"))? {
-            return Err(Violation::new("damage that nobody has healed is passed over", place("not healed")));
+    for corruption in [Corruption::Record, Corruption::Range, Corruption::Delete, Corruption::Hint] {
+        let scenario = |description: &str| format!("history {seed}, damaged: {corruption:?}, {description}");
+        let fixture = CorruptStore::new(seed, corruption);
+        if fixture.opens(&fixture.disk.copy(), &|| scenario("not healed"))? {
+            return Err(Violation::new("damage that nobody has healed is passed over", scenario("not healed")));
         }
-        let mut whole = Hurt::new(seed, bad);
-        if !whole.heal(None) {
-            return Err(Violation::new("the healing fails without a fault", place("healed")));
+        let mut baseline = CorruptStore::new(seed, corruption);
+        if !baseline.repair(None) {
+            return Err(Violation::new("the healing fails without a fault", scenario("healed")));
         }
-        for (what, disk) in [("lost", whole.disk.after_power_cut(|_| Fate::Lost)), ("kept", whole.disk.copy())] {
-            if whole.comes_up(&disk, &|| place(what))? != bad.can_be_healed() {
-                return Err(Violation::new("refused, or not, at the end of the healing", place(what)));
+        for (description, disk) in [("lost", baseline.disk.after_power_cut(|_| Fate::Lost)), ("kept", baseline.disk.copy())] {
+            if baseline.opens(&disk, &|| scenario(description))? != corruption.is_repairable() {
+                return Err(Violation::new("refused, or not, at the end of the healing", scenario(description)));
             }
         }
-        let calls: Vec<u64> = (0..whole.disk.calls()).collect();
-        counts.add(each(extent, &calls, |_, call| {
-            let mut hurt = Hurt::new(seed, bad);
-            let is_whole = hurt.heal(Some(*call));
-            hurt.disk.set_faults(Faults::default());
-            let mut cuts =
-                vec![hurt.disk.copy(), hurt.disk.after_power_cut(|_| Fate::Lost), hurt.disk.after_power_cut(|_| Fate::Kept)];
-            cuts.extend((0..8).map(|seed| random_cut(&hurt.disk, seed)));
-            cuts.extend((0..64).step_by(extent.every_byte).map(|at| hurt.disk.after_power_cut(|_| Fate::Torn(at * 8))));
+        let calls: Vec<u64> = (0..baseline.disk.calls()).collect();
+        counts.add(run_parallel(config, &calls, |_, call| {
+            let mut fixture = CorruptStore::new(seed, corruption);
+            let completed = fixture.repair(Some(*call));
+            fixture.disk.set_faults(Faults::default());
+            let mut cuts = vec![
+                fixture.disk.copy(),
+                fixture.disk.after_power_cut(|_| Fate::Lost),
+                fixture.disk.after_power_cut(|_| Fate::Kept),
+            ];
+            cuts.extend((0..8).map(|seed| random_cut(&fixture.disk, seed)));
+            cuts.extend((0..64).step_by(config.byte_stride).map(|at| fixture.disk.after_power_cut(|_| Fate::Torn(at * 8))));
             let mut counts = Counts::default();
             for (number, disk) in cuts.iter().enumerate() {
-                counts.healings += 1;
-                let is_up = hurt.comes_up(disk, &|| place(&format!("call {call}, cut {number}")))?;
-                if is_up && !bad.can_be_healed() {
-                    return Err(Violation::new("passed over", place(&format!("call {call}, cut {number}"))));
+                counts.repairs += 1;
+                let opened = fixture.opens(disk, &|| scenario(&format!("call {call}, cut {number}")))?;
+                if opened && !corruption.is_repairable() {
+                    return Err(Violation::new("passed over", scenario(&format!("call {call}, cut {number}"))));
                 }
-                counts.healed += u64::from(is_up);
+                counts.repaired += u64::from(opened);
             }
-            if is_whole {
-                return Err(Violation::new("a failed call went unnoticed", place(&format!("call {call}"))));
+            if completed {
+                return Err(Violation::new("a failed call went unnoticed", scenario(&format!("call {call}"))));
             }
             Ok(counts)
         })?);
@@ -105,44 +108,49 @@ fn options(seed: u64) -> StoreOptions {
     StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 20, log }
 }
 
-impl Hurt {
-    fn new(seed: u64, bad: Bad) -> Hurt {
+impl CorruptStore {
+    fn new(seed: u64, corruption: Corruption) -> CorruptStore {
         let disk = SimDisk::new();
         let (store, _) = Store::open(&disk, &options(seed)).expect("an empty folder");
-        let mut hurt = Hurt { disk, files: OpenFiles::default(), store, entries: BTreeMap::new(), clock: Seen::new(), ms: 0 };
-        hurt.store.append_membership(&formed(hurt.store.member()));
-        (0..seed * 7).for_each(|number| hurt.put(&format!("early-{number}")));
-        hurt.put("removed");
-        hurt.settle();
-        hurt.put("first");
-        match bad {
-            Bad::Record => {}
-            Bad::Range => {
-                hurt.put("between");
-                hurt.store.raise_fence(Actor(9), OTHER, Start(4));
-                hurt.hint(true);
-                let gone: Seen = [Dot { actor: Actor(9), counter: Start(3).base() | 1 }].into_iter().collect();
-                hurt.store.take_clock(PARTITION, &gone);
+        let mut fixture =
+            CorruptStore { disk, files: OpenFiles::default(), store, entries: BTreeMap::new(), clock: Seen::new(), now_ms: 0 };
+        fixture.store.append_membership(&bootstrap_change(fixture.store.member()));
+        (0..seed * 7).for_each(|number| fixture.put(&format!("early-{number}")));
+        fixture.put("removed");
+        fixture.run_disk_jobs();
+        fixture.put("first");
+        match corruption {
+            Corruption::Record => {}
+            Corruption::Range => {
+                fixture.put("between");
+                fixture.store.raise_fence(Actor(9), OTHER, Start(4));
+                fixture.hint(true);
+                let deleted: Seen = [Dot { actor: Actor(9), counter: Start(3).base() | 1 }].into_iter().collect();
+                fixture.store.take_clock(PARTITION, &deleted);
             }
-            Bad::Removal => {
-                let context = hurt.store.clock(PARTITION).clone();
+            Corruption::Delete => {
+                let context = fixture.store.clock(PARTITION).clone();
                 let removal = pack(&Entry::new(Vec::new(), context));
-                hurt.store.take(PARTITION, &Bytes::from("removed"), &removal, None).expect("it is in memory");
-                hurt.entries.remove("removed".as_bytes());
+                fixture.store.take(PARTITION, &Bytes::from("removed"), &removal, None).expect("it is in memory");
+                fixture.entries.remove("removed".as_bytes());
             }
-            Bad::Hint => hurt.hint(false),
+            Corruption::Hint => fixture.hint(false),
         }
-        hurt.put("last");
-        hurt.put("behind");
-        hurt.settle();
-        hurt.clock = hurt.store.clock(PARTITION).clone();
-        let files = hurt.disk.durable_files().into_iter().filter(|(path, _)| path.starts_with("log/"));
-        let place = |bytes: &[u8], value: &str| bytes.windows(value.len()).position(|window| window == value.as_bytes());
-        let found = files.into_iter().find_map(|(path, bytes)| Some((path, place(&bytes, "value of first")?, bytes.clone())));
+        fixture.put("last");
+        fixture.put("behind");
+        fixture.run_disk_jobs();
+        fixture.clock = fixture.store.clock(PARTITION).clone();
+        let files = fixture.disk.durable_files().into_iter().filter(|(path, _)| path.starts_with("log/"));
+        let offset_of = |bytes: &[u8], value: &str| bytes.windows(value.len()).position(|window| window == value.as_bytes());
+        let found = files.into_iter().find_map(|(path, bytes)| Some((path, offset_of(&bytes, "value of first")?, bytes.clone())));
         let (path, from, bytes) = found.expect("it is in the log");
-        let to = if bad == Bad::Record { from + 3 } else { place(&bytes, "value of last").expect("in the same segment") };
-        hurt.disk.damage(&path, |bytes| bytes[from..to].iter_mut().for_each(|byte| *byte ^= 0x55));
-        hurt
+        let to = if corruption == Corruption::Record {
+            from + 3
+        } else {
+            offset_of(&bytes, "value of last").expect("in the same segment")
+        };
+        fixture.disk.damage(&path, |bytes| bytes[from..to].iter_mut().for_each(|byte| *byte ^= 0x55));
+        fixture
     }
 
     fn put(&mut self, key: &str) {
@@ -153,25 +161,25 @@ impl Hurt {
         self.entries.insert(Bytes::from(key.to_string()), entry);
     }
 
-    fn hint(&mut self, is_paid: bool) {
+    fn hint(&mut self, is_delivered: bool) {
         let key = Bytes::from(HINTED);
-        let taken = self.store.take_hint(PARTITION, &key, &pack(&hinted()), &[OTHER], 5).expect("there is room");
-        if is_paid {
-            assert!(self.store.pay_hint(PARTITION, &key, OTHER, taken.position), "it was owed");
+        let stored = self.store.take_hint(PARTITION, &key, &pack(&hinted()), &[OTHER], 5).expect("there is room");
+        if is_delivered {
+            assert!(self.store.pay_hint(PARTITION, &key, OTHER, stored.position), "it was owed");
         }
     }
 
     /// Runs all pending disk jobs, including the final idle mark, and repairs keys reported as corrupt. Returns false if the disk
     /// fails.
-    fn settle(&mut self) -> bool {
+    fn run_disk_jobs(&mut self) -> bool {
         loop {
-            self.ms += 1_000;
-            let job = self.store.take_log_write(self.ms).or_else(|| self.store.take_background_job(0, 0));
+            self.now_ms += 1_000;
+            let job = self.store.take_log_write(self.now_ms).or_else(|| self.store.take_background_job(0, 0));
             let Some(job) = job else { return true };
             match self.store.on_disk(execute(&self.disk, &mut self.files, job)) {
                 DiskEvent::Lost { .. } | DiskEvent::Failed { .. } => return false,
                 DiskEvent::Damage { keys } => {
-                    keys.into_iter().for_each(|(_, key)| self.mend(&key));
+                    keys.into_iter().for_each(|(_, key)| self.repair_key(&key));
                     self.store.close_gaps();
                 }
                 DiskEvent::Progress | DiskEvent::Loaded { .. } | DiskEvent::Record { .. } => {}
@@ -179,7 +187,7 @@ impl Hurt {
         }
     }
 
-    fn mend(&mut self, key: &Bytes) {
+    fn repair_key(&mut self, key: &Bytes) {
         if key == HINTED {
             let lost = self.store.lost_hint(PARTITION, key).expect("it is owed");
             self.store.mend_hint(PARTITION, key, &lost, &hinted()).expect("nothing else has taken its place");
@@ -192,22 +200,22 @@ impl Hurt {
     }
 
     /// Repairs as if a read had hit the corruption, cutting power at call `crash`. Returns false if the disk failed.
-    fn heal(&mut self, crash: Option<u64>) -> bool {
+    fn repair(&mut self, crash: Option<u64>) -> bool {
         self.disk.set_faults(Faults { crash, ..Faults::default() });
-        self.mend(&Bytes::from("first"));
-        let is_healed = self.settle();
+        self.repair_key(&Bytes::from("first"));
+        let is_repaired = self.run_disk_jobs();
         self.put("afterwards");
-        is_healed && self.settle() && crash.is_none_or(|call| self.disk.calls() <= call)
+        is_repaired && self.run_disk_jobs() && crash.is_none_or(|call| self.disk.calls() <= call)
     }
 
     /// Opens and checks the store twice. Returns false if it refuses with a corruption error.
-    fn comes_up(&self, disk: &SimDisk, place: &dyn Fn() -> String) -> Result<bool, Violation> {
-        let wrong = |what: String| Err(Violation::new(what, place()));
+    fn opens(&self, disk: &SimDisk, scenario: &dyn Fn() -> String) -> Result<bool, Violation> {
+        let violation = |description: String| Err(Violation::new(description, scenario()));
         for round in 0..2 {
             let store = match Store::open(disk, &options(1_000 + round)) {
                 Ok((store, _)) => store,
                 Err(error) if round == 0 && error.to_string().contains("is damaged at byte") => return Ok(false),
-                Err(error) => return wrong(format!("refused: {error}")),
+                Err(error) => return violation(format!("refused: {error}")),
             };
             let differs = |(key, entry): &(&Bytes, &Entry)| {
                 let is_new = **key == "afterwards".as_bytes();
@@ -215,17 +223,18 @@ impl Hurt {
                 !(is_new && hash == 0) && hash != self.store.state_hash(PARTITION, key) || entry.versions().is_empty()
             };
             if let Some((key, _)) = self.entries.iter().find(differs) {
-                return wrong(format!("{key:?} is not what it was"));
+                return violation(format!("{key:?} is not what it was"));
             }
             if store.keys() > self.store.keys() || !self.clock.is_subset_of(store.clock(PARTITION)) {
-                return wrong("there is more than there was, or it has seen less".into());
+                return violation("there is more than there was, or it has seen less".into());
             }
-            let owed = |store: &Store| store.lost_hint(PARTITION, &Bytes::from(HINTED)).map(|hint| (hint.live, hint.context));
-            if store.hints() != self.store.hints() || owed(&store) != owed(&self.store) {
-                return wrong("what it owes to another is not what it was".into());
+            let pending_hint =
+                |store: &Store| store.lost_hint(PARTITION, &Bytes::from(HINTED)).map(|hint| (hint.live, hint.context));
+            if store.hints() != self.store.hints() || pending_hint(&store) != pending_hint(&self.store) {
+                return violation("what it owes to another is not what it was".into());
             }
             if store.fence(Actor(9)) != self.store.fence(Actor(9)) || !store.is_complete(PARTITION) {
-                return wrong("a promise is forgotten".into());
+                return violation("a promise is forgotten".into());
             }
         }
         Ok(true)

@@ -25,7 +25,7 @@ pub struct History {
     /// Length of the acknowledged prefix.
     pub acknowledged: usize,
     /// Highest generation that may have been used; 0 before the first startup.
-    pub start: u32,
+    pub generation: u32,
     /// Whether the last run began a clean shutdown.
     pub stopping: bool,
 }
@@ -34,7 +34,7 @@ pub struct History {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Written {
     /// LSN.
-    pub position: Position,
+    pub lsn: Position,
     /// Location on disk.
     pub location: Location,
     /// Index in the history.
@@ -47,21 +47,21 @@ pub struct Written {
 #[derive(Clone, Debug)]
 pub struct Violation {
     /// Description of the violation.
-    pub what: String,
+    pub message: String,
     /// The faults that led to it.
-    pub place: String,
+    pub scenario: String,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.what, self.place)
+        write!(f, "{} ({})", self.message, self.scenario)
     }
 }
 
 impl Violation {
     /// Creates a violation.
-    pub fn new(what: impl Into<String>, place: impl Into<String>) -> Violation {
-        Violation { what: what.into(), place: place.into() }
+    pub fn new(message: impl Into<String>, scenario: impl Into<String>) -> Violation {
+        Violation { message: message.into(), scenario: scenario.into() }
     }
 }
 
@@ -92,7 +92,7 @@ pub enum Step {
     Append(usize),
     /// Re-appends the first record lost in the previous crash, with the same length and number, so that it lines up exactly with
     /// the lost record's remains on disk.
-    Again,
+    AppendLost,
     /// Writes pending records, and syncs if true.
     Commit(bool),
     /// Syncs an idle mark.
@@ -103,22 +103,22 @@ pub enum Step {
 
 /// Script for a first run: small, multi-sector and unsynced batches, and a record larger than a segment.
 pub fn script(seed: u64, batches: usize) -> Vec<Step> {
-    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut steps = Vec::new();
     for batch in 0..batches {
-        for _ in 0..random.random_range(1..=4) {
-            let length = match random.random_range(0..10) {
-                0..4 => random.random_range(0..40),
-                4..9 => random.random_range(40..500),
-                _ => random.random_range(500..2_500),
+        for _ in 0..rng.random_range(1..=4) {
+            let length = match rng.random_range(0..10) {
+                0..4 => rng.random_range(0..40),
+                4..9 => rng.random_range(40..500),
+                _ => rng.random_range(500..2_500),
             };
             steps.push(Step::Append(length));
         }
         if batch == batches / 2 {
             steps.push(Step::Append(SEGMENT_BYTES_MIN as usize));
         }
-        steps.push(Step::Commit(random.random_range(0..6) > 0));
-        if random.random_range(0..5) == 0 {
+        steps.push(Step::Commit(rng.random_range(0..6) > 0));
+        if rng.random_range(0..5) == 0 {
             steps.push(Step::Idle);
         }
     }
@@ -130,15 +130,15 @@ pub fn script(seed: u64, batches: usize) -> Vec<Step> {
 pub fn second_script(seed: u64) -> Vec<Step> {
     let lengths = [30, 200, 500];
     let length = lengths[seed as usize % lengths.len()];
-    let first = if seed.is_multiple_of(3) { Step::Append(length) } else { Step::Again };
+    let first = if seed.is_multiple_of(3) { Step::Append(length) } else { Step::AppendLost };
     let last = if seed.is_multiple_of(5) { Step::Stop } else { Step::Commit(true) };
     let sync = Step::Commit(seed.is_multiple_of(2));
-    vec![first, Step::Commit(true), Step::Again, sync, Step::Append(300), last]
+    vec![first, Step::Commit(true), Step::AppendLost, sync, Step::Append(300), last]
 }
 
 /// A run's progress at one point in the disk recording.
 #[derive(Clone, Copy, Debug)]
-pub struct Note {
+pub struct Progress {
     /// Disk snapshots recorded so far.
     pub recorded: usize,
     /// Records that were appended.
@@ -146,13 +146,13 @@ pub struct Note {
     /// Records that were acknowledged.
     pub acknowledged: usize,
     /// Highest generation that may have been used.
-    pub start: u32,
+    pub generation: u32,
     /// Whether a clean shutdown had begun.
     pub stopping: bool,
 }
 
 /// A run in progress.
-pub struct Life<'d> {
+pub struct WalRun<'d> {
     disk: &'d SimDisk,
     files: OpenFiles<SimDisk>,
     /// Records appended so far.
@@ -160,43 +160,44 @@ pub struct Life<'d> {
     /// Lengths of the records lost in the previous crash.
     lost: VecDeque<usize>,
     /// Progress after each change.
-    pub notes: Vec<Note>,
+    pub progress: Vec<Progress>,
 }
 
-impl<'d> Life<'d> {
+impl<'d> WalRun<'d> {
     /// A run that continues `history`.
-    pub fn new(disk: &'d SimDisk, history: History) -> Life<'d> {
-        let mut life = Life { disk, files: OpenFiles::default(), history, lost: VecDeque::new(), notes: Vec::new() };
-        life.note();
-        life
+    pub fn new(disk: &'d SimDisk, history: History) -> WalRun<'d> {
+        let mut run = WalRun { disk, files: OpenFiles::default(), history, lost: VecDeque::new(), progress: Vec::new() };
+        run.record_progress();
+        run
     }
 
-    fn note(&mut self) {
-        let History { ref records, acknowledged, start, stopping } = self.history;
+    fn record_progress(&mut self) {
+        let History { ref records, acknowledged, generation, stopping } = self.history;
         let (recorded, appended) = (self.disk.recorded(), records.len());
-        self.notes.push(Note { recorded, appended, acknowledged, start, stopping });
+        self.progress.push(Progress { recorded, appended, acknowledged, generation, stopping });
     }
 
-    /// The history as of disk snapshot `copy`: the records that recovery may find, and how many it must.
-    pub fn at(&self, copy: usize) -> History {
-        let note = self.notes.iter().rev().find(|note| note.recorded <= copy + 1).expect("the first note is from before");
+    /// The history as of disk snapshot `snapshot`: the records that recovery may find, and how many it must.
+    pub fn history_at(&self, snapshot: usize) -> History {
+        let progress =
+            self.progress.iter().rev().find(|progress| progress.recorded <= snapshot + 1).expect("the first note is from before");
         // Recovery drops lost records from the history, so the first note may count more than remain.
-        let records = self.history.records[..note.appended.min(self.history.records.len())].to_vec();
-        History { records, acknowledged: note.acknowledged, start: note.start, stopping: note.stopping }
+        let records = self.history.records[..progress.appended.min(self.history.records.len())].to_vec();
+        History { records, acknowledged: progress.acknowledged, generation: progress.generation, stopping: progress.stopping }
     }
 
     /// Opens the store, checks recovery, and executes `steps`.
     pub fn run(&mut self, steps: &[Step]) -> Result<(), Halt> {
-        let (opened, found) = judge(self.disk, &self.history, "a life").map_err(|refusal| match refusal {
-            Refusal::Open(error) => Halt::Open(error),
-            Refusal::Violation(violation) => Halt::Violation(violation),
+        let (opened, found) = check_recovery(self.disk, &self.history, "a life").map_err(|failure| match failure {
+            RecoveryFailure::Open(error) => Halt::Open(error),
+            RecoveryFailure::Violation(violation) => Halt::Violation(violation),
         })?;
         // Recovery has made the records that it found durable and discarded the rest.
         self.lost = self.history.records.drain(found..).map(|lost| lost.length).collect();
         self.history.acknowledged = found;
-        self.history.start = opened.identity.start.0;
+        self.history.generation = opened.identity.start.0;
         self.history.stopping = false;
-        self.note();
+        self.record_progress();
         let mut log = opened.log;
         steps.iter().try_for_each(|step| self.step(&mut log, *step)).map_err(Halt::Disk)
     }
@@ -204,7 +205,7 @@ impl<'d> Life<'d> {
     fn step(&mut self, log: &mut Log, step: Step) -> Result<(), DiskError> {
         match step {
             Step::Append(length) => self.append(log, length),
-            Step::Again => {
+            Step::AppendLost => {
                 let length = self.lost.pop_front().unwrap_or(30);
                 self.append(log, length);
             }
@@ -222,7 +223,7 @@ impl<'d> Life<'d> {
             Step::Stop => {
                 log.stop();
                 self.history.stopping = true;
-                self.note();
+                self.record_progress();
                 while let Some(write) = self.next_write(log, true)? {
                     self.write(log, write)?;
                 }
@@ -238,8 +239,8 @@ impl<'d> Life<'d> {
         let appended = log.append(&record(number, &key, &value)).expect("it is not too large");
         let read = log.peek(appended.location).map(|bytes| Record::read(bytes).expect("it is whole"));
         assert_eq!(read, Some((appended.position, record(number, &key, &value))), "what is pending can be read");
-        self.history.records.push(Written { position: appended.position, location: appended.location, number, length });
-        self.note();
+        self.history.records.push(Written { lsn: appended.position, location: appended.location, number, length });
+        self.record_progress();
     }
 
     /// The next batch, after preparing a segment for it if it needs one.
@@ -265,15 +266,15 @@ impl<'d> Life<'d> {
         let DiskDone::Written(done) = execute(self.disk, &mut self.files, DiskJob::Write(write)) else { unreachable!() };
         let progress = log.on_write_done(done)?;
         let History { records, acknowledged, .. } = &mut self.history;
-        *acknowledged = records.partition_point(|record| record.position <= progress.durable);
-        self.note();
+        *acknowledged = records.partition_point(|record| record.lsn <= progress.durable);
+        self.record_progress();
         Ok(())
     }
 }
 
 /// Why recovery failed the check.
 #[derive(Debug)]
-pub enum Refusal {
+pub enum RecoveryFailure {
     /// The store refused to open.
     Open(OpenError),
     /// The recovered state contradicts the history.
@@ -281,45 +282,45 @@ pub enum Refusal {
 }
 
 /// Opens the store and checks it against `history`. Also returns the number of records recovered.
-pub fn judge(disk: &SimDisk, history: &History, place: &str) -> Result<(Opened, usize), Refusal> {
+pub fn check_recovery(disk: &SimDisk, history: &History, scenario: &str) -> Result<(Opened, usize), RecoveryFailure> {
     let mut found = 0;
-    let mut wrong = None;
+    let mut violation = None;
     let options = OpenOptions {
         segment_bytes_min: SEGMENT_BYTES_MIN,
         segment_bytes_max: SEGMENT_BYTES_MAX,
-        ..OpenOptions::new(0, u64::from(history.start) << 32 | disk.syncs())
+        ..OpenOptions::new(0, u64::from(history.generation) << 32 | disk.syncs())
     };
-    let opened = open(disk, &options, &mut |location, position, got| {
-        let right = history.records.get(found).is_some_and(|written| {
-            (written.position, written.location) == (position, location) && is_record(written.number, written.length, got)
+    let opened = open(disk, &options, &mut |location, lsn, got| {
+        let is_expected = history.records.get(found).is_some_and(|written| {
+            (written.lsn, written.location) == (lsn, location) && is_record(written.number, written.length, got)
         });
-        if !right && wrong.is_none() {
-            wrong = Some(format!("record {found} at position {} is not what was appended there", position.0));
+        if !is_expected && violation.is_none() {
+            violation = Some(format!("record {found} at position {} is not what was appended there", lsn.0));
         }
         found += 1;
     });
-    let opened = opened.map_err(Refusal::Open)?;
+    let opened = opened.map_err(RecoveryFailure::Open)?;
     if found < history.acknowledged {
-        wrong = wrong.or(Some(format!("{} records were acknowledged, {found} are found", history.acknowledged)));
+        violation = violation.or(Some(format!("{} records were acknowledged, {found} are found", history.acknowledged)));
     }
-    if opened.identity.start <= Start(history.start) {
-        wrong = wrong.or(Some(format!("start number {} is used again", opened.identity.start.0)));
+    if opened.identity.start <= Start(history.generation) {
+        violation = violation.or(Some(format!("start number {} is used again", opened.identity.start.0)));
     }
     if opened.stopped_cleanly && !history.stopping {
-        wrong = wrong.or(Some("a start counts as stopped cleanly that did not".into()));
+        violation = violation.or(Some("a start counts as stopped cleanly that did not".into()));
     }
-    match wrong {
+    match violation {
         None => Ok((opened, found)),
-        Some(what) => Err(Refusal::Violation(Violation::new(what, place))),
+        Some(message) => Err(RecoveryFailure::Violation(Violation::new(message, scenario))),
     }
 }
 
-/// Like `judge`, but a refusal is a violation: a crash alone must never prevent startup.
-pub fn must_open(disk: &SimDisk, history: &History, place: &dyn Fn() -> String) -> Result<usize, Violation> {
-    match judge(disk, history, "") {
+/// Like `check_recovery`, but a refusal is a violation: a crash alone must never prevent startup.
+pub fn must_open(disk: &SimDisk, history: &History, scenario: &dyn Fn() -> String) -> Result<usize, Violation> {
+    match check_recovery(disk, history, "") {
         Ok((_, found)) => Ok(found),
-        Err(Refusal::Open(error)) => Err(Violation::new(format!("refused: {error}"), place())),
-        Err(Refusal::Violation(violation)) => Err(Violation { place: place(), ..violation }),
+        Err(RecoveryFailure::Open(error)) => Err(Violation::new(format!("refused: {error}"), scenario())),
+        Err(RecoveryFailure::Violation(violation)) => Err(Violation { scenario: scenario(), ..violation }),
     }
 }
 

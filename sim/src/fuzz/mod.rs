@@ -16,7 +16,7 @@ pub mod targets;
 
 pub use corpus::{from_hex, hex};
 pub use mutate::mutate;
-pub use probe::{Failure, Law, Outcome, Probe, judge, listen_to_panics, outcome_class, retry_line};
+pub use probe::{Failure, Outcome, Probe, Property, install_panic_hook, outcome_class, repro_command, run_input};
 pub use shrink::shrink;
 
 use crate::dice::Dice;
@@ -32,9 +32,9 @@ pub const SHARDS: u64 = 8;
 /// Maximum input length: enough for the longest path and its leaf, small enough to be fast.
 pub const INPUT_BYTES_MAX: usize = 6_000;
 /// Fraction of inputs whose lengths and checksums are fixed up. Otherwise few would get past those checks.
-const MENDED: f64 = 0.8;
+const FIX_UP_PROBABILITY: f64 = 0.8;
 /// Fraction of inputs that also get a structure-aware mutation.
-const PERTURBED: f64 = 0.4;
+const STRUCTURE_PROBABILITY: f64 = 0.4;
 
 /// A decoder under test.
 #[derive(Clone, Copy)]
@@ -44,11 +44,11 @@ pub struct Target {
     /// Seed inputs; must not be empty.
     pub seeds: fn() -> Vec<Vec<u8>>,
     /// Dictionary of tokens to insert.
-    pub words: &'static [&'static [u8]],
+    pub dictionary: &'static [&'static [u8]],
     /// Fixes up lengths and checksums. Idempotent.
-    pub mend: fn(&mut Vec<u8>),
+    pub fix_up: fn(&mut Vec<u8>),
     /// Structure-aware mutation, which may splice from a second input.
-    pub perturb: fn(&mut Vec<u8>, &[u8], &mut Dice),
+    pub mutate_structure: fn(&mut Vec<u8>, &[u8], &mut Dice),
     /// Decodes an input inside [`Probe::decode`] and checks the target's properties. The error describes the violated one.
     pub check: fn(&[u8], &mut Probe) -> Result<Outcome, String>,
     /// Peak memory allowed for an input of the given length, in bytes.
@@ -57,7 +57,7 @@ pub struct Target {
 
 /// Settings of a fuzz run.
 #[derive(Clone, Copy, Debug)]
-pub struct Extent {
+pub struct FuzzConfig {
     /// Inputs for each target.
     pub runs: u64,
     /// The seed.
@@ -92,43 +92,44 @@ pub struct Report {
 }
 
 /// Fuzzes the targets and returns their reports in the same order.
-pub fn fuzz(targets: &[Target], extent: Extent) -> Vec<Report> {
-    listen_to_panics();
+pub fn fuzz(targets: &[Target], config: FuzzConfig) -> Vec<Report> {
+    install_panic_hook();
     let reports: Mutex<Vec<Vec<Option<Report>>>> = Mutex::new(vec![vec![None; SHARDS as usize]; targets.len()]);
-    let progress = Progress { done: AtomicU64::new(0), all: extent.runs * targets.len() as u64, begin: Instant::now(), extent };
+    let progress =
+        Progress { done: AtomicU64::new(0), total: config.runs * targets.len() as u64, started_at: Instant::now(), config };
     let next = AtomicU64::new(0);
     std::thread::scope(|scope| {
-        for _ in 0..extent.jobs.max(1) {
+        for _ in 0..config.jobs.max(1) {
             scope.spawn(|| {
                 loop {
                     let job = next.fetch_add(1, Ordering::Relaxed);
                     let (at, shard) = ((job / SHARDS) as usize, job % SHARDS);
                     let Some(target) = targets.get(at) else { return };
-                    let runs = extent.runs / SHARDS + u64::from(shard < extent.runs % SHARDS);
-                    let report = run_shard(target, runs, extent.seed, shard, &progress);
+                    let runs = config.runs / SHARDS + u64::from(shard < config.runs % SHARDS);
+                    let report = run_shard(target, runs, config.seed, shard, &progress);
                     reports.lock().expect("nobody panics while he notes this")[at][shard as usize] = Some(report);
                 }
             });
         }
     });
-    if extent.shows_progress {
+    if config.shows_progress {
         eprint!("\r{:70}\r", "");
     }
     let reports = reports.into_inner().expect("nobody panicked while he noted it");
-    targets.iter().zip(reports).map(|(target, shards)| together(target, shards.into_iter().flatten())).collect()
+    targets.iter().zip(reports).map(|(target, shards)| merge_reports(target, shards.into_iter().flatten())).collect()
 }
 
 fn run_shard(target: &Target, runs: u64, seed: u64, shard: u64, progress: &Progress) -> Report {
-    let begin = Instant::now();
+    let started_at = Instant::now();
     // A separate RNG stream per target and shard, so that adding a target does not affect the others.
-    let mut dice = Dice::of(seed, outcome_class(target.name, &[]) << 8 | shard);
+    let mut rng = Dice::of(seed, outcome_class(target.name, &[]) << 8 | shard);
     let seeds = (target.seeds)();
     let mut corpus = Corpus::new(seeds.clone());
     let mut report = Report { name: target.name, ..Report::default() };
     let mut seeds = seeds.into_iter();
     for run in 0..runs {
-        let input = seeds.next().unwrap_or_else(|| draw(target, &corpus, &mut dice));
-        let (result, memory) = judge(target, &input);
+        let input = seeds.next().unwrap_or_else(|| generate(target, &corpus, &mut rng));
+        let (result, memory) = run_input(target, &input);
         report.runs += 1;
         let outcome = match result {
             Ok(outcome) => outcome,
@@ -142,63 +143,63 @@ fn run_shard(target: &Target, runs: u64, seed: u64, shard: u64, progress: &Progr
         if input.len() >= 64 {
             report.ratio_max = report.ratio_max.max(memory as f64 / input.len() as f64);
         }
-        corpus.consider(input, outcome, memory, &mut dice);
+        corpus.add_if_new(input, outcome, memory, &mut rng);
         if run % 1_024 == 1_023 {
             progress.add(1_024, target.name);
         }
     }
     report.kept = corpus.len() as u64;
     report.outcomes = corpus.outcomes;
-    report.elapsed = begin.elapsed();
+    report.elapsed = started_at.elapsed();
     report
 }
 
 /// Generates an input by mutating one from the corpus.
-fn draw(target: &Target, corpus: &Corpus, dice: &mut Dice) -> Vec<u8> {
-    let mut input = corpus.pick(dice).to_vec();
-    let other = corpus.pick(dice);
-    if dice.chance(PERTURBED) {
-        (target.perturb)(&mut input, other, dice);
+fn generate(target: &Target, corpus: &Corpus, rng: &mut Dice) -> Vec<u8> {
+    let mut input = corpus.pick(rng).to_vec();
+    let other = corpus.pick(rng);
+    if rng.chance(STRUCTURE_PROBABILITY) {
+        (target.mutate_structure)(&mut input, other, rng);
     }
     // Favour one or two mutations: heavily mutated inputs are rejected early.
-    for _ in 0..dice.spread(1, 9).saturating_sub(u64::from(dice.chance(0.3))) {
-        mutate(&mut input, other, target.words, dice);
+    for _ in 0..rng.spread(1, 9).saturating_sub(u64::from(rng.chance(0.3))) {
+        mutate(&mut input, other, target.dictionary, rng);
     }
-    if dice.chance(MENDED) {
-        (target.mend)(&mut input);
+    if rng.chance(FIX_UP_PROBABILITY) {
+        (target.fix_up)(&mut input);
     }
     input.truncate(INPUT_BYTES_MAX);
     input
 }
 
-fn together(target: &Target, shards: impl Iterator<Item = Report>) -> Report {
-    shards.fold(Report { name: target.name, ..Report::default() }, |mut all, shard| {
-        all.runs += shard.runs;
-        all.accepted += shard.accepted;
-        all.outcomes.extend(shard.outcomes);
-        all.kept += shard.kept;
-        all.ratio_max = all.ratio_max.max(shard.ratio_max);
-        all.share_max = all.share_max.max(shard.share_max);
-        all.elapsed += shard.elapsed;
-        all.failure = all.failure.or(shard.failure);
-        all
+fn merge_reports(target: &Target, shards: impl Iterator<Item = Report>) -> Report {
+    shards.fold(Report { name: target.name, ..Report::default() }, |mut total, shard| {
+        total.runs += shard.runs;
+        total.accepted += shard.accepted;
+        total.outcomes.extend(shard.outcomes);
+        total.kept += shard.kept;
+        total.ratio_max = total.ratio_max.max(shard.ratio_max);
+        total.share_max = total.share_max.max(shard.share_max);
+        total.elapsed += shard.elapsed;
+        total.failure = total.failure.or(shard.failure);
+        total
     })
 }
 
 struct Progress {
     done: AtomicU64,
-    all: u64,
-    begin: Instant,
-    extent: Extent,
+    total: u64,
+    started_at: Instant,
+    config: FuzzConfig,
 }
 
 impl Progress {
     fn add(&self, runs: u64, name: &str) {
         let done = self.done.fetch_add(runs, Ordering::Relaxed) + runs;
         // About twice a second, from whichever thread reaches the count.
-        if self.extent.shows_progress && (done / 1_024).is_multiple_of(32) {
-            let rate = done as f64 / self.begin.elapsed().as_secs_f64();
-            eprint!("\r{:>3} %  {rate:>9.0} runs a second  {name:<20}", done * 100 / self.all.max(1));
+        if self.config.shows_progress && (done / 1_024).is_multiple_of(32) {
+            let rate = done as f64 / self.started_at.elapsed().as_secs_f64();
+            eprint!("\r{:>3} %  {rate:>9.0} runs a second  {name:<20}", done * 100 / self.total.max(1));
             let _ = std::io::stderr().flush();
         }
     }

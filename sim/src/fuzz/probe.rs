@@ -15,37 +15,37 @@ pub enum Outcome {
     /// Decoded to a value of this class.
     Accepted(u64),
     /// Rejected with an error of this class.
-    Refused(u64),
+    Rejected(u64),
 }
 
 /// A property that must hold for every input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Law {
+pub enum Property {
     /// No panic.
     NoPanic,
     /// No more memory than the input's length allows.
     Memory,
     /// The target-specific check.
-    Own,
+    TargetCheck,
 }
 
 /// A property violation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     /// The violated property.
-    pub law: Law,
+    pub property: Property,
     /// Description of the violation.
-    pub what: String,
+    pub message: String,
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let law = match self.law {
-            Law::NoPanic => "it panics",
-            Law::Memory => "it takes too much memory",
-            Law::Own => "it does not come back as it was",
+        let property = match self.property {
+            Property::NoPanic => "it panics",
+            Property::Memory => "it takes too much memory",
+            Property::TargetCheck => "it does not come back as it was",
         };
-        write!(f, "{law}: {}", self.what)
+        write!(f, "{property}: {}", self.message)
     }
 }
 
@@ -71,39 +71,39 @@ impl Probe {
 
 thread_local! {
     /// The target and input currently running on this thread.
-    static TRIED: RefCell<Option<(&'static str, Vec<u8>)>> = const { RefCell::new(None) };
+    static CURRENT_INPUT: RefCell<Option<(&'static str, Vec<u8>)>> = const { RefCell::new(None) };
     /// The last panic message on this thread.
-    static SAID: RefCell<String> = const { RefCell::new(String::new()) };
+    static PANIC_MESSAGE: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Runs one input. Returns its outcome or failure, and the peak decoding memory in bytes.
-pub fn judge(target: &Target, input: &[u8]) -> (Result<Outcome, Failure>, u64) {
+pub fn run_input(target: &Target, input: &[u8]) -> (Result<Outcome, Failure>, u64) {
     let mut probe = Probe::default();
-    TRIED.with_borrow_mut(|tried| {
-        let (name, bytes) = tried.get_or_insert_default();
+    CURRENT_INPUT.with_borrow_mut(|current| {
+        let (name, bytes) = current.get_or_insert_default();
         *name = target.name;
         bytes.clear();
         bytes.extend_from_slice(input);
     });
     let result = catch_unwind(AssertUnwindSafe(|| (target.check)(input, &mut probe)));
-    TRIED.with_borrow_mut(|tried| *tried = None);
+    CURRENT_INPUT.with_borrow_mut(|current| *current = None);
     let max = (target.memory_max)(input.len()) as u64;
     let result = match result {
-        Err(panic) => Err(Failure { law: Law::NoPanic, what: said(panic.as_ref()) }),
-        Ok(Err(what)) => Err(Failure { law: Law::Own, what }),
+        Err(panic) => Err(Failure { property: Property::NoPanic, message: panic_message(panic.as_ref()) }),
+        Ok(Err(message)) => Err(Failure { property: Property::TargetCheck, message }),
         Ok(Ok(_)) if probe.memory > max => {
-            let what = format!("{} bytes for an input of {}, where {max} are allowed", probe.memory, input.len());
-            Err(Failure { law: Law::Memory, what })
+            let message = format!("{} bytes for an input of {}, where {max} are allowed", probe.memory, input.len());
+            Err(Failure { property: Property::Memory, message })
         }
         Ok(Ok(outcome)) => Ok(outcome),
     };
     (result, probe.memory)
 }
 
-fn said(panic: &dyn Any) -> String {
-    let said = SAID.take();
+fn panic_message(panic: &dyn Any) -> String {
+    let recorded = PANIC_MESSAGE.take();
     match panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied()) {
-        _ if !said.is_empty() => said,
+        _ if !recorded.is_empty() => recorded,
         Some(text) => text.into(),
         None => "a panic that says nothing".into(),
     }
@@ -111,26 +111,26 @@ fn said(panic: &dyn Any) -> String {
 
 /// Installs a hook that records a target's panic instead of printing it. With `panic = "abort"`, prints the panic and a command to
 /// reproduce it.
-pub fn listen_to_panics() {
+pub fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let usual = std::panic::take_hook();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            let tried = TRIED.with_borrow(Clone::clone);
-            match tried {
-                None => usual(info),
+            let current = CURRENT_INPUT.with_borrow(Clone::clone);
+            match current {
+                None => previous_hook(info),
                 Some((name, input)) if cfg!(panic = "abort") => {
-                    usual(info);
-                    eprintln!("{name} panicked; find its shortest input with: {}", retry_line(name, &input));
+                    previous_hook(info);
+                    eprintln!("{name} panicked; find its shortest input with: {}", repro_command(name, &input));
                 }
-                Some(_) => SAID.with_borrow_mut(|said| *said = info.to_string()),
+                Some(_) => PANIC_MESSAGE.with_borrow_mut(|recorded| *recorded = info.to_string()),
             }
         }));
     });
 }
 
 /// The command that reruns an input in a build that unwinds on panic.
-pub fn retry_line(name: &str, input: &[u8]) -> String {
+pub fn repro_command(name: &str, input: &[u8]) -> String {
     format!("cargo run -p sim -- fuzz --target {name} --input {}", hex(input))
 }
 

@@ -1,26 +1,26 @@
 //! Minimises a failing input.
 
 use super::Target;
-use super::probe::{Law, judge};
+use super::probe::{Property, run_input};
 
 /// Maximum candidates to try.
 const TRIES_MAX: usize = 20_000;
 
-/// Removes and zeroes bytes while the input still violates `law`, and returns the smallest result.
-pub fn shrink(target: &Target, input: &[u8], law: Law) -> Vec<u8> {
+/// Removes and zeroes bytes while the input still violates `property`, and returns the smallest result.
+pub fn shrink(target: &Target, input: &[u8], property: Property) -> Vec<u8> {
     let mut best = input.to_vec();
     let mut tries = 0;
     let mut is_better = |candidate: &mut Vec<u8>, best: &Vec<u8>| {
-        let unmended = candidate.clone();
-        let fails = |bytes: &[u8]| judge(target, bytes).0.is_err_and(|failure| failure.law == law);
+        let original = candidate.clone();
+        let fails = |bytes: &[u8]| run_input(target, bytes).0.is_err_and(|failure| failure.property == property);
         tries += 1;
         if tries > TRIES_MAX {
             return false;
         }
-        if fails(&unmended) {
+        if fails(&original) {
             return true;
         }
-        (target.mend)(candidate);
+        (target.fix_up)(candidate);
         (candidate.len(), &*candidate) < (best.len(), best) && fails(candidate)
     };
     loop {

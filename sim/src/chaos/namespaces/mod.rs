@@ -13,7 +13,7 @@
 //! router namespace so that its clients can reach every peer.
 
 use super::keeper::{Keeper, run};
-use super::proxy::Way;
+use super::proxy::Link;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -28,52 +28,52 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The network of one cluster's peers.
 pub struct Namespaces {
-    router: Kept,
-    peers: Vec<Kept>,
+    router: Namespace,
+    peers: Vec<Namespace>,
     /// One probe socket per peer namespace, for connectivity checks.
-    sentries: Vec<UdpSocket>,
+    probe_sockets: Vec<UdpSocket>,
     state: Mutex<State>,
     /// The namespace to restore on drop; `None` until this thread enters the router's.
-    home: Option<Place>,
+    original: Option<NamespaceHandle>,
 }
 
 #[derive(Default)]
 struct State {
-    cut: BTreeSet<Way>,
+    cut: BTreeSet<Link>,
     /// Sequence number of the latest connectivity check.
-    looks: u32,
+    check_count: u32,
 }
 
 /// A namespace, and the process that keeps it open.
-struct Kept {
+struct Namespace {
     keeper: Keeper,
-    place: Place,
+    handle: NamespaceHandle,
 }
 
 /// A shared handle to a network namespace.
 #[derive(Clone, Debug)]
-pub struct Place(Arc<File>);
+pub struct NamespaceHandle(Arc<File>);
 
 /// The peer's listen port. Fixed, because each peer has its own namespace.
 pub const PEER_PORT: u16 = 7_400;
 /// Port of the fault-injecting proxy.
 pub const PROXY_PORT: u16 = 7_401;
 /// Port for the peer's local clients.
-pub const DOOR_PORT: u16 = 7_402;
+pub const CLIENT_PORT: u16 = 7_402;
 /// Port of the probe socket.
-const SENTRY_PORT: u16 = 7_403;
+const PROBE_PORT: u16 = 7_403;
 /// Port of a listener that never accepts; the kernel completes the handshakes.
-const MUTE_PORT: u16 = 7_404;
+const SELF_TEST_PORT: u16 = 7_404;
 
 /// How long to watch for packets that must not arrive.
-const NOTHING_COMES: Duration = Duration::from_millis(30);
+const SILENCE_WINDOW: Duration = Duration::from_millis(30);
 /// Timeout for packets that must arrive.
-const SOMETHING_COMES: Duration = Duration::from_secs(20);
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Connect timeout over a cut link. The kernel's own is two minutes.
-const CALLED: Duration = Duration::from_millis(700);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Keeper script: brings up loopback, enables forwarding in the router, then blocks until stdin closes.
-const KEEP: &str =
+const KEEPER_SCRIPT: &str =
     r#"ip link set lo up && if [ "$1" = router ]; then echo 1 > /proc/sys/net/ipv4/ip_forward; fi && echo ready && exec cat"#;
 /// Runs its arguments as a batch of `ip` commands.
 const IP: &str = r#"printf '%s\n' "$@" | ip -batch -"#;
@@ -87,65 +87,65 @@ impl Namespaces {
     pub async fn open(peers: usize) -> Result<Namespaces, String> {
         assert!(peers <= 250, "they are numbered by a byte of their addresses");
         assert_eq!(Handle::current().runtime_flavor(), RuntimeFlavor::CurrentThread, "it is this thread that is in the router");
-        let router = Kept::open("router")?;
-        let peers: Result<Vec<Kept>, String> = (0..peers).map(|_| Kept::open("peer")).collect();
-        let made = Namespaces { router, peers: peers?, sentries: Vec::new(), state: Mutex::default(), home: None };
-        let lines = |number: usize, peer: &Kept| {
-            let (here, own) = (format!("link-{}", number + 1), peer.keeper.id());
+        let router = Namespace::open("router")?;
+        let peers: Result<Vec<Namespace>, String> = (0..peers).map(|_| Namespace::open("peer")).collect();
+        let network = Namespaces { router, peers: peers?, probe_sockets: Vec::new(), state: Mutex::default(), original: None };
+        let lines = |index: usize, peer: &Namespace| {
+            let (interface, pid) = (format!("link-{}", index + 1), peer.keeper.id());
             [
-                format!("link add {here} type veth peer name uplink netns {own}"),
-                format!("address add {}/30 dev {here}", address(number, 1)),
-                format!("link set {here} up"),
+                format!("link add {interface} type veth peer name uplink netns {pid}"),
+                format!("address add {}/30 dev {interface}", address(index, 1)),
+                format!("link set {interface} up"),
             ]
         };
-        let all: Vec<String> = made.peers.iter().enumerate().flat_map(|(number, peer)| lines(number, peer)).collect();
-        made.router.ip(&all).await?;
-        for (number, peer) in made.peers.iter().enumerate() {
-            let own = format!("address add {}/30 dev uplink", address(number, 2));
-            let route = format!("route add default via {}", address(number, 1));
-            peer.ip(&[own, "link set uplink up".to_string(), route]).await?;
+        let all: Vec<String> = network.peers.iter().enumerate().flat_map(|(index, peer)| lines(index, peer)).collect();
+        network.router.ip(&all).await?;
+        for (index, peer) in network.peers.iter().enumerate() {
+            let assign = format!("address add {}/30 dev uplink", address(index, 2));
+            let route = format!("route add default via {}", address(index, 1));
+            peer.ip(&[assign, "link set uplink up".to_string(), route]).await?;
         }
-        made.in_use()
+        network.activate()
     }
 
-    fn in_use(mut self) -> Result<Namespaces, String> {
-        let cannot = |what: &str, error: io::Error| format!("{what}: {error}");
-        for (number, peer) in self.peers.iter().enumerate() {
-            let sentry = peer.place.within(|| UdpSocket::bind((address(number, 2), SENTRY_PORT)));
-            let sentry = sentry.and_then(|sentry| sentry.set_nonblocking(true).map(|()| sentry));
-            self.sentries.push(sentry.map_err(|error| cannot("no socket in a namespace", error))?);
+    fn activate(mut self) -> Result<Namespaces, String> {
+        let describe = |action: &str, error: io::Error| format!("{action}: {error}");
+        for (index, peer) in self.peers.iter().enumerate() {
+            let socket = peer.handle.within(|| UdpSocket::bind((address(index, 2), PROBE_PORT)));
+            let socket = socket.and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
+            self.probe_sockets.push(socket.map_err(|error| describe("no socket in a namespace", error))?);
         }
-        let home = Place::here().map_err(|error| cannot("this thread does not know its namespace", error))?;
-        self.router.place.enter().map_err(|error| cannot("this thread cannot go into a namespace", error))?;
-        self.home = Some(home);
+        let original = NamespaceHandle::current().map_err(|error| describe("this thread does not know its namespace", error))?;
+        self.router.handle.enter().map_err(|error| describe("this thread cannot go into a namespace", error))?;
+        self.original = Some(original);
         Ok(self)
     }
 
     /// The namespace of a peer.
-    pub fn place(&self, number: usize) -> &Place {
-        &self.peers[number].place
+    pub fn namespace(&self, index: usize) -> &NamespaceHandle {
+        &self.peers[index].handle
     }
 
     /// Listens on a peer's routed address, inside its namespace.
     ///
     /// # Errors
     /// Any socket error.
-    pub fn listen(&self, number: usize, port: u16) -> io::Result<TcpListener> {
-        let listener = self.peers[number].place.within(|| std::net::TcpListener::bind((address(number, 2), port)))?;
+    pub fn listen(&self, index: usize, port: u16) -> io::Result<TcpListener> {
+        let listener = self.peers[index].handle.within(|| std::net::TcpListener::bind((address(index, 2), port)))?;
         listener.set_nonblocking(true)?;
         TcpListener::from_std(listener)
     }
 
     /// A command that execs `program` in a peer's network namespace, and in the mount namespace `mounts` if given, without an
     /// intermediate process.
-    pub fn inside(&self, number: usize, mounts: Option<&str>, program: &Path) -> Command {
-        let mut command = self.peers[number].inside();
+    pub fn command(&self, index: usize, mounts: Option<&str>, program: &Path) -> Command {
+        let mut command = self.peers[index].command();
         command.args(mounts).arg("--").arg(program);
         command
     }
 
     /// The links that are currently cut.
-    pub fn cut(&self) -> BTreeSet<Way> {
+    pub fn cut(&self) -> BTreeSet<Link> {
         self.state().cut.clone()
     }
 
@@ -158,16 +158,16 @@ impl Namespaces {
     ///
     /// # Errors
     /// `ip` failed.
-    pub async fn set(&self, cut: BTreeSet<Way>) -> Result<(), String> {
+    pub async fn set(&self, cut: BTreeSet<Link>) -> Result<(), String> {
         let old = self.cut();
         // One rule per link, with a priority between the local table (0) and the main table (32766).
-        let rule = |way: &Way| 1_000 + way.from * 256 + way.to;
-        let ends = old.difference(&cut).map(|way| format!("rule del pref {}", rule(way)));
-        let begins = cut.difference(&old).map(|way| {
-            let (from, to) = (address(way.from, 2), address(way.to, 2));
-            format!("rule add pref {} from {from} to {to} blackhole", rule(way))
+        let rule = |link: &Link| 1_000 + link.from * 256 + link.to;
+        let removed = old.difference(&cut).map(|link| format!("rule del pref {}", rule(link)));
+        let added = cut.difference(&old).map(|link| {
+            let (from, to) = (address(link.from, 2), address(link.to, 2));
+            format!("rule add pref {} from {from} to {to} blackhole", rule(link))
         });
-        let lines: Vec<String> = ends.chain(begins).collect();
+        let lines: Vec<String> = removed.chain(added).collect();
         if !lines.is_empty() {
             self.router.ip(&lines).await?;
             self.state().cut = cut;
@@ -180,53 +180,53 @@ impl Namespaces {
     /// # Errors
     /// Describes the link that misbehaves.
     pub async fn check(&self) -> Result<(), String> {
-        let (cut, look) = {
+        let (cut, check_id) = {
             let mut state = self.state();
-            state.looks += 1;
-            (state.cut.clone(), state.looks)
+            state.check_count += 1;
+            (state.cut.clone(), state.check_count)
         };
         let count = self.peers.len();
-        let all = (0..count).flat_map(|from| (0..count).map(move |to| Way { from, to })).filter(|way| way.from != way.to);
-        let open: BTreeSet<Way> = all.filter(|way| !cut.contains(way)).collect();
+        let all = (0..count).flat_map(|from| (0..count).map(move |to| Link { from, to })).filter(|link| link.from != link.to);
+        let open: BTreeSet<Link> = all.filter(|link| !cut.contains(link)).collect();
         // Probe cut links first, so that a leaked probe arrives before the others.
-        cut.iter().for_each(|way| self.call(*way, look));
-        let (mut come, begin) = (BTreeSet::new(), Instant::now());
-        while !open.is_subset(&come) {
-            if begin.elapsed() > SOMETHING_COMES {
-                return Err(format!("nothing cuts these ways, and nothing passes: {:?}", open.difference(&come)));
+        cut.iter().for_each(|link| self.send_probe(*link, check_id));
+        let (mut received, started_at) = (BTreeSet::new(), Instant::now());
+        while !open.is_subset(&received) {
+            if started_at.elapsed() > ARRIVAL_TIMEOUT {
+                return Err(format!("nothing cuts these ways, and nothing passes: {:?}", open.difference(&received)));
             }
             // Resend, since a datagram can be lost even on an open link.
-            open.difference(&come).for_each(|way| self.call(*way, look));
+            open.difference(&received).for_each(|link| self.send_probe(*link, check_id));
             sleep(Duration::from_millis(5)).await;
-            self.hear(look, &mut come);
+            self.receive_probes(check_id, &mut received);
         }
         if !cut.is_empty() {
-            sleep(NOTHING_COMES).await;
-            self.hear(look, &mut come);
+            sleep(SILENCE_WINDOW).await;
+            self.receive_probes(check_id, &mut received);
         }
-        match come.intersection(&cut).next() {
+        match received.intersection(&cut).next() {
             None => Ok(()),
-            Some(Way { from, to }) => {
+            Some(Link { from, to }) => {
                 Err(format!("a cut does nothing: what is sent from {} to {} arrives", address(*from, 2), address(*to, 2)))
             }
         }
     }
 
-    fn call(&self, way: Way, look: u32) {
-        let mut said = [0; 8];
-        said[..4].copy_from_slice(&look.to_be_bytes());
-        said[4..].copy_from_slice(&(way.from as u32).to_be_bytes());
+    fn send_probe(&self, link: Link, check_id: u32) {
+        let mut datagram = [0; 8];
+        datagram[..4].copy_from_slice(&check_id.to_be_bytes());
+        datagram[4..].copy_from_slice(&(link.from as u32).to_be_bytes());
         // A send failure shows up as a missing probe.
-        let _ = self.sentries[way.from].send_to(&said, (address(way.to, 2), SENTRY_PORT));
+        let _ = self.probe_sockets[link.from].send_to(&datagram, (address(link.to, 2), PROBE_PORT));
     }
 
-    fn hear(&self, look: u32, come: &mut BTreeSet<Way>) {
-        for (to, sentry) in self.sentries.iter().enumerate() {
-            let mut said = [0; 8];
-            while let Ok(bytes) = sentry.recv(&mut said) {
+    fn receive_probes(&self, check_id: u32, received: &mut BTreeSet<Link>) {
+        for (to, socket) in self.probe_sockets.iter().enumerate() {
+            let mut datagram = [0; 8];
+            while let Ok(bytes) = socket.recv(&mut datagram) {
                 // Ignore probes from earlier checks.
-                if bytes == said.len() && said[..4] == look.to_be_bytes() {
-                    come.insert(Way { from: usize::from(said[7]), to });
+                if bytes == datagram.len() && datagram[..4] == check_id.to_be_bytes() {
+                    received.insert(Link { from: usize::from(datagram[7]), to });
                 }
             }
         }
@@ -237,20 +237,20 @@ impl Namespaces {
     ///
     /// # Errors
     /// Describes the check that failed.
-    pub async fn prove(&self) -> Result<String, String> {
-        let listener = self.listen(1, MUTE_PORT).map_err(|error| format!("no listener in a namespace: {error}"))?;
-        let failed = |when: &str, how: io::Error| format!("{when} a cut, a call between two namespaces fails: {how}");
+    pub async fn self_test(&self) -> Result<String, String> {
+        let listener = self.listen(1, SELF_TEST_PORT).map_err(|error| format!("no listener in a namespace: {error}"))?;
+        let failed = |when: &str, error: io::Error| format!("{when} a cut, a call between two namespaces fails: {error}");
         self.check().await?;
         self.connect(0, 1).await.map_err(|error| failed("before", error))?;
-        self.set(BTreeSet::from([Way { from: 0, to: 1 }])).await?;
+        self.set(BTreeSet::from([Link { from: 0, to: 1 }])).await?;
         self.check().await?;
-        let begin = Instant::now();
-        match timeout(CALLED, self.connect(0, 1)).await {
+        let started_at = Instant::now();
+        match timeout(CONNECT_TIMEOUT, self.connect(0, 1)).await {
             Err(_) => {}
             Ok(Ok(_)) => return Err("a cut does nothing: a call goes through".to_string()),
             Ok(Err(error)) => return Err(format!("a cut is not silent: whoever calls is told {error}")),
         }
-        let waited = begin.elapsed();
+        let waited = started_at.elapsed();
         self.set(BTreeSet::new()).await?;
         self.check().await?;
         self.connect(0, 1).await.map_err(|error| failed("after", error))?;
@@ -262,14 +262,14 @@ impl Namespaces {
     }
 
     async fn connect(&self, from: usize, to: usize) -> io::Result<TcpStream> {
-        self.peers[from].place.connect(&format!("{}:{MUTE_PORT}", address(to, 2))).await
+        self.peers[from].handle.connect(&format!("{}:{SELF_TEST_PORT}", address(to, 2))).await
     }
 }
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
-        if let Some(home) = &self.home
-            && let Err(error) = home.enter()
+        if let Some(original) = &self.original
+            && let Err(error) = original.enter()
         {
             // All later work on this thread would run in the wrong network.
             panic!("this thread cannot leave a namespace that it has made: {error}");
@@ -278,35 +278,35 @@ impl Drop for Namespaces {
 }
 
 /// An address on a peer's subnet: `host` is 1 for the router and 2 for the peer.
-pub fn address(number: usize, host: u8) -> Ipv4Addr {
-    Ipv4Addr::new(10, 77, (number + 1) as u8, host)
+pub fn address(index: usize, host: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 77, (index + 1) as u8, host)
 }
 
-impl Kept {
-    fn open(what: &str) -> Result<Kept, String> {
-        let no = |reason: String| format!("no network namespace can be made: {reason}");
-        let keeper = Keeper::of(&["--net"], KEEP, what).map_err(no)?;
-        let place = File::open(format!("/proc/{}/ns/net", keeper.id())).map_err(|error| no(error.to_string()))?;
-        Ok(Kept { keeper, place: Place(Arc::new(place)) })
+impl Namespace {
+    fn open(role: &str) -> Result<Namespace, String> {
+        let describe = |reason: String| format!("no network namespace can be made: {reason}");
+        let keeper = Keeper::spawn(&["--net"], KEEPER_SCRIPT, role).map_err(describe)?;
+        let handle = File::open(format!("/proc/{}/ns/net", keeper.id())).map_err(|error| describe(error.to_string()))?;
+        Ok(Namespace { keeper, handle: NamespaceHandle(Arc::new(handle)) })
     }
 
-    fn inside(&self) -> Command {
+    fn command(&self) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/proc/{}/ns/net", self.keeper.id()));
         command
     }
 
     async fn ip(&self, lines: &[String]) -> Result<(), String> {
-        let mut command = self.inside();
+        let mut command = self.command();
         command.args(["--", "sh", "-c", IP, "ip"]).args(lines).stdin(Stdio::null());
         run(command).await.map(drop).map_err(|error| format!("{error} (of ip)"))
     }
 }
 
-impl Place {
+impl NamespaceHandle {
     /// The calling thread's namespace.
-    fn here() -> io::Result<Place> {
-        File::open("/proc/thread-self/ns/net").map(|file| Place(Arc::new(file)))
+    fn current() -> io::Result<NamespaceHandle> {
+        File::open("/proc/thread-self/ns/net").map(|file| NamespaceHandle(Arc::new(file)))
     }
 
     #[cfg(target_os = "linux")]
@@ -322,13 +322,13 @@ impl Place {
     }
 
     /// Creates a socket in this namespace. The socket stays there after the thread switches back.
-    fn within<T>(&self, make: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        let here = Place::here()?;
+    fn within<T>(&self, create: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let current = NamespaceHandle::current()?;
         self.enter()?;
-        let made = make();
+        let result = create();
         // Otherwise the thread would be stuck in the peer's namespace.
-        here.enter().expect("a thread may go back to where it was");
-        made
+        current.enter().expect("a thread may go back to where it was");
+        result
     }
 
     /// Connects from inside this namespace.

@@ -1,7 +1,7 @@
 //! Tests of the namespace network with plain sockets. Skipped if the host does not support namespaces.
 
 use super::{Namespaces, address};
-use crate::chaos::proxy::Way;
+use crate::chaos::proxy::Link;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
@@ -13,9 +13,9 @@ use tokio::time::timeout;
 
 const PORT: u16 = 7_500;
 /// How long to watch for data that must not arrive.
-const NOTHING_COMES: Duration = Duration::from_millis(300);
+const SILENCE_WINDOW: Duration = Duration::from_millis(300);
 /// Timeout for data that must arrive.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn network(peers: usize) -> Option<Namespaces> {
     match Namespaces::open(peers).await {
@@ -28,76 +28,76 @@ async fn network(peers: usize) -> Option<Namespaces> {
     }
 }
 
-fn ways<const COUNT: usize>(ways: [(usize, usize); COUNT]) -> BTreeSet<Way> {
-    ways.map(|(from, to)| Way { from, to }).into()
+fn links<const COUNT: usize>(links: [(usize, usize); COUNT]) -> BTreeSet<Link> {
+    links.map(|(from, to)| Link { from, to }).into()
 }
 
 #[tokio::test]
 async fn only_cut_links_drop_packets_and_an_ineffective_cut_is_detected() {
     let Some(network) = network(4).await else { return };
-    let seen = network.prove().await.expect("one way of two can be cut");
-    assert!(seen.starts_with("the cut is real"), "{seen}");
-    let one_is_not_heard = ways([(2, 0), (2, 1), (2, 3)]);
-    let two_halves = ways([(0, 2), (0, 3), (1, 2), (1, 3), (2, 0), (3, 0), (2, 1), (3, 1)]);
-    for cut in [one_is_not_heard, two_halves, ways([(3, 0)]), ways([]), ways([(0, 1), (1, 0)])] {
+    let summary = network.self_test().await.expect("one way of two can be cut");
+    assert!(summary.starts_with("the cut is real"), "{summary}");
+    let outbound_only = links([(2, 0), (2, 1), (2, 3)]);
+    let two_halves = links([(0, 2), (0, 3), (1, 2), (1, 3), (2, 0), (3, 0), (2, 1), (3, 1)]);
+    for cut in [outbound_only, two_halves, links([(3, 0)]), links([]), links([(0, 1), (1, 0)])] {
         network.set(cut.clone()).await.expect("the router takes it");
         assert_eq!(network.cut(), cut);
         assert_eq!(network.check().await, Ok(()), "{cut:?}");
     }
     network.set(BTreeSet::new()).await.expect("the router takes it");
     // Negative control: record a link as cut without cutting it.
-    network.state().cut = ways([(1, 2)]);
-    let found = network.check().await.expect_err("nothing is cut");
-    assert!(found.contains("a cut does nothing: what is sent from 10.77.2.2 to 10.77.3.2 arrives"), "{found}");
+    network.state().cut = links([(1, 2)]);
+    let error = network.check().await.expect_err("nothing is cut");
+    assert!(error.contains("a cut does nothing: what is sent from 10.77.2.2 to 10.77.3.2 arrives"), "{error}");
 }
 
 #[tokio::test]
 async fn data_sent_during_a_cut_is_retransmitted_after_healing() {
     let Some(network) = network(2).await else { return };
     let listener = network.listen(1, PORT).expect("nobody else is there");
-    let mut caller = network.place(0).connect(&format!("{}:{PORT}", address(1, 2))).await.expect("nothing is cut");
-    let (mut called, from) = listener.accept().await.expect("somebody has called");
+    let mut client = network.namespace(0).connect(&format!("{}:{PORT}", address(1, 2))).await.expect("nothing is cut");
+    let (mut server, from) = listener.accept().await.expect("somebody has called");
     assert_eq!(from.ip(), address(0, 2), "nobody stands between the two");
     // The server's data still arrives, but the ACKs for it are dropped.
-    network.set(ways([(0, 1)])).await.expect("the router takes it");
-    caller.write_all(b"there").await.expect("a cut is silent");
-    called.write_all(b"back").await.expect("a cut is silent");
-    assert_eq!(heard(&mut caller).await, *b"back ", "the other way is open");
+    network.set(links([(0, 1)])).await.expect("the router takes it");
+    client.write_all(b"there").await.expect("a cut is silent");
+    server.write_all(b"back").await.expect("a cut is silent");
+    assert_eq!(receive(&mut client).await, *b"back ", "the other way is open");
     let mut byte = [0];
-    assert!(timeout(NOTHING_COMES, called.read(&mut byte)).await.is_err(), "not a byte, not an end, not an error");
+    assert!(timeout(SILENCE_WINDOW, server.read(&mut byte)).await.is_err(), "not a byte, not an end, not an error");
     network.set(BTreeSet::new()).await.expect("the router takes it");
-    assert_eq!(heard(&mut called).await, *b"there");
+    assert_eq!(receive(&mut server).await, *b"there");
 }
 
 /// Reads four or five bytes, padded to five with a space.
-async fn heard(stream: &mut TcpStream) -> [u8; 5] {
-    let mut heard = *b"     ";
-    let read = timeout(PATIENCE, stream.read(&mut heard)).await.expect("it arrives").expect("the connection is whole");
+async fn receive(stream: &mut TcpStream) -> [u8; 5] {
+    let mut received = *b"     ";
+    let read = timeout(WAIT_TIMEOUT, stream.read(&mut received)).await.expect("it arrives").expect("the connection is whole");
     assert!(read >= 4, "said in one piece");
-    heard
+    received
 }
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs network namespaces")]
 async fn the_network_is_isolated_and_removed_on_drop() {
-    let links = || {
+    let interfaces = || {
         let output = Command::new("ip").args(["-o", "link"]).output().expect("it is started");
         String::from_utf8_lossy(&output.stdout).lines().filter(|line| line.contains("link-") || line.contains("uplink")).count()
     };
-    let home = || std::fs::read_link("/proc/thread-self/ns/net").expect("a thread has a network");
-    let before = home();
+    let current_namespace = || std::fs::read_link("/proc/thread-self/ns/net").expect("a thread has a network");
+    let before = current_namespace();
     let Some(network) = network(2).await else { return };
-    assert_eq!(links(), 2, "this thread sees those of the router");
-    assert_ne!(home(), before, "this thread is in the router");
-    for (host, is_there) in [("10.77.2.2", true), ("10.77.1.1", true), ("10.78.0.1", false), ("1.1.1.1", false)] {
-        let mut route = network.inside(0, None, Path::new("ip"));
+    assert_eq!(interfaces(), 2, "this thread sees those of the router");
+    assert_ne!(current_namespace(), before, "this thread is in the router");
+    for (host, is_routed) in [("10.77.2.2", true), ("10.77.1.1", true), ("10.78.0.1", false), ("1.1.1.1", false)] {
+        let mut route = network.command(0, None, Path::new("ip"));
         route.args(["route", "get", host]);
         assert!(route.stdin(Stdio::null()).output().expect("it is started").status.success(), "a peer asks the router");
         let mut route = Command::new("ip");
         route.args(["route", "get", host]).stdin(Stdio::null());
-        assert_eq!(route.output().expect("it is started").status.success(), is_there, "the router and {host}");
+        assert_eq!(route.output().expect("it is started").status.success(), is_routed, "the router and {host}");
     }
     drop(network);
-    assert_eq!(home(), before, "this thread is back");
-    assert_eq!(links(), 0, "nothing of it is seen outside");
+    assert_eq!(current_namespace(), before, "this thread is back");
+    assert_eq!(interfaces(), 0, "nothing of it is seen outside");
 }

@@ -1,7 +1,7 @@
 //! Nemesis fault kinds and the schedule of each round.
 
-use crate::chaos::capabilities::Machine;
-use crate::chaos::proxy::Way;
+use crate::chaos::capabilities::Capabilities;
+use crate::chaos::proxy::Link;
 use crate::dice::Dice;
 use henge::message::SyncMode;
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub enum Kind {
     /// Deletes a peer's data directory.
     Wipe,
     /// Restores a stale copy of a peer's data directory.
-    Old,
+    StaleRestore,
     /// Skews a peer's wall clock by up to ten years.
     Clock,
 }
@@ -57,7 +57,7 @@ pub const KINDS: [(&str, Kind); 15] = [
     ("slow-disk", Kind::SlowDisk),
     ("full", Kind::Full),
     ("wipe", Kind::Wipe),
-    ("old", Kind::Old),
+    ("old", Kind::StaleRestore),
     ("clock", Kind::Clock),
 ];
 
@@ -79,10 +79,10 @@ impl Kind {
     /// Faults that lose or compromise a disk, or need a peer to themselves. A round has at most one, because durability holds only
     /// while fewer than W disks are lost between repairs.
     fn is_heavy(self) -> bool {
-        matches!(self, Kind::Fsync | Kind::SlowDisk | Kind::Full | Kind::Wipe | Kind::Old | Kind::Clock)
+        matches!(self, Kind::Fsync | Kind::SlowDisk | Kind::Full | Kind::Wipe | Kind::StaleRestore | Kind::Clock)
     }
 
-    fn is_of_network(self) -> bool {
+    fn is_network(self) -> bool {
         matches!(self, Kind::Cuts | Kind::Slow)
     }
 
@@ -97,27 +97,32 @@ impl Kind {
     }
 
     /// Why this fault is unavailable, or `None` if it can be used.
-    fn is_missing(self, machine: &Machine, sync: SyncMode, replicas: u8) -> Option<String> {
+    fn unavailable_reason(self, capabilities: &Capabilities, sync: SyncMode, replicas: u8) -> Option<String> {
         let crashes = !matches!(self, Kind::Pause | Kind::Cuts | Kind::Loss | Kind::Slow | Kind::Reset | Kind::Replay);
         if sync != SyncMode::Always && crashes {
             return Some("a crash may lose what was acknowledged before its sync: only --sync always promises more".to_string());
         }
-        if replicas < 3 && matches!(self, Kind::Wipe | Kind::Old) {
+        if replicas < 3 && matches!(self, Kind::Wipe | Kind::StaleRestore) {
             return Some("a disk may be lost only where there are three replicas or more".to_string());
         }
         match self {
-            Kind::Power | Kind::Full => machine.disks.clone().err(),
-            Kind::Fsync | Kind::SlowDisk => machine.tracing.clone().err(),
-            Kind::Clock => machine.faketime.clone().err(),
-            Kind::Loss => machine.namespaces.clone().err(),
+            Kind::Power | Kind::Full => capabilities.disks.clone().err(),
+            Kind::Fsync | Kind::SlowDisk => capabilities.tracing.clone().err(),
+            Kind::Clock => capabilities.faketime.clone().err(),
+            Kind::Loss => capabilities.namespaces.clone().err(),
             _ => None,
         }
     }
 }
 
 /// Splits `wanted` into available faults and skipped ones, with reasons.
-pub fn available(wanted: &[Kind], machine: &Machine, sync: SyncMode, replicas: u8) -> (Vec<Kind>, BTreeMap<&'static str, String>) {
-    let missing = |kind: &Kind| kind.is_missing(machine, sync, replicas);
+pub fn available(
+    wanted: &[Kind],
+    capabilities: &Capabilities,
+    sync: SyncMode,
+    replicas: u8,
+) -> (Vec<Kind>, BTreeMap<&'static str, String>) {
+    let missing = |kind: &Kind| kind.unavailable_reason(capabilities, sync, replicas);
     let skipped = wanted.iter().filter_map(|kind| Some((kind.name(), missing(kind)?))).collect();
     (wanted.iter().copied().filter(|kind| missing(kind).is_none()).collect(), skipped)
 }
@@ -126,19 +131,19 @@ pub fn available(wanted: &[Kind], machine: &Machine, sync: SyncMode, replicas: u
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Applies a fault to a peer.
-    Hit(Kind, usize),
+    Inject(Kind, usize),
     /// Cuts power to these peers simultaneously.
     PowerOff(Vec<usize>),
     /// Cuts these links.
-    Cut(Vec<Way>),
+    Cut(Vec<Link>),
     /// Adds latency to these links.
-    Slow(Vec<Way>, Duration),
+    Slow(Vec<Link>, Duration),
     /// Stops reading from these links.
-    Stop(Vec<Way>),
+    Stop(Vec<Link>),
     /// Clears all network faults.
-    Calm,
+    ClearFaults,
     /// Sleeps.
-    Rest(Duration),
+    Sleep(Duration),
 }
 
 /// Generates each round's fault schedule.
@@ -150,107 +155,107 @@ pub struct Plan {
     deck: Vec<Kind>,
     peers: usize,
     /// Schedules only cluster-wide power cuts.
-    pub only_blackouts: bool,
+    pub only_full_power_cuts: bool,
 }
 
 /// Maximum light faults per round.
-const HITS_MAX: u64 = 14;
-const HITS_MIN: u64 = 8;
+const LIGHT_FAULTS_MAX: u64 = 14;
+const LIGHT_FAULTS_MIN: u64 = 8;
 /// One cut in this many is a long one.
 const LONG_CUTS: u64 = 6;
 
 impl Plan {
     /// A generator of these fault kinds for a cluster of `peers` peers.
     pub fn new(kinds: &[Kind], peers: usize) -> Plan {
-        let those = |is_one: fn(&Kind) -> bool| kinds.iter().copied().filter(is_one).collect::<Vec<_>>();
-        let light = those(|kind| !kind.is_heavy() && !kind.is_of_network());
-        let (network, heavy) = (those(|kind| kind.is_of_network()), those(|kind| kind.is_heavy()));
-        Plan { light, network, heavy, deck: Vec::new(), peers, only_blackouts: false }
+        let matching = |predicate: fn(&Kind) -> bool| kinds.iter().copied().filter(predicate).collect::<Vec<_>>();
+        let light = matching(|kind| !kind.is_heavy() && !kind.is_network());
+        let (network, heavy) = (matching(|kind| kind.is_network()), matching(|kind| kind.is_heavy()));
+        Plan { light, network, heavy, deck: Vec::new(), peers, only_full_power_cuts: false }
     }
 
     /// Generates the next round's steps.
-    pub fn draw(&mut self, dice: &mut Dice) -> Vec<Step> {
-        if self.only_blackouts {
-            return vec![Step::Rest(Duration::from_millis(1_500)), Step::PowerOff((0..self.peers).collect())];
+    pub fn draw(&mut self, rng: &mut Dice) -> Vec<Step> {
+        if self.only_full_power_cuts {
+            return vec![Step::Sleep(Duration::from_millis(1_500)), Step::PowerOff((0..self.peers).collect())];
         }
         let mut steps = Vec::new();
         let weights: Vec<u32> = self.light.iter().map(|kind| kind.weight()).collect();
-        for number in 0..dice.between(HITS_MIN, HITS_MAX) {
+        for number in 0..rng.between(LIGHT_FAULTS_MIN, LIGHT_FAULTS_MAX) {
             if self.light.is_empty() {
-                steps.push(Step::Rest(Duration::from_millis(300)));
+                steps.push(Step::Sleep(Duration::from_millis(300)));
                 continue;
             }
             // Drawing from the deck first makes even a short run exercise every kind.
-            let kind = match self.turn(number, &self.light.clone(), dice) {
+            let kind = match self.draw_from_deck(number, &self.light.clone(), rng) {
                 Some(kind) => kind,
-                None => self.light[dice.weighted(&weights)],
+                None => self.light[rng.weighted(&weights)],
             };
-            steps.push(self.hit(kind, dice));
+            steps.push(self.peer_fault(kind, rng));
         }
-        let heavies = self.heavy.clone();
-        if let Some(kind) = self.turn(0, &heavies, dice) {
-            steps.insert(dice.below(steps.len() as u64 + 1) as usize, self.hit(kind, dice));
+        let heavy = self.heavy.clone();
+        if let Some(kind) = self.draw_from_deck(0, &heavy, rng) {
+            steps.insert(rng.below(steps.len() as u64 + 1) as usize, self.peer_fault(kind, rng));
         }
-        if let Some(kind) = self.turn(0, &self.network.clone(), dice) {
-            let from = dice.below(steps.len() as u64) as usize;
-            let to = dice.between(from as u64 + 1, (from as u64 + 4).min(steps.len() as u64)) as usize;
-            steps.insert(to, Step::Calm);
+        if let Some(kind) = self.draw_from_deck(0, &self.network.clone(), rng) {
+            let from = rng.below(steps.len() as u64) as usize;
+            let to = rng.between(from as u64 + 1, (from as u64 + 4).min(steps.len() as u64)) as usize;
+            steps.insert(to, Step::ClearFaults);
             // Some cuts last long enough for failure detection and fallback nodes to take effect.
-            let is_long = kind == Kind::Cuts && dice.below(LONG_CUTS) == 0;
-            let so_long = if is_long { dice.between(5_000, 15_000) } else { dice.spread(50, 2_500) };
-            steps.insert(from, Step::Rest(Duration::from_millis(so_long)));
-            steps.insert(from, self.weather(kind, dice));
+            let is_long = kind == Kind::Cuts && rng.below(LONG_CUTS) == 0;
+            let duration_ms = if is_long { rng.between(5_000, 15_000) } else { rng.spread(50, 2_500) };
+            steps.insert(from, Step::Sleep(Duration::from_millis(duration_ms)));
+            steps.insert(from, self.network_fault(kind, rng));
         }
         steps
     }
 
-    /// Draws one of `of` from the deck. Returns `None` after a round's first two faults, leaving the choice to the weights.
-    fn turn(&mut self, number: u64, of: &[Kind], dice: &mut Dice) -> Option<Kind> {
-        if of.is_empty() || number >= 2 {
+    /// Draws one of `candidates` from the deck. Returns `None` after a round's first two faults, leaving the choice to the weights.
+    fn draw_from_deck(&mut self, number: u64, candidates: &[Kind], rng: &mut Dice) -> Option<Kind> {
+        if candidates.is_empty() || number >= 2 {
             return None;
         }
-        if !self.deck.iter().any(|kind| of.contains(kind)) {
-            let mut anew = of.to_vec();
-            while !anew.is_empty() {
-                self.deck.push(anew.swap_remove(dice.below(anew.len() as u64) as usize));
+        if !self.deck.iter().any(|kind| candidates.contains(kind)) {
+            let mut unshuffled = candidates.to_vec();
+            while !unshuffled.is_empty() {
+                self.deck.push(unshuffled.swap_remove(rng.below(unshuffled.len() as u64) as usize));
             }
         }
-        let at = self.deck.iter().position(|kind| of.contains(kind))?;
+        let at = self.deck.iter().position(|kind| candidates.contains(kind))?;
         Some(self.deck.remove(at))
     }
 
-    fn hit(&self, kind: Kind, dice: &mut Dice) -> Step {
-        let peer = dice.below(self.peers as u64) as usize;
+    fn peer_fault(&self, kind: Kind, rng: &mut Dice) -> Step {
+        let peer = rng.below(self.peers as u64) as usize;
         if kind != Kind::Power {
-            return Step::Hit(kind, peer);
+            return Step::Inject(kind, peer);
         }
         let mut all: Vec<usize> = (0..self.peers).collect();
         all.rotate_left(peer);
-        all.truncate([1, 2, self.peers][dice.weighted(&[4, 1, 1])]);
+        all.truncate([1, 2, self.peers][rng.weighted(&[4, 1, 1])]);
         Step::PowerOff(all)
     }
 
-    fn weather(&self, kind: Kind, dice: &mut Dice) -> Step {
-        let one = dice.below(self.peers as u64) as usize;
-        let another = (one + 1 + dice.below(self.peers as u64 - 1) as usize) % self.peers;
-        let split = dice.between(1, self.peers as u64 / 2) as usize;
-        let all = (0..self.peers).flat_map(|from| (0..self.peers).map(move |to| Way { from, to }));
-        let all: Vec<Way> = all.filter(|way| way.from != way.to).collect();
-        let shape = dice.below(5);
-        let is_meant = |way: &&Way| match shape {
+    fn network_fault(&self, kind: Kind, rng: &mut Dice) -> Step {
+        let one = rng.below(self.peers as u64) as usize;
+        let another = (one + 1 + rng.below(self.peers as u64 - 1) as usize) % self.peers;
+        let split = rng.between(1, self.peers as u64 / 2) as usize;
+        let all = (0..self.peers).flat_map(|from| (0..self.peers).map(move |to| Link { from, to }));
+        let all: Vec<Link> = all.filter(|link| link.from != link.to).collect();
+        let shape = rng.below(5);
+        let is_affected = |link: &&Link| match shape {
             // In order: a two-sided split; one peer's outbound links; its inbound links; one pair in both directions; one pair in
             // one direction.
-            0 => (way.from < split) != (way.to < split),
-            1 => way.from == one,
-            2 => way.to == one,
-            3 => (way.from, way.to) == (one, another) || (way.to, way.from) == (one, another),
-            _ => (way.from, way.to) == (one, another),
+            0 => (link.from < split) != (link.to < split),
+            1 => link.from == one,
+            2 => link.to == one,
+            3 => (link.from, link.to) == (one, another) || (link.to, link.from) == (one, another),
+            _ => (link.from, link.to) == (one, another),
         };
-        let ways: Vec<Way> = all.iter().filter(is_meant).copied().collect();
+        let links: Vec<Link> = all.iter().filter(is_affected).copied().collect();
         match kind {
-            Kind::Cuts => Step::Cut(ways),
-            _ if dice.chance(0.3) => Step::Stop(ways),
-            _ => Step::Slow(ways, Duration::from_millis(dice.spread(10, 1_500))),
+            Kind::Cuts => Step::Cut(links),
+            _ if rng.chance(0.3) => Step::Stop(links),
+            _ => Step::Slow(links, Duration::from_millis(rng.spread(10, 1_500))),
         }
     }
 }
@@ -259,37 +264,42 @@ impl Plan {
 mod tests {
     use super::*;
 
-    fn machine() -> Machine {
-        let no = || Err("not here".to_string());
-        Machine { disks: no(), tracing: no(), faketime: Err("not here".to_string()), namespaces: no() }
+    fn capabilities() -> Capabilities {
+        let unsupported = || Err("not here".to_string());
+        Capabilities {
+            disks: unsupported(),
+            tracing: unsupported(),
+            faketime: Err("not here".to_string()),
+            namespaces: unsupported(),
+        }
     }
 
     #[test]
     fn available_faults_depend_on_the_host_and_sync_mode() {
         let all = KINDS.map(|(_, kind)| kind);
-        let (kinds, skipped) = available(&all, &machine(), SyncMode::Always, 3);
+        let (kinds, skipped) = available(&all, &capabilities(), SyncMode::Always, 3);
         assert_eq!(skipped.keys().copied().collect::<Vec<_>>(), ["clock", "fsync", "full", "loss", "power", "slow-disk"]);
         assert_eq!(kinds.len(), KINDS.len() - 6);
-        let (kinds, _) = available(&all, &machine(), SyncMode::Never, 3);
+        let (kinds, _) = available(&all, &capabilities(), SyncMode::Never, 3);
         assert_eq!(kinds, [Kind::Pause, Kind::Cuts, Kind::Slow, Kind::Reset, Kind::Replay]);
     }
 
     #[test]
     fn every_kind_is_scheduled_with_one_heavy_fault_per_round() {
         let all = KINDS.map(|(_, kind)| kind);
-        let (mut plan, mut dice) = (Plan::new(&all, 5), Dice::of(1, 0));
-        let rounds: Vec<Vec<Step>> = (0..6).map(|_| plan.draw(&mut dice)).collect();
-        for (name, kind) in KINDS.iter().filter(|(_, kind)| !kind.is_of_network() && *kind != Kind::Power) {
-            assert!(rounds.iter().flatten().any(|step| matches!(step, Step::Hit(hit, _) if hit == kind)), "{name}");
+        let (mut plan, mut rng) = (Plan::new(&all, 5), Dice::of(1, 0));
+        let rounds: Vec<Vec<Step>> = (0..6).map(|_| plan.draw(&mut rng)).collect();
+        for (name, kind) in KINDS.iter().filter(|(_, kind)| !kind.is_network() && *kind != Kind::Power) {
+            assert!(rounds.iter().flatten().any(|step| matches!(step, Step::Inject(injected, _) if injected == kind)), "{name}");
         }
         for steps in &rounds {
-            assert_eq!(steps.iter().filter(|step| matches!(step, Step::Hit(kind, _) if kind.is_heavy())).count(), 1);
-            let weather = |step: &Step| matches!(step, Step::Cut(_) | Step::Slow(..) | Step::Stop(_));
-            let begins = steps.iter().position(weather).expect("the network is in trouble, too");
-            assert!(steps[begins..].contains(&Step::Calm));
+            assert_eq!(steps.iter().filter(|step| matches!(step, Step::Inject(kind, _) if kind.is_heavy())).count(), 1);
+            let network_fault = |step: &Step| matches!(step, Step::Cut(_) | Step::Slow(..) | Step::Stop(_));
+            let start = steps.iter().position(network_fault).expect("the network is in trouble, too");
+            assert!(steps[start..].contains(&Step::ClearFaults));
         }
         assert!(rounds.iter().flatten().any(|step| matches!(step, Step::PowerOff(_))));
-        let (mut again, mut dice) = (Plan::new(&all, 5), Dice::of(1, 0));
-        assert_eq!(rounds[0], again.draw(&mut dice), "one seed is one plan");
+        let (mut again, mut rng) = (Plan::new(&all, 5), Dice::of(1, 0));
+        assert_eq!(rounds[0], again.draw(&mut rng), "one seed is one plan");
     }
 }

@@ -1,13 +1,13 @@
 //! Injects nemesis faults into a cluster and heals it.
 
 use super::faults::{Kind, Step};
-use crate::chaos::capabilities::Machine;
-use crate::chaos::checker::Trouble;
+use crate::chaos::capabilities::Capabilities;
+use crate::chaos::checker::Allowances;
 use crate::chaos::cluster::{Cluster, name};
 use crate::chaos::keeper::run;
 use crate::chaos::program::{Launch, Program};
-use crate::chaos::recorder::Story;
-use crate::chaos::{PATIENCE, until};
+use crate::chaos::recorder::SharedHistory;
+use crate::chaos::{WAIT_TIMEOUT, wait_until};
 use crate::dice::Dice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -18,31 +18,31 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// A cluster and the record of faults injected into it.
-pub struct Stage<'a> {
+pub struct Injector<'a> {
     /// The binary under test.
     pub program: &'a Program,
     /// Host capabilities.
-    pub machine: &'a Machine,
+    pub capabilities: &'a Capabilities,
     /// The peers.
     pub cluster: Cluster,
     /// The current history.
-    pub story: Story,
+    pub shared_history: SharedHistory,
     /// Faults actually injected, by name.
     pub counts: BTreeMap<&'static str, u64>,
     /// Faults in the current history that weaken the guarantees.
-    pub trouble: Trouble,
+    pub allowances: Allowances,
     /// Random number generator.
-    pub dice: Dice,
+    pub rng: Dice,
     /// Replay connections in progress.
-    pub echoes: JoinSet<Result<(), String>>,
+    pub replays: JoinSet<Result<(), String>>,
 }
 
 /// How long to wait for an injected sync failure to trigger.
-const FEW_SECONDS: Duration = Duration::from_secs(6);
+const INJECTION_TIMEOUT: Duration = Duration::from_secs(6);
 
-impl Stage<'_> {
-    fn count(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+impl Injector<'_> {
+    fn count(&mut self, fault: &'static str) {
+        *self.counts.entry(fault).or_default() += 1;
     }
 
     async fn start(&mut self, peer: usize) -> Result<(), String> {
@@ -54,44 +54,48 @@ impl Stage<'_> {
     ///
     /// # Errors
     /// The fault could not be injected, or a peer misbehaved.
-    pub async fn play(&mut self, step: &Step) -> Result<(), String> {
+    pub async fn execute(&mut self, step: &Step) -> Result<(), String> {
         match step {
-            Step::Rest(so_long) => sleep(*so_long).await,
-            Step::Calm => self.cluster.calm().await?,
-            Step::Cut(ways) => {
-                self.cluster.cut(ways).await?;
+            Step::Sleep(duration) => sleep(*duration).await,
+            Step::ClearFaults => self.cluster.clear_faults().await?,
+            Step::Cut(links) => {
+                self.cluster.cut(links).await?;
                 self.count(Kind::Cuts.name());
-                self.count(if ways.iter().all(|way| ways.contains(&way.back())) { "cuts both ways" } else { "cuts one way" });
-                if ways.iter().all(|way| *way == ways[0] || *way == ways[0].back()) {
+                self.count(if links.iter().all(|link| links.contains(&link.reverse())) {
+                    "cuts both ways"
+                } else {
+                    "cuts one way"
+                });
+                if links.iter().all(|link| *link == links[0] || *link == links[0].reverse()) {
                     self.count("cuts of a pair");
                 }
             }
-            Step::Slow(ways, by) => {
+            Step::Slow(links, delay) => {
                 self.count(Kind::Slow.name());
-                ways.iter().for_each(|way| self.cluster.cuts().delay(*way, *by));
+                links.iter().for_each(|link| self.cluster.link_faults().delay(*link, *delay));
             }
-            Step::Stop(ways) => {
+            Step::Stop(links) => {
                 self.count(Kind::Slow.name());
-                ways.iter().for_each(|way| self.cluster.cuts().stop_reading(*way));
+                links.iter().for_each(|link| self.cluster.link_faults().stop_reading(*link));
             }
             Step::PowerOff(peers) => self.power_off(peers).await?,
-            Step::Hit(kind, peer) => self.hit(*kind, *peer).await?,
+            Step::Inject(kind, peer) => self.inject(*kind, *peer).await?,
         }
         // Let the cluster run briefly before the next fault.
-        let breath = self.dice.spread(20, 250);
-        sleep(Duration::from_millis(breath)).await;
+        let pause_ms = self.rng.spread(20, 250);
+        sleep(Duration::from_millis(pause_ms)).await;
         Ok(())
     }
 
-    async fn hit(&mut self, kind: Kind, peer: usize) -> Result<(), String> {
+    async fn inject(&mut self, kind: Kind, peer: usize) -> Result<(), String> {
         match kind {
             Kind::Kill => {
                 self.count(kind.name());
                 self.cluster.kill(peer);
-                if self.dice.chance(0.2) {
+                if self.rng.chance(0.2) {
                     // Stay down long enough for a fallback node to take over.
-                    let away = self.dice.spread(100, 3_000);
-                    sleep(Duration::from_millis(away)).await;
+                    let downtime_ms = self.rng.spread(100, 3_000);
+                    sleep(Duration::from_millis(downtime_ms)).await;
                 }
                 self.start(peer).await
             }
@@ -106,13 +110,13 @@ impl Stage<'_> {
                 self.replay(peer);
                 Ok(())
             }
-            Kind::Loss => self.lose(peer).await,
+            Kind::Loss => self.drop_packets(peer).await,
             Kind::Power => self.power_off(&[peer]).await,
             Kind::Fsync => self.fail_sync(peer).await,
             Kind::SlowDisk => self.slow_disks(peer).await,
             Kind::Full => self.fill(peer).await,
             Kind::Wipe => self.wipe(peer).await,
-            Kind::Old => self.bring_back_old(peer).await,
+            Kind::StaleRestore => self.restore_stale_copy(peer).await,
             Kind::Clock => self.change_clock(peer).await,
             // These have their own `Step` variants.
             Kind::Cuts | Kind::Slow => Ok(()),
@@ -122,18 +126,18 @@ impl Stage<'_> {
     async fn pause(&mut self, peer: usize) -> Result<(), String> {
         self.count(Kind::Pause.name());
         self.cluster.pause(peer);
-        let so_long = self.dice.spread(50, 3_000);
-        sleep(Duration::from_millis(so_long)).await;
+        let duration_ms = self.rng.spread(50, 3_000);
+        sleep(Duration::from_millis(duration_ms)).await;
         self.cluster.resume(peer);
         Ok(())
     }
 
     async fn restarts(&mut self, peer: usize) -> Result<(), String> {
         self.cluster.kill(peer);
-        for _ in 0..self.dice.between(2, 6) {
+        for _ in 0..self.rng.between(2, 6) {
             self.cluster.spawn(self.program, peer, &Launch::Plain)?;
-            let so_long = self.dice.spread(2, 150);
-            sleep(Duration::from_millis(so_long)).await;
+            let duration_ms = self.rng.spread(2, 150);
+            sleep(Duration::from_millis(duration_ms)).await;
             if !self.cluster.is_running(peer) {
                 break;
             }
@@ -144,29 +148,29 @@ impl Stage<'_> {
     }
 
     fn reset(&mut self, peer: usize) {
-        if self.dice.chance(0.4) {
-            return self.cluster.cuts().reset();
+        if self.rng.chance(0.4) {
+            return self.cluster.link_faults().reset();
         }
-        let ways: Vec<_> = self.cluster.ways().filter(|way| way.from == peer || way.to == peer).collect();
-        for way in ways {
-            let bytes = self.dice.spread(1, 20_000);
-            self.cluster.cuts().break_after(way, bytes);
+        let links: Vec<_> = self.cluster.links().filter(|link| link.from == peer || link.to == peer).collect();
+        for link in links {
+            let bytes = self.rng.spread(1, 20_000);
+            self.cluster.link_faults().break_after(link, bytes);
         }
     }
 
     /// Drops a peer's traffic in short bursts, like a flaky link. Existing cuts stay in place.
-    async fn lose(&mut self, peer: usize) -> Result<(), String> {
+    async fn drop_packets(&mut self, peer: usize) -> Result<(), String> {
         let Some(network) = self.cluster.network() else { return Ok(()) };
-        let weather = network.cut();
-        let own = self.cluster.ways().filter(|way| way.from == peer || way.to == peer);
-        let all: BTreeSet<_> = own.chain(weather.iter().copied()).collect();
-        for _ in 0..self.dice.between(2, 8) {
+        let existing_cuts = network.cut();
+        let peer_links = self.cluster.links().filter(|link| link.from == peer || link.to == peer);
+        let all: BTreeSet<_> = peer_links.chain(existing_cuts.iter().copied()).collect();
+        for _ in 0..self.rng.between(2, 8) {
             network.set(all.clone()).await?;
-            let so_long = self.dice.spread(5, 250);
-            sleep(Duration::from_millis(so_long)).await;
-            network.set(weather.clone()).await?;
-            let so_long = self.dice.spread(5, 250);
-            sleep(Duration::from_millis(so_long)).await;
+            let duration_ms = self.rng.spread(5, 250);
+            sleep(Duration::from_millis(duration_ms)).await;
+            network.set(existing_cuts.clone()).await?;
+            let duration_ms = self.rng.spread(5, 250);
+            sleep(Duration::from_millis(duration_ms)).await;
         }
         network.check().await?;
         self.count(Kind::Loss.name());
@@ -176,16 +180,20 @@ impl Stage<'_> {
     /// Replays the start of another peer's latest connection to `peer`, which must close the connection. Checked at the end of the
     /// round.
     fn replay(&mut self, peer: usize) {
-        let cuts = self.cluster.cuts();
-        let said = self.cluster.ways().filter(|way| way.to == peer).find_map(|way| cuts.said(way).filter(|said| !said.is_empty()));
-        let Some(said) = said else { return };
-        let address = self.cluster.listen(peer).to_string();
+        let link_faults = self.cluster.link_faults();
+        let captured = self
+            .cluster
+            .links()
+            .filter(|link| link.to == peer)
+            .find_map(|link| link_faults.captured(link).filter(|captured| !captured.is_empty()));
+        let Some(captured) = captured else { return };
+        let address = self.cluster.client_address(peer).to_string();
         self.count(Kind::Replay.name());
-        self.echoes.spawn(async move {
+        self.replays.spawn(async move {
             let Ok(mut stream) = TcpStream::connect(&address).await else { return Ok(()) };
-            let _ = stream.write_all(&said).await;
-            let mut answer = Vec::new();
-            match timeout(PATIENCE, stream.read_to_end(&mut answer)).await {
+            let _ = stream.write_all(&captured).await;
+            let mut response = Vec::new();
+            match timeout(WAIT_TIMEOUT, stream.read_to_end(&mut response)).await {
                 Ok(_) => Ok(()),
                 Err(_) => Err(format!("{} has not hung up on a connection that says what another has said", name(peer))),
             }
@@ -194,7 +202,7 @@ impl Stage<'_> {
 
     async fn power_off(&mut self, peers: &[usize]) -> Result<(), String> {
         // A peer may return storage errors between losing its disk and being killed.
-        self.story.told().may_fail_storage = true;
+        self.shared_history.lock().may_fail_storage = true;
         self.cluster.cut_power(peers).await?;
         *self.counts.entry(Kind::Power.name()).or_default() += peers.len() as u64;
         if peers.len() == self.cluster.len() {
@@ -204,21 +212,21 @@ impl Stage<'_> {
             self.cluster.spawn(self.program, *peer, &Launch::Plain)?;
         }
         for peer in peers {
-            let answers = self.cluster.answers(self.program, *peer, &Launch::Plain).await;
-            answers.map_err(|error| format!("{} does not start after a power cut: {error}", name(*peer)))?;
+            let ready = self.cluster.wait_until_ready(self.program, *peer, &Launch::Plain).await;
+            ready.map_err(|error| format!("{} does not start after a power cut: {error}", name(*peer)))?;
         }
         Ok(())
     }
 
     /// Fails one sync, during or after startup. The peer must exit; its disk then loses unsynced data.
     async fn fail_sync(&mut self, peer: usize) -> Result<(), String> {
-        self.story.told().may_fail_storage = true;
+        self.shared_history.lock().may_fail_storage = true;
         self.cluster.kill(peer);
-        let which = self.dice.spread(1, 40);
-        let call = *self.dice.pick(&["fdatasync", "fdatasync", "fsync"]);
-        let failing = Launch::Failing(format!("{call}:error=EIO:when={which}"));
+        let nth_call = self.rng.spread(1, 40);
+        let call = *self.rng.pick(&["fdatasync", "fdatasync", "fsync"]);
+        let failing = Launch::InjectFaults(format!("{call}:error=EIO:when={nth_call}"));
         self.cluster.spawn(self.program, peer, &failing)?;
-        for _ in 0..FEW_SECONDS.as_millis() / 50 {
+        for _ in 0..INJECTION_TIMEOUT.as_millis() / 50 {
             if self.cluster.has_injected(peer) || !self.cluster.is_running(peer) {
                 break;
             }
@@ -226,10 +234,10 @@ impl Stage<'_> {
         }
         if self.cluster.has_injected(peer) {
             self.count(Kind::Fsync.name());
-            let ended = self.cluster.ended(peer).await;
-            ended.map_err(|error| format!("{} goes on after a sync that has failed: {error}", name(peer)))?;
+            let result = self.cluster.wait_for_exit(peer).await;
+            result.map_err(|error| format!("{} goes on after a sync that has failed: {error}", name(peer)))?;
         } else if !self.cluster.is_running(peer) {
-            return Err(format!("{} has ended, and nothing had failed: {}", name(peer), self.cluster.said(peer).trim()));
+            return Err(format!("{} has ended, and nothing had failed: {}", name(peer), self.cluster.output(peer).trim()));
         }
         if self.cluster.disks().is_some() {
             return self.power_off(&[peer]).await;
@@ -240,20 +248,20 @@ impl Stage<'_> {
 
     /// Slows syncs on one peer or all, then cuts power to all while much data is unsynced. Catches acks sent before the sync.
     async fn slow_disks(&mut self, peer: usize) -> Result<(), String> {
-        let peers: Vec<usize> = if self.dice.chance(0.7) { (0..self.cluster.len()).collect() } else { vec![peer] };
-        let micros = self.dice.spread(5_000, 100_000);
-        let slow = Launch::Failing(format!("fdatasync:delay_enter={micros}"));
+        let peers: Vec<usize> = if self.rng.chance(0.7) { (0..self.cluster.len()).collect() } else { vec![peer] };
+        let micros = self.rng.spread(5_000, 100_000);
+        let slow = Launch::InjectFaults(format!("fdatasync:delay_enter={micros}"));
         for peer in &peers {
             self.cluster.kill(*peer);
             self.cluster.spawn(self.program, *peer, &slow)?;
         }
         for peer in &peers {
-            let answers = self.cluster.answers(self.program, *peer, &slow).await;
-            answers.map_err(|error| format!("{} does not start on a slow disk: {error}", name(*peer)))?;
+            let ready = self.cluster.wait_until_ready(self.program, *peer, &slow).await;
+            ready.map_err(|error| format!("{} does not start on a slow disk: {error}", name(*peer)))?;
         }
         *self.counts.entry(Kind::SlowDisk.name()).or_default() += peers.len() as u64;
-        let so_long = self.dice.between(500, 2_000);
-        sleep(Duration::from_millis(so_long)).await;
+        let duration_ms = self.rng.between(500, 2_000);
+        sleep(Duration::from_millis(duration_ms)).await;
         if self.cluster.disks().is_some() {
             let all: Vec<usize> = (0..self.cluster.len()).collect();
             return self.power_off(&all).await;
@@ -267,40 +275,40 @@ impl Stage<'_> {
 
     /// Fills a peer's disk temporarily. The peer is sometimes killed meanwhile, and may fail to restart until space is freed.
     async fn fill(&mut self, peer: usize) -> Result<(), String> {
-        self.story.told().may_fail_storage = true;
+        self.shared_history.lock().may_fail_storage = true;
         let no_disks = || "the peers have no disks of their own".to_string();
         self.cluster.disks().ok_or_else(no_disks)?.fill(peer).await?;
         self.count(Kind::Full.name());
-        let so_long = self.dice.between(500, 2_500);
-        sleep(Duration::from_millis(so_long)).await;
-        if self.dice.chance(0.5) {
+        let duration_ms = self.rng.between(500, 2_500);
+        sleep(Duration::from_millis(duration_ms)).await;
+        if self.rng.chance(0.5) {
             self.count(Kind::Kill.name());
             self.cluster.kill(peer);
             if self.cluster.start(self.program, peer).await.is_err() {
                 self.count("no start on a full disk");
             }
         }
-        self.cluster.disks().ok_or_else(no_disks)?.make_room(peer).await?;
+        self.cluster.disks().ok_or_else(no_disks)?.free_space(peer).await?;
         if self.cluster.is_running(peer) { Ok(()) } else { self.start(peer).await }
     }
 
     /// Deletes a peer's data directory and replaces the member.
     async fn wipe(&mut self, peer: usize) -> Result<(), String> {
-        self.cluster.calm().await?;
-        self.trouble.disks_lost = true;
+        self.cluster.clear_faults().await?;
+        self.allowances.disks_lost = true;
         self.cluster.kill(peer);
         std::fs::remove_dir_all(self.cluster.data(peer)).map_err(|error| format!("a folder cannot be removed: {error}"))?;
         self.count(Kind::Wipe.name());
-        let from = self.cluster.listen((peer + 1) % self.cluster.len()).to_string();
+        let from = self.cluster.client_address((peer + 1) % self.cluster.len()).to_string();
         let replace = Launch::Replace { member: name(peer), from };
-        let started = self.cluster.start_as(self.program, peer, &replace).await;
+        let started = self.cluster.start_with(self.program, peer, &replace).await;
         started.map_err(|error| format!("{} cannot be replaced: {error}", name(peer)))
     }
 
     /// Copies a peer's data directory, lets the peer run on, then restarts it from the stale copy. The other peers must reject it,
     /// and it must then start with `--quarantine`.
-    async fn bring_back_old(&mut self, peer: usize) -> Result<(), String> {
-        self.cluster.calm().await?;
+    async fn restore_stale_copy(&mut self, peer: usize) -> Result<(), String> {
+        self.cluster.clear_faults().await?;
         let data = self.cluster.data(peer);
         let copy = data.with_extension("old");
         self.cluster.kill(peer);
@@ -308,27 +316,34 @@ impl Stage<'_> {
         command.arg("-a").arg(&data).arg(&copy);
         run(command).await?;
         self.start(peer).await?;
-        self.linked(peer).await?;
-        let so_long = self.dice.between(100, 600);
-        sleep(Duration::from_millis(so_long)).await;
+        self.wait_for_links(peer).await?;
+        let duration_ms = self.rng.between(100, 600);
+        sleep(Duration::from_millis(duration_ms)).await;
         self.cluster.kill(peer);
-        (self.trouble.disks_lost, self.trouble.old_disk_back) = (true, true);
+        (self.allowances.disks_lost, self.allowances.stale_disk_restored) = (true, true);
         let moved = std::fs::remove_dir_all(&data).and_then(|()| std::fs::rename(&copy, &data));
         moved.map_err(|error| format!("an old folder cannot be put back: {error}"))?;
-        self.count(Kind::Old.name());
+        self.count(Kind::StaleRestore.name());
         self.cluster.spawn(self.program, peer, &Launch::Plain)?;
-        let said =
-            self.cluster.ended(peer).await.map_err(|error| format!("an old copy of {} is not refused: {error}", name(peer)))?;
-        if !said.contains("old or second copy") && !said.contains("old copy") {
-            return Err(format!("{} was started from an old copy, and has ended for another reason: {}", name(peer), said.trim()));
+        let output = self
+            .cluster
+            .wait_for_exit(peer)
+            .await
+            .map_err(|error| format!("an old copy of {} is not refused: {error}", name(peer)))?;
+        if !output.contains("old or second copy") && !output.contains("old copy") {
+            return Err(format!(
+                "{} was started from an old copy, and has ended for another reason: {}",
+                name(peer),
+                output.trim()
+            ));
         }
-        let started = self.cluster.start_as(self.program, peer, &Launch::Quarantine).await;
+        let started = self.cluster.start_with(self.program, peer, &Launch::Quarantine).await;
         started.map_err(|error| format!("{} does not go on from an old copy with --quarantine: {error}", name(peer)))
     }
 
-    async fn linked(&self, peer: usize) -> Result<(), String> {
+    async fn wait_for_links(&self, peer: usize) -> Result<(), String> {
         let others = self.cluster.len() - 1;
-        until("links of a peer to all others", async || {
+        wait_until("links of a peer to all others", async || {
             let status = self.cluster.status(peer).await?;
             (status.links.iter().filter(|link| link.up).count() == others).then_some(())
         })
@@ -337,14 +352,14 @@ impl Stage<'_> {
 
     /// Restarts a peer with a skewed wall clock.
     async fn change_clock(&mut self, peer: usize) -> Result<(), String> {
-        let library = self.machine.faketime.clone()?;
-        self.trouble.clocks_jumped = true;
+        let library = self.capabilities.faketime.clone()?;
+        self.allowances.clocks_jumped = true;
         let years = 10 * 365 * 24 * 3_600;
-        let ahead_s = self.dice.spread(1, years) as i64 * if self.dice.chance(0.5) { 1 } else { -1 };
+        let offset_s = self.rng.spread(1, years) as i64 * if self.rng.chance(0.5) { 1 } else { -1 };
         self.cluster.kill(peer);
         self.count(Kind::Clock.name());
-        let started = self.cluster.start_as(self.program, peer, &Launch::Clock { library, ahead_s }).await;
-        started.map_err(|error| format!("{} does not start with a clock that is {ahead_s} s ahead: {error}", name(peer)))
+        let started = self.cluster.start_with(self.program, peer, &Launch::Clock { library, offset_s }).await;
+        started.map_err(|error| format!("{} does not start with a clock that is {offset_s} s ahead: {error}", name(peer)))
     }
 
     /// Clears network faults and resets all connections, so that anti-entropy runs at once instead of over the next minute.
@@ -352,8 +367,8 @@ impl Stage<'_> {
     /// # Errors
     /// The network cannot be restored.
     pub async fn heal(&self) -> Result<(), String> {
-        self.cluster.calm().await?;
-        self.cluster.cuts().reset();
+        self.cluster.clear_faults().await?;
+        self.cluster.link_faults().reset();
         Ok(())
     }
 
@@ -361,9 +376,9 @@ impl Stage<'_> {
     ///
     /// # Errors
     /// A connection stayed open.
-    pub async fn echoes_end(&mut self) -> Result<(), String> {
-        while let Some(ended) = self.echoes.join_next().await {
-            ended.map_err(|error| error.to_string())??;
+    pub async fn wait_for_replays(&mut self) -> Result<(), String> {
+        while let Some(result) = self.replays.join_next().await {
+            result.map_err(|error| error.to_string())??;
         }
         Ok(())
     }

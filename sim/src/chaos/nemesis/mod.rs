@@ -1,6 +1,6 @@
 //! The nemesis run: clients continuously use shared keys while a seeded fault schedule hits the cluster.
 //!
-//! Each round injects faults, heals, waits for convergence and runs the oracles. A few rounds share one history (`Story`) and key
+//! Each round injects faults, heals, waits for convergence and runs the oracles. A few rounds share one history (`SharedHistory`) and key
 //! range; afterwards those keys must not change. The cluster is replaced after several histories to keep WAL replay at startup
 //! short.
 //!
@@ -16,31 +16,31 @@ pub mod injector;
 pub mod round_check;
 pub mod workload;
 
-use super::capabilities::Machine;
-use super::checker::Trouble;
-use super::cluster::{Cluster, Shape};
+use super::capabilities::Capabilities;
+use super::checker::Allowances;
+use super::cluster::{Cluster, ClusterConfig};
 use super::namespaces::Namespaces;
-use super::partition::ring_at;
+use super::partition::fetch_ring;
 use super::program::Program;
-use super::recorder::Story;
+use super::recorder::SharedHistory;
 use crate::dice::Dice;
 use crate::history::{KeyId, Outcome, Write};
 use crate::oracle::Violation;
 use faults::{Kind, Plan, available};
-use injector::Stage;
-use round_check::{Judged, Settled, judge_round};
+use injector::Injector;
+use round_check::{FinalValues, RoundResult, check_round};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use workload::Crowd;
+use workload::Workload;
 
 /// Configuration of a nemesis run.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Cluster configuration. `has_disks` is overridden according to the faults and host support.
-    pub shape: Shape,
+    pub config: ClusterConfig,
     /// How long to keep starting rounds.
     pub time: Duration,
     /// The kinds of faults.
@@ -49,7 +49,7 @@ pub struct Options {
     pub seed: u64,
     /// Negative control for a binary with no-op syncs: flushes the bootstrap state externally, then repeatedly cuts power to all
     /// peers.
-    pub only_blackouts: bool,
+    pub only_full_power_cuts: bool,
     /// The network between peers.
     pub network: Network,
 }
@@ -93,13 +93,13 @@ pub struct Summary {
     /// Rounds checked.
     pub rounds: u64,
     /// Writes issued.
-    pub asked: u64,
+    pub issued: u64,
     /// Writes acknowledged.
     pub acked: u64,
     /// Writes with an unknown outcome.
     pub unknown: u64,
     /// Reads issued during faults.
-    pub reads_asked: u64,
+    pub reads_issued: u64,
     /// Reads that succeeded during faults.
     pub reads_answered: u64,
     /// Reads checked, including those after healing.
@@ -123,36 +123,36 @@ const VIOLATIONS_SHOWN: usize = 6;
 /// Keys per history.
 const KEYS: u16 = 36;
 /// Rounds per history.
-const STORY_ROUNDS: u64 = 3;
+const HISTORY_ROUNDS: u64 = 3;
 /// Rounds per cluster.
 const CLUSTER_ROUNDS: u64 = 24;
 
 /// Runs the nemesis against `program`, calling `on_round` after each round. Stops at the first round with a violation and keeps
 /// that cluster's directories.
 pub async fn run(program: &Program, options: &Options, mut on_round: impl FnMut(&Summary)) -> Summary {
-    let begin = Instant::now();
+    let started_at = Instant::now();
     let mut summary = Summary { seed: options.seed, ..Summary::default() };
-    if let Err(error) = std::fs::create_dir_all(program.folders()) {
-        summary.violations.push(format!("{} cannot be made: {error}", program.folders().display()));
+    if let Err(error) = std::fs::create_dir_all(program.temp_root()) {
+        summary.violations.push(format!("{} cannot be made: {error}", program.temp_root().display()));
         return summary;
     }
-    let mut machine = probe(program).await;
-    match (options.network, &machine.namespaces) {
+    let mut capabilities = probe(program).await;
+    match (options.network, &capabilities.namespaces) {
         (Network::Namespaces, Err(reason)) => {
             summary.violations.push(format!("there are no namespaces for the network: {reason}"));
             return summary;
         }
-        (Network::Proxy, _) => machine.namespaces = Err("it was not to be (--network proxy)".to_string()),
+        (Network::Proxy, _) => capabilities.namespaces = Err("it was not to be (--network proxy)".to_string()),
         _ => {}
     }
-    let (kinds, skipped) = available(&options.faults, &machine, options.shape.sync, options.shape.replicas);
+    let (kinds, skipped) = available(&options.faults, &capabilities, options.config.sync, options.config.replicas);
     summary.skipped = skipped;
     let needs_disks = kinds.iter().any(|kind| matches!(kind, Kind::Power | Kind::Full | Kind::Fsync | Kind::SlowDisk));
     let needs_network = options.network.is_wanted(&options.faults);
-    let in_namespaces = needs_network && machine.namespaces.is_ok();
-    summary.network = match &machine.namespaces {
-        Ok(()) if in_namespaces => match prove().await {
-            Ok(seen) => format!("namespaces; {seen}"),
+    let in_namespaces = needs_network && capabilities.namespaces.is_ok();
+    summary.network = match &capabilities.namespaces {
+        Ok(()) if in_namespaces => match self_test().await {
+            Ok(report) => format!("namespaces; {report}"),
             Err(error) => {
                 summary.violations.push(format!("the network between namespaces does not do what it is told: {error}"));
                 return summary;
@@ -161,163 +161,168 @@ pub async fn run(program: &Program, options: &Options, mut on_round: impl FnMut(
         Err(reason) if kinds.contains(&Kind::Cuts) => format!("proxies, which hold up what is cut; no namespaces: {reason}"),
         _ => "proxies".to_string(),
     };
-    let shape = Shape { has_disks: needs_disks && machine.disks.is_ok(), in_namespaces, ..options.shape };
-    let mut plan = Plan::new(&kinds, shape.peers);
-    plan.only_blackouts = options.only_blackouts;
-    while begin.elapsed() < options.time && summary.violations.is_empty() {
+    let config = ClusterConfig { has_disks: needs_disks && capabilities.disks.is_ok(), in_namespaces, ..options.config };
+    let mut plan = Plan::new(&kinds, config.peers);
+    plan.only_full_power_cuts = options.only_full_power_cuts;
+    while started_at.elapsed() < options.time && summary.violations.is_empty() {
         let seed = options.seed.wrapping_mul(1_000).wrapping_add(summary.clusters);
-        let deadline = begin + options.time;
-        let told = over_one_cluster((program, &machine), shape, (seed, deadline), &mut plan, &mut summary, |summary| {
-            summary.took = begin.elapsed();
+        let deadline = started_at + options.time;
+        let result = run_cluster((program, &capabilities), config, (seed, deadline), &mut plan, &mut summary, |summary| {
+            summary.took = started_at.elapsed();
             on_round(summary);
         });
-        if let Err(error) = told.await {
+        if let Err(error) = result.await {
             summary.violations.push(error);
         }
     }
-    summary.took = begin.elapsed();
+    summary.took = started_at.elapsed();
     summary
 }
 
 /// Verifies on an empty network that cuts between namespaces work.
-async fn prove() -> Result<String, String> {
-    Namespaces::open(3).await?.prove().await
+async fn self_test() -> Result<String, String> {
+    Namespaces::open(3).await?.self_test().await
 }
 
-async fn probe(program: &Program) -> Machine {
-    let folder = program.folders().join(format!("henge-chaos-{}-probe", std::process::id()));
-    let made = std::fs::create_dir_all(&folder);
-    let mut machine = Machine::probe(&folder).await;
-    if let Err(error) = made {
-        machine.disks = Err(format!("{} cannot be made: {error}", folder.display()));
+async fn probe(program: &Program) -> Capabilities {
+    let dir = program.temp_root().join(format!("henge-chaos-{}-probe", std::process::id()));
+    let created = std::fs::create_dir_all(&dir);
+    let mut capabilities = Capabilities::probe(&dir).await;
+    if let Err(error) = created {
+        capabilities.disks = Err(format!("{} cannot be made: {error}", dir.display()));
     }
-    let _ = std::fs::remove_dir_all(&folder);
-    machine
+    let _ = std::fs::remove_dir_all(&dir);
+    capabilities
 }
 
-async fn over_one_cluster(
-    (program, machine): (&Program, &Machine),
-    shape: Shape,
+async fn run_cluster(
+    (program, capabilities): (&Program, &Capabilities),
+    config: ClusterConfig,
     (seed, deadline): (u64, Instant),
     plan: &mut Plan,
     summary: &mut Summary,
     mut on_round: impl FnMut(&mut Summary),
 ) -> Result<(), String> {
-    let cluster = Cluster::form(program, shape).await?;
+    let cluster = Cluster::form(program, config).await?;
     summary.clusters += 1;
-    if let (true, Some(disks)) = (plan.only_blackouts, cluster.disks()) {
-        disks.write_out(&(0..shape.peers).collect::<Vec<_>>()).await?;
+    if let (true, Some(disks)) = (plan.only_full_power_cuts, cluster.disks()) {
+        disks.sync(&(0..config.peers).collect::<Vec<_>>()).await?;
     }
-    let story = Story::new(ring_at(cluster.listen(0)).await?);
-    let (counts, trouble, dice) = (BTreeMap::new(), Trouble::default(), Dice::of(seed, 0));
-    let mut stage = Stage { program, machine, cluster, story, counts, trouble, dice, echoes: JoinSet::new() };
-    let folder = stage.cluster.folder().display().to_string();
-    let mut told = Ok(());
-    let mut clients =
-        Clients { crowd: Crowd::gather(&stage.cluster, &stage.story).await?, settled: Settled::new(), keys: Vec::new() };
+    let shared_history = SharedHistory::new(fetch_ring(cluster.client_address(0)).await?);
+    let (counts, allowances, rng) = (BTreeMap::new(), Allowances::default(), Dice::of(seed, 0));
+    let mut injector =
+        Injector { program, capabilities, cluster, shared_history, counts, allowances, rng, replays: JoinSet::new() };
+    let dir = injector.cluster.dir().display().to_string();
+    let mut result = Ok(());
+    let mut clients = Clients {
+        workload: Workload::connect(&injector.cluster, &injector.shared_history).await?,
+        settled: FinalValues::new(),
+        keys: Vec::new(),
+    };
     for round in 0..CLUSTER_ROUNDS {
         if Instant::now() >= deadline && round > 0 {
             break;
         }
-        told = one_round(&mut stage, &mut clients, (seed, round), plan, summary).await;
-        for (kind, count) in std::mem::take(&mut stage.counts) {
+        result = run_round(&mut injector, &mut clients, (seed, round), plan, summary).await;
+        for (kind, count) in std::mem::take(&mut injector.counts) {
             *summary.faults.entry(kind).or_default() += count;
         }
-        summary.violations.extend(stage.cluster.complaints());
+        summary.violations.extend(injector.cluster.crashes());
         on_round(summary);
-        if told.is_err() || !summary.violations.is_empty() {
+        if result.is_err() || !summary.violations.is_empty() {
             break;
         }
     }
-    if told.is_err() || !summary.violations.is_empty() {
-        stage.cluster.preserve().await;
+    if result.is_err() || !summary.violations.is_empty() {
+        injector.cluster.preserve().await;
         // Best effort.
-        let _ = std::fs::write(stage.cluster.folder().join("history.txt"), stage.story.to_text());
-        summary.violations.extend(told.err());
-        summary.violations.push(format!("the peers' folders and logs are in {folder}"));
+        let _ = std::fs::write(injector.cluster.dir().join("history.txt"), injector.shared_history.to_text());
+        summary.violations.extend(result.err());
+        summary.violations.push(format!("the peers' folders and logs are in {dir}"));
     }
     Ok(())
 }
 
 /// The clients of a cluster, and the keys that they work on.
 struct Clients {
-    crowd: Crowd,
+    workload: Workload,
     /// Final values of the keys of earlier histories.
-    settled: Settled,
+    settled: FinalValues,
     keys: Vec<KeyId>,
 }
 
-async fn one_round(
-    stage: &mut Stage<'_>,
+async fn run_round(
+    injector: &mut Injector<'_>,
     clients: &mut Clients,
     (seed, round): (u64, u64),
     plan: &mut Plan,
     summary: &mut Summary,
 ) -> Result<(), String> {
-    if round.is_multiple_of(STORY_ROUNDS) {
-        let first = (round / STORY_ROUNDS) as u16 * KEYS;
+    if round.is_multiple_of(HISTORY_ROUNDS) {
+        let first = (round / HISTORY_ROUNDS) as u16 * KEYS;
         clients.keys = (first..first + KEYS).map(KeyId).collect();
-        stage.story = stage.story.sequel();
-        stage.trouble = Trouble::default();
-        clients.crowd.go_on(&stage.story);
+        injector.shared_history = injector.shared_history.next_history();
+        injector.allowances = Allowances::default();
+        clients.workload.switch_history(&injector.shared_history);
     }
-    let (writes, reads, reads_asked) = {
-        let told = stage.story.told();
-        (told.history.writes().len(), told.history.reads().len(), told.reads_asked)
+    let (writes, reads, reads_issued) = {
+        let recorded = injector.shared_history.lock();
+        (recorded.history.writes().len(), recorded.history.reads().len(), recorded.reads_issued)
     };
-    let begin = Instant::now();
-    let work = clients.crowd.work(&clients.keys, seed.wrapping_mul(1_000).wrapping_add(round));
-    let steps = plan.draw(&mut stage.dice);
-    let mut played = Ok(());
+    let started_at = Instant::now();
+    let running = clients.workload.start(&clients.keys, seed.wrapping_mul(1_000).wrapping_add(round));
+    let steps = plan.draw(&mut injector.rng);
+    let mut executed = Ok(());
     for step in &steps {
-        played = stage.play(step).await;
-        if let Err(error) = &mut played {
+        executed = injector.execute(step).await;
+        if let Err(error) = &mut executed {
             error.push_str(&format!("; in round {round}, at {step:?}"));
             break;
         }
     }
     // Heal before stopping the workload, so that requests overlap the recovery.
-    let calmed = stage.cluster.calm().await;
-    work.end().await;
+    let cleared = injector.cluster.clear_faults().await;
+    running.stop().await;
     {
-        let told = stage.story.told();
-        let asked = &told.history.writes()[writes..];
-        let count = |is_one: fn(&Write) -> bool| asked.iter().filter(|write| is_one(write)).count() as u64;
-        summary.asked += asked.len() as u64;
+        let recorded = injector.shared_history.lock();
+        let issued = &recorded.history.writes()[writes..];
+        let count = |predicate: fn(&Write) -> bool| issued.iter().filter(|write| predicate(write)).count() as u64;
+        summary.issued += issued.len() as u64;
         summary.acked += count(Write::is_acked);
         summary.unknown += count(|write| write.outcome == Outcome::Unknown);
-        summary.reads_asked += told.reads_asked - reads_asked;
-        summary.reads_answered += (told.history.reads().len() - reads) as u64;
+        summary.reads_issued += recorded.reads_issued - reads_issued;
+        summary.reads_answered += (recorded.history.reads().len() - reads) as u64;
     }
-    played.and(calmed)?;
+    executed.and(cleared)?;
     let healed = Instant::now();
-    let mut dice = Dice::of(seed, 1_000 + round);
-    let judged = judge_round(stage, &clients.crowd, (&clients.keys, &clients.settled), reads, &mut dice).await;
-    let Judged { violations, live, waited_for } = judged.map_err(|error| format!("{error}; in round {round} of {steps:?}"))?;
-    stage.echoes_end().await?;
-    let (chaos, healing) = ((healed - begin).as_secs_f64(), healed.elapsed().as_secs_f64());
+    let mut rng = Dice::of(seed, 1_000 + round);
+    let checked = check_round(injector, &clients.workload, (&clients.keys, &clients.settled), reads, &mut rng).await;
+    let RoundResult { violations, live, waited_for } =
+        checked.map_err(|error| format!("{error}; in round {round} of {steps:?}"))?;
+    injector.wait_for_replays().await?;
+    let (chaos, healing) = ((healed - started_at).as_secs_f64(), healed.elapsed().as_secs_f64());
     summary.last_round = format!("{chaos:.1} s of {steps:?}, {healing:.1} s to the judgement ({waited_for})");
     summary.longest_healing = summary.longest_healing.max(healed.elapsed());
-    summary.reads += (stage.story.told().history.reads().len() - reads) as u64;
+    summary.reads += (injector.shared_history.lock().history.reads().len() - reads) as u64;
     summary.rounds += 1;
-    summary.violations.extend(shortened(&violations));
+    summary.violations.extend(truncate_violations(&violations));
     if !violations.is_empty() {
         summary.violations.push(format!("in round {round} of a cluster, of {steps:?}"));
     }
-    if (round + 1).is_multiple_of(STORY_ROUNDS) {
+    if (round + 1).is_multiple_of(HISTORY_ROUNDS) {
         clients.settled.extend(live);
     }
     Ok(())
 }
 
 /// Truncates each oracle's violations, since one lost write shows up in many reads.
-fn shortened(violations: &[Violation]) -> Vec<String> {
+fn truncate_violations(violations: &[Violation]) -> Vec<String> {
     let oracles: BTreeSet<&str> = violations.iter().map(|violation| violation.oracle).collect();
     let mut lines = Vec::new();
     for oracle in oracles {
-        let mut own = violations.iter().filter(|violation| violation.oracle == oracle);
-        lines.extend(own.by_ref().take(VIOLATIONS_SHOWN).map(|violation| format!("VIOLATED {violation}")));
-        let more = own.count();
+        let mut matching = violations.iter().filter(|violation| violation.oracle == oracle);
+        lines.extend(matching.by_ref().take(VIOLATIONS_SHOWN).map(|violation| format!("VIOLATED {violation}")));
+        let more = matching.count();
         if more > 0 {
             lines.push(format!("and {more} more of oracle {oracle}"));
         }
@@ -327,8 +332,8 @@ fn shortened(violations: &[Violation]) -> Vec<String> {
 
 impl Summary {
     /// Fraction of the requests issued during faults that succeeded.
-    pub fn answered_share(&self) -> f64 {
-        (self.acked + self.reads_answered) as f64 / (self.asked + self.reads_asked).max(1) as f64
+    pub fn success_rate(&self) -> f64 {
+        (self.acked + self.reads_answered) as f64 / (self.issued + self.reads_issued).max(1) as f64
     }
 
     /// As one JSON object, on one line.
@@ -338,10 +343,10 @@ impl Summary {
             "seed": self.seed,
             "clusters": self.clusters,
             "rounds": self.rounds,
-            "asked": self.asked,
+            "asked": self.issued,
             "acked": self.acked,
             "unknown": self.unknown,
-            "reads_asked": self.reads_asked,
+            "reads_asked": self.reads_issued,
             "reads_answered": self.reads_answered,
             "reads": self.reads,
             "network": self.network,
@@ -355,16 +360,20 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Summary { asked, acked, unknown, reads_asked, reads_answered, .. } = self;
+        let Summary { issued, acked, unknown, reads_issued, reads_answered, .. } = self;
         let minutes = self.took.as_secs_f64() / 60.0;
         writeln!(f, "seed {}: {} rounds over {} clusters in {minutes:.1} minutes", self.seed, self.rounds, self.clusters)?;
-        writeln!(f, "  writes   {asked} asked for, {acked} acknowledged, {unknown} unknown, {} refused", asked - acked - unknown)?;
         writeln!(
             f,
-            "  reads    {reads_asked} asked for, {reads_answered} answered; {} judged, those after healing too",
+            "  writes   {issued} asked for, {acked} acknowledged, {unknown} unknown, {} refused",
+            issued - acked - unknown
+        )?;
+        writeln!(
+            f,
+            "  reads    {reads_issued} asked for, {reads_answered} answered; {} judged, those after healing too",
             self.reads
         )?;
-        writeln!(f, "  during chaos {:.1} % were acknowledged or answered", self.answered_share() * 100.0)?;
+        writeln!(f, "  during chaos {:.1} % were acknowledged or answered", self.success_rate() * 100.0)?;
         writeln!(f, "  at most {:.1} s from healing to the end of the judgement", self.longest_healing.as_secs_f64())?;
         writeln!(f, "  network  {}", self.network)?;
         for (kind, count) in &self.faults {

@@ -1,7 +1,7 @@
 //! The nemesis workload: clients continuously read and write a few shared keys with fresh, stale or no contexts.
 
 use crate::chaos::cluster::Cluster;
-use crate::chaos::recorder::{Deed, Story, Token, Witness};
+use crate::chaos::recorder::{Context, Recorder, SharedHistory, WriteOp};
 use crate::dice::Dice;
 use crate::history::KeyId;
 use henge::message::Quorum;
@@ -13,63 +13,63 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// All clients of a cluster.
-pub struct Crowd {
+pub struct Workload {
     /// One client pinned to each peer, followed by the unpinned clients.
-    pub witnesses: Vec<Witness>,
+    pub recorders: Vec<Recorder>,
 }
 
 /// Number of unpinned clients, which route and fail over normally.
-const TRAVELLERS: usize = 3;
+const UNPINNED_CLIENTS: usize = 3;
 /// Request timeout.
 const DEADLINE_MS: u32 = 2_000;
 /// Large values, as (one in how many, size in bytes).
-const LONG: (u64, usize) = (12, 24 << 10);
+const LARGE_VALUES: (u64, usize) = (12, 24 << 10);
 
 /// A running workload.
-pub struct Work {
+pub struct RunningWorkload {
     tasks: JoinSet<()>,
-    is_over: Arc<AtomicBool>,
+    is_stopped: Arc<AtomicBool>,
 }
 
-impl Crowd {
-    /// Connects the clients, which record their history in `story`.
+impl Workload {
+    /// Connects the clients, which record their history in `shared_history`.
     ///
     /// # Errors
     /// A peer does not respond.
-    pub async fn gather(cluster: &Cluster, story: &Story) -> Result<Crowd, String> {
-        let mut witnesses = Vec::new();
+    pub async fn connect(cluster: &Cluster, shared_history: &SharedHistory) -> Result<Workload, String> {
+        let mut recorders = Vec::new();
         for peer in 0..cluster.len() {
-            witnesses.push(Witness::beside(peer, cluster.listen(peer), story).await?);
+            recorders.push(Recorder::pinned(peer, cluster.client_address(peer), shared_history).await?);
         }
         let addresses: Vec<String> = (0..cluster.len()).map(|peer| cluster.advertised(peer).to_string()).collect();
-        for number in 0..TRAVELLERS {
-            witnesses.push(Witness::traveller(cluster.len() + number, &addresses, story).await?);
+        for number in 0..UNPINNED_CLIENTS {
+            recorders.push(Recorder::unpinned(cluster.len() + number, &addresses, shared_history).await?);
         }
-        Ok(Crowd { witnesses })
+        Ok(Workload { recorders })
     }
 
     /// Switches the clients to a new history.
-    pub fn go_on(&mut self, story: &Story) {
-        self.witnesses.iter_mut().for_each(|witness| *witness = witness.in_story(story));
+    pub fn switch_history(&mut self, shared_history: &SharedHistory) {
+        self.recorders.iter_mut().for_each(|recorder| *recorder = recorder.with_history(shared_history));
     }
 
     /// Starts the workload on these keys.
-    pub fn work(&self, keys: &[KeyId], seed: u64) -> Work {
-        let is_over = Arc::new(AtomicBool::new(false));
+    pub fn start(&self, keys: &[KeyId], seed: u64) -> RunningWorkload {
+        let is_stopped = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
-        for (number, witness) in self.witnesses.iter().enumerate() {
-            tasks.spawn(work(witness.clone(), keys.to_vec(), Dice::of(seed, 1 + number as u64), is_over.clone()));
+        for (number, recorder) in self.recorders.iter().enumerate() {
+            tasks.spawn(run_client(recorder.clone(), keys.to_vec(), Dice::of(seed, 1 + number as u64), is_stopped.clone()));
         }
-        Work { tasks, is_over }
+        RunningWorkload { tasks, is_stopped }
     }
 }
 
-impl Work {
+impl RunningWorkload {
     /// Stops the workload and waits for in-flight operations.
-    pub async fn end(mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
-        while let Some(ended) = self.tasks.join_next().await {
-            if let Err(error) = ended
+    pub async fn stop(mut self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+        while let Some(joined) = self.tasks.join_next().await {
+            if let Err(error) = joined
                 && error.is_panic()
             {
                 std::panic::resume_unwind(error.into_panic());
@@ -82,48 +82,53 @@ fn is_document(key: KeyId) -> bool {
     key.0 % 3 == 2
 }
 
-async fn work(witness: Witness, keys: Vec<KeyId>, mut dice: Dice, is_over: Arc<AtomicBool>) {
-    let mut tokens: BTreeMap<KeyId, Token> = BTreeMap::new();
-    while !is_over.load(Ordering::Relaxed) {
-        let key = *dice.pick(&keys);
-        let is_done = match dice.weighted(&[30, 40, 12, 8, 2]) {
+async fn run_client(recorder: Recorder, keys: Vec<KeyId>, mut rng: Dice, is_stopped: Arc<AtomicBool>) {
+    let mut contexts: BTreeMap<KeyId, Context> = BTreeMap::new();
+    while !is_stopped.load(Ordering::Relaxed) {
+        let key = *rng.pick(&keys);
+        let succeeded = match rng.weighted(&[30, 40, 12, 8, 2]) {
             0 => {
-                let r = [Quorum::Default, Quorum::Exactly(1), Quorum::All][dice.weighted(&[7, 2, 1])];
-                let seen = witness.read(key, r, DEADLINE_MS).await;
-                seen.map(|seen| tokens.insert(key, seen.token)).is_some()
+                let r = [Quorum::Default, Quorum::Exactly(1), Quorum::All][rng.weighted(&[7, 2, 1])];
+                let result = recorder.read(key, r, DEADLINE_MS).await;
+                result.map(|result| contexts.insert(key, result.context)).is_some()
             }
             // Write with the last response's context, which may be stale, or with a freshly read one.
             choice @ (1 | 3) => {
-                let known = tokens.remove(&key).filter(|_| dice.chance(0.6));
-                let token = match known {
-                    Some(token) => Some(token),
-                    None => witness.read(key, Quorum::Default, DEADLINE_MS).await.map(|seen| seen.token),
+                let known = contexts.remove(&key).filter(|_| rng.chance(0.6));
+                let context = match known {
+                    Some(context) => Some(context),
+                    None => recorder.read(key, Quorum::Default, DEADLINE_MS).await.map(|result| result.context),
                 };
-                match token {
+                match context {
                     None => false,
-                    Some(token) => {
-                        let deed = if choice == 3 { Deed::Remove } else { change(key, &mut dice) };
-                        let next = witness.write(key, deed, Some(&token), DEADLINE_MS).await;
-                        next.map(|next| tokens.insert(key, next)).is_some()
+                    Some(context) => {
+                        let op = if choice == 3 { WriteOp::Remove } else { pick_write(key, &mut rng) };
+                        let next = recorder.write(key, op, Some(&context), DEADLINE_MS).await;
+                        next.map(|next| contexts.insert(key, next)).is_some()
                     }
                 }
             }
             choice => {
-                let deed = if choice == 2 { change(key, &mut dice) } else { Deed::Remove };
-                let next = witness.write(key, deed, None, DEADLINE_MS).await;
-                next.map(|next| tokens.insert(key, next)).is_some()
+                let op = if choice == 2 { pick_write(key, &mut rng) } else { WriteOp::Remove };
+                let next = recorder.write(key, op, None, DEADLINE_MS).await;
+                next.map(|next| contexts.insert(key, next)).is_some()
             }
         };
         // Back off after a failure.
-        let rest = if is_done { dice.between(5, 45) } else { dice.between(80, 250) };
-        sleep(Duration::from_millis(rest)).await;
+        let pause_ms = if succeeded { rng.between(5, 45) } else { rng.between(80, 250) };
+        sleep(Duration::from_millis(pause_ms)).await;
     }
 }
 
 /// Picks a write other than a delete.
-fn change(key: KeyId, dice: &mut Dice) -> Deed {
+fn pick_write(key: KeyId, rng: &mut Dice) -> WriteOp {
     if is_document(key) {
-        return *dice.pick(&[Deed::PutAt(&["one", "other", "shared"]), Deed::Set("one"), Deed::Set("other"), Deed::Set("shared")]);
+        return *rng.pick(&[
+            WriteOp::PutDocument(&["one", "other", "shared"]),
+            WriteOp::Set("one"),
+            WriteOp::Set("other"),
+            WriteOp::Set("shared"),
+        ]);
     }
-    if dice.below(LONG.0) == 0 { Deed::PutLong(LONG.1) } else { Deed::Put }
+    if rng.below(LARGE_VALUES.0) == 0 { WriteOp::PutLarge(LARGE_VALUES.1) } else { WriteOp::Put }
 }

@@ -4,7 +4,7 @@
 //! frame and forwards the bytes unchanged. A cut is silent: data is held and delivered in order after healing, as with TCP
 //! retransmission. A new connection stalls while either direction is cut, as if its SYN or SYN-ACK were dropped.
 
-use super::namespaces::Place;
+use super::namespaces::NamespaceHandle;
 use bytes::{Bytes, BytesMut};
 use henge::limits::FRAME_BYTES_BEFORE_HELLO_MAX;
 use henge::wire::{Role, decode_hello, take_frame};
@@ -21,50 +21,54 @@ use tokio::time::{Instant, sleep_until};
 
 /// A directed link between two peers, by index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Way {
+pub struct Link {
     /// Sender.
     pub from: usize,
     /// Receiver.
     pub to: usize,
 }
 
-impl Way {
+impl Link {
     /// The reverse direction.
-    pub fn back(self) -> Way {
-        Way { from: self.to, to: self.from }
+    pub fn reverse(self) -> Link {
+        Link { from: self.to, to: self.from }
     }
 }
 
 /// A shared handle to the fault state of all proxies.
 #[derive(Clone)]
-pub struct Cuts {
-    table: Arc<watch::Sender<Table>>,
-    passed: Arc<Mutex<BTreeMap<Way, u64>>>,
-    said: Arc<Mutex<BTreeMap<Way, Vec<u8>>>>,
+pub struct LinkFaults {
+    table: Arc<watch::Sender<FaultTable>>,
+    forwarded_bytes: Arc<Mutex<BTreeMap<Link, u64>>>,
+    captured: Arc<Mutex<BTreeMap<Link, Vec<u8>>>>,
 }
 
 #[derive(Default)]
-struct Table {
-    cut: BTreeSet<Way>,
-    delays: BTreeMap<Way, Duration>,
+struct FaultTable {
+    cut: BTreeSet<Link>,
+    delays: BTreeMap<Link, Duration>,
     /// Links on which the proxy has stopped reading.
-    stopped: BTreeSet<Way>,
+    stopped: BTreeSet<Link>,
     /// Bytes left until the link's connection breaks.
-    breaks: BTreeMap<Way, u64>,
+    breaks: BTreeMap<Link, u64>,
     /// Incremented to reset all connections.
     resets: u64,
 }
 
-impl Default for Cuts {
-    fn default() -> Cuts {
-        Cuts { table: Arc::new(watch::Sender::new(Table::default())), passed: Arc::default(), said: Arc::default() }
+impl Default for LinkFaults {
+    fn default() -> LinkFaults {
+        LinkFaults {
+            table: Arc::new(watch::Sender::new(FaultTable::default())),
+            forwarded_bytes: Arc::default(),
+            captured: Arc::default(),
+        }
     }
 }
 
-impl Cuts {
+impl LinkFaults {
     /// Blocks these links, including established connections.
-    pub fn cut(&self, ways: impl IntoIterator<Item = Way>) {
-        self.table.send_modify(|table| table.cut.extend(ways));
+    pub fn cut(&self, links: impl IntoIterator<Item = Link>) {
+        self.table.send_modify(|table| table.cut.extend(links));
     }
 
     /// Removes all cuts. Held data is delivered first.
@@ -73,23 +77,23 @@ impl Cuts {
     }
 
     /// Sets a link's added latency.
-    pub fn delay(&self, way: Way, delay: Duration) {
+    pub fn delay(&self, link: Link, delay: Duration) {
         self.table.send_modify(|table| {
-            table.delays.insert(way, delay);
+            table.delays.insert(link, delay);
         });
     }
 
     /// Stops reading from the link's sender, like a stalled receiver. Data in flight is still delivered.
-    pub fn stop_reading(&self, way: Way) {
+    pub fn stop_reading(&self, link: Link) {
         self.table.send_modify(|table| {
-            table.stopped.insert(way);
+            table.stopped.insert(link);
         });
     }
 
     /// Breaks the link's connection after `bytes` more bytes, even in the middle of a frame.
-    pub fn break_after(&self, way: Way, bytes: u64) {
+    pub fn break_after(&self, link: Link, bytes: u64) {
         self.table.send_modify(|table| {
-            table.breaks.insert(way, bytes);
+            table.breaks.insert(link, bytes);
         });
     }
 
@@ -99,42 +103,43 @@ impl Cuts {
     }
 
     /// Clears all faults.
-    pub fn calm(&self) {
-        self.table.send_modify(|table| *table = Table { resets: table.resets, ..Table::default() });
+    pub fn clear_faults(&self) {
+        self.table.send_modify(|table| *table = FaultTable { resets: table.resets, ..FaultTable::default() });
     }
 
-    /// The first bytes that the dialer sent on the link's latest connection, up to [`SAID_BYTES_MAX`].
-    pub fn said(&self, way: Way) -> Option<Vec<u8>> {
-        self.said.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).get(&way).cloned()
+    /// The first bytes that the dialer sent on the link's latest connection, up to [`CAPTURE_BYTES_MAX`].
+    pub fn captured(&self, link: Link) -> Option<Vec<u8>> {
+        self.captured.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).get(&link).cloned()
     }
 
-    fn note_said(&self, way: Way, is_first: bool, piece: &[u8]) {
-        let mut said = self.said.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        let said = said.entry(way).or_default();
+    fn capture(&self, link: Link, is_first: bool, chunk: &[u8]) {
+        let mut captured = self.captured.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let captured = captured.entry(link).or_default();
         if is_first {
-            said.clear();
+            captured.clear();
         }
-        let room = SAID_BYTES_MAX - said.len().min(SAID_BYTES_MAX);
-        said.extend_from_slice(&piece[..piece.len().min(room)]);
+        let remaining = CAPTURE_BYTES_MAX - captured.len().min(CAPTURE_BYTES_MAX);
+        captured.extend_from_slice(&chunk[..chunk.len().min(remaining)]);
     }
 
     /// How many of `bytes` may be forwarded; 0 if the connection must break now.
-    fn allowed(&self, ways: &[Way], bytes: usize) -> usize {
+    fn allowed(&self, links: &[Link], bytes: usize) -> usize {
         let table = self.table.borrow();
-        ways.iter()
-            .filter_map(|way| table.breaks.get(way))
+        links
+            .iter()
+            .filter_map(|link| table.breaks.get(link))
             .fold(bytes, |bytes, left| bytes.min(usize::try_from(*left).unwrap_or(bytes)))
     }
 
     /// Counts forwarded bytes towards a pending break. 0 means that the break has happened and clears it.
-    fn spend(&self, ways: &[Way], bytes: usize) {
+    fn count_towards_break(&self, links: &[Link], bytes: usize) {
         if self.table.borrow().breaks.is_empty() {
             return;
         }
         self.table.send_modify(|table| {
-            for way in ways {
-                match table.breaks.get_mut(way) {
-                    Some(_) if bytes == 0 => drop(table.breaks.remove(way)),
+            for link in links {
+                match table.breaks.get_mut(link) {
+                    Some(_) if bytes == 0 => drop(table.breaks.remove(link)),
                     Some(left) => *left = left.saturating_sub(bytes as u64),
                     None => {}
                 }
@@ -143,49 +148,49 @@ impl Cuts {
     }
 
     /// Waits for the next `reset`.
-    async fn is_reset(&self) {
+    async fn wait_for_reset(&self) {
         let mut table = self.table.subscribe();
         let now = table.borrow_and_update().resets;
         let _ = table.wait_for(|table| table.resets != now).await;
     }
 
     /// Waits until reading is enabled on these links.
-    async fn is_read(&self, ways: &[Way]) {
+    async fn wait_until_reading(&self, links: &[Link]) {
         if !self.table.borrow().stopped.is_empty() {
-            let _ = self.table.subscribe().wait_for(|table| ways.iter().all(|way| !table.stopped.contains(way))).await;
+            let _ = self.table.subscribe().wait_for(|table| links.iter().all(|link| !table.stopped.contains(link))).await;
         }
     }
 
     /// Bytes forwarded on this link so far.
-    pub fn passed(&self, way: Way) -> u64 {
-        self.counts().get(&way).copied().unwrap_or(0)
+    pub fn forwarded_bytes(&self, link: Link) -> u64 {
+        self.counts().get(&link).copied().unwrap_or(0)
     }
 
-    fn counts(&self) -> MutexGuard<'_, BTreeMap<Way, u64>> {
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<Link, u64>> {
         // Nothing in here panics while it holds the lock.
-        self.passed.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.forwarded_bytes.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    fn count(&self, way: Option<Way>, bytes: usize) {
-        if let Some(way) = way {
-            *self.counts().entry(way).or_default() += bytes as u64;
+    fn count(&self, link: Option<Link>, bytes: usize) {
+        if let Some(link) = link {
+            *self.counts().entry(link).or_default() += bytes as u64;
         }
     }
 
-    fn delay_of(&self, way: Option<Way>) -> Duration {
-        way.and_then(|way| self.table.borrow().delays.get(&way).copied()).unwrap_or_default()
+    fn delay_of(&self, link: Option<Link>) -> Duration {
+        link.and_then(|link| self.table.borrow().delays.get(&link).copied()).unwrap_or_default()
     }
 
     /// Waits until none of these links is cut.
-    async fn open(&self, ways: &[Way]) {
-        let is_open = |table: &Table| ways.iter().all(|way| !table.cut.contains(way));
+    async fn wait_until_open(&self, links: &[Link]) {
+        let is_open = |table: &FaultTable| links.iter().all(|link| !table.cut.contains(link));
         // Cannot fail: `self` holds the sender.
         let _ = self.table.subscribe().wait_for(is_open).await;
     }
 }
 
 /// Bytes captured from the start of a connection, for replay.
-pub const SAID_BYTES_MAX: usize = 64 << 10;
+pub const CAPTURE_BYTES_MAX: usize = 64 << 10;
 
 /// The proxy in front of one peer. Dropping it closes its connections.
 pub struct Proxy {
@@ -198,33 +203,33 @@ type Target = Arc<Mutex<String>>;
 
 /// Settings shared by a proxy's connections.
 #[derive(Clone)]
-struct Post {
+struct Route {
     /// Index of the upstream peer.
     to: usize,
     target: Target,
     /// The network namespace to dial the upstream from, if any.
-    place: Option<Place>,
+    namespace: Option<NamespaceHandle>,
     /// Advertised addresses, by peer index.
     advertised: Arc<[String]>,
-    cuts: Cuts,
+    link_faults: LinkFaults,
 }
 
 impl Proxy {
-    /// Starts a proxy for peer `to`, which it dials from namespace `place`. `advertised` lists all proxy addresses by peer index;
+    /// Starts a proxy for peer `to`, which it dials from namespace `namespace`. `advertised` lists all proxy addresses by peer index;
     /// faults do not apply to other dialers.
-    pub fn stand_before(
+    pub fn spawn(
         listener: TcpListener,
-        (to, place): (usize, Option<Place>),
+        (to, namespace): (usize, Option<NamespaceHandle>),
         advertised: Arc<[String]>,
-        cuts: Cuts,
+        link_faults: LinkFaults,
     ) -> Proxy {
         let target = Target::default();
-        let post = Post { to, target: target.clone(), place, advertised, cuts };
-        Proxy { accepting: tokio::spawn(accept_all(listener, post)), target }
+        let route = Route { to, target: target.clone(), namespace, advertised, link_faults };
+        Proxy { accepting: tokio::spawn(accept_all(listener, route)), target }
     }
 
     /// Sets the upstream address.
-    pub fn lead_to(&self, address: &str) {
+    pub fn set_upstream(&self, address: &str) {
         *self.target.lock().unwrap_or_else(|poisoned| poisoned.into_inner()) = address.to_string();
     }
 }
@@ -235,14 +240,14 @@ impl Drop for Proxy {
     }
 }
 
-async fn accept_all(listener: TcpListener, post: Post) {
+async fn accept_all(listener: TcpListener, route: Route) {
     // Dropped with this task, which closes every connection.
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => {
-                    connections.spawn(serve(stream, post.clone()));
+                    connections.spawn(serve(stream, route.clone()));
                 }
                 // Usually out of file descriptors. Wait for a connection to close.
                 Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
@@ -253,40 +258,40 @@ async fn accept_all(listener: TcpListener, post: Post) {
 }
 
 /// Proxies one connection. Socket errors are not reported; both ends see the connection close.
-async fn serve(mut stream: TcpStream, post: Post) -> io::Result<()> {
+async fn serve(mut stream: TcpStream, route: Route) -> io::Result<()> {
     let mut first = BytesMut::new();
-    let way = match dialer(&mut stream, &mut first, &post.advertised).await? {
+    let link = match dialer(&mut stream, &mut first, &route.advertised).await? {
         Some(from) => {
-            let way = Way { from, to: post.to };
-            let both = [way, way.back()];
+            let link = Link { from, to: route.to };
+            let both = [link, link.reverse()];
             tokio::select! {
                 biased;
-                gone = until_closed(&mut stream, &mut first) => return gone,
-                () = post.cuts.open(&both) => {}
+                closed = until_closed(&mut stream, &mut first) => return closed,
+                () = route.link_faults.wait_until_open(&both) => {}
             }
-            Some(way)
+            Some(link)
         }
         // Faults apply only between known peers.
         None => None,
     };
-    let target = post.target.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone();
-    let behind = match &post.place {
-        Some(place) => place.connect(&target).await?,
+    let target = route.target.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone();
+    let upstream = match &route.namespace {
+        Some(namespace) => namespace.connect(&target).await?,
         None => TcpStream::connect(target).await?,
     };
     stream.set_nodelay(true)?;
-    behind.set_nodelay(true)?;
+    upstream.set_nodelay(true)?;
     let (from_dialer, to_dialer) = stream.into_split();
-    let (from_behind, to_behind) = behind.into_split();
+    let (from_upstream, to_upstream) = upstream.into_split();
     let both = async {
         tokio::try_join!(
-            pump((first.freeze(), from_dialer), to_behind, (way, true), &post.cuts),
-            pump((Bytes::new(), from_behind), to_dialer, (way.map(Way::back), false), &post.cuts)
+            pump((first.freeze(), from_dialer), to_upstream, (link, true), &route.link_faults),
+            pump((Bytes::new(), from_upstream), to_dialer, (link.map(Link::reverse), false), &route.link_faults)
         )
     };
     tokio::select! {
         ended = both => ended.map(drop),
-        () = post.cuts.is_reset(), if way.is_some() => Err(ErrorKind::ConnectionReset.into()),
+        () = route.link_faults.wait_for_reset(), if link.is_some() => Err(ErrorKind::ConnectionReset.into()),
     }
 }
 
@@ -320,64 +325,64 @@ async fn until_closed(stream: &mut TcpStream, first: &mut BytesMut) -> io::Resul
 }
 
 /// Maximum chunks queued per direction. Beyond this the sender blocks, as on a full TCP window.
-const PIECES_MAX: usize = 64;
-const PIECE_BYTES: usize = 16 << 10;
+const CHUNKS_MAX: usize = 64;
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// Forwards one direction of a connection until EOF. A write error also ends the other direction.
 async fn pump(
     (first, mut reader): (Bytes, OwnedReadHalf),
     mut writer: OwnedWriteHalf,
-    (way, is_dialler): (Option<Way>, bool),
-    cuts: &Cuts,
+    (link, is_dialer): (Option<Link>, bool),
+    link_faults: &LinkFaults,
 ) -> io::Result<()> {
-    let (queue, mut due) = mpsc::channel::<(Instant, Bytes)>(PIECES_MAX);
-    let ways = Vec::from_iter(way);
-    let taken_from = ways.clone();
-    let take = async move {
-        let (mut piece, mut is_first) = (first, true);
+    let (queue, mut due) = mpsc::channel::<(Instant, Bytes)>(CHUNKS_MAX);
+    let links = Vec::from_iter(link);
+    let read_links = links.clone();
+    let read_side = async move {
+        let (mut chunk, mut is_first) = (first, true);
         loop {
-            if let (Some(way), true) = (way, is_dialler && !piece.is_empty()) {
-                cuts.note_said(way, is_first, &piece);
+            if let (Some(link), true) = (link, is_dialer && !chunk.is_empty()) {
+                link_faults.capture(link, is_first, &chunk);
                 is_first = false;
             }
-            if !piece.is_empty() && queue.send((Instant::now() + cuts.delay_of(way), piece)).await.is_err() {
+            if !chunk.is_empty() && queue.send((Instant::now() + link_faults.delay_of(link), chunk)).await.is_err() {
                 return Ok(());
             }
-            let mut buffer = BytesMut::with_capacity(PIECE_BYTES);
-            cuts.is_read(&taken_from).await;
+            let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
+            link_faults.wait_until_reading(&read_links).await;
             match reader.read_buf(&mut buffer).await {
-                Ok(read) if read > 0 => piece = buffer.freeze(),
+                Ok(read) if read > 0 => chunk = buffer.freeze(),
                 _ => return Ok(()),
             }
         }
     };
-    let hand_over = async move {
-        while let Some((at, mut piece)) = due.recv().await {
+    let write_side = async move {
+        while let Some((at, mut chunk)) = due.recv().await {
             sleep_until(at).await;
-            while !piece.is_empty() {
+            while !chunk.is_empty() {
                 writer.writable().await?;
-                cuts.open(&ways).await;
-                let allowed = cuts.allowed(&ways, piece.len());
+                link_faults.wait_until_open(&links).await;
+                let allowed = link_faults.allowed(&links, chunk.len());
                 if allowed == 0 {
-                    cuts.spend(&ways, 0);
+                    link_faults.count_towards_break(&links, 0);
                     return Err(ErrorKind::ConnectionReset.into());
                 }
                 // There is no await between the cut check and the write, so no byte can cross a cut.
-                match writer.try_write(&piece[..allowed]) {
+                match writer.try_write(&chunk[..allowed]) {
                     Ok(written) => {
-                        cuts.count(way, written);
-                        cuts.spend(&ways, written);
-                        let _ = piece.split_to(written);
+                        link_faults.count(link, written);
+                        link_faults.count_towards_break(&links, written);
+                        let _ = chunk.split_to(written);
                     }
                     Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                     Err(error) => return Err(error),
                 }
             }
         }
-        cuts.open(&ways).await;
+        link_faults.wait_until_open(&links).await;
         writer.shutdown().await
     };
-    tokio::try_join!(take, hand_over).map(drop)
+    tokio::try_join!(read_side, write_side).map(drop)
 }
 
 #[cfg(test)]

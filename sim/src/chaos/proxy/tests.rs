@@ -1,6 +1,6 @@
 //! Tests of the proxy, with plain sockets that send a peer's hello.
 
-use super::{Cuts, Proxy, Way};
+use super::{Link, LinkFaults, Proxy};
 use bytes::BytesMut;
 use henge::ring::MemberId;
 use henge::vclock::{Actor, Start};
@@ -11,37 +11,37 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout};
 
-const THERE: Way = Way { from: 0, to: 1 };
+const FORWARD: Link = Link { from: 0, to: 1 };
 
 /// How long to watch for data that must not arrive. Slows passing tests but cannot cause a spurious failure.
-const NOTHING_COMES: Duration = Duration::from_millis(300);
+const SILENCE_WINDOW: Duration = Duration::from_millis(300);
 /// Timeout for data that must arrive.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A fake peer 1 and its proxy.
-struct Stage {
+struct Fixture {
     proxy: Proxy,
     address: String,
-    behind: TcpListener,
-    cuts: Cuts,
+    upstream: TcpListener,
+    link_faults: LinkFaults,
 }
 
-impl Stage {
-    async fn new() -> Stage {
-        let (front, behind) = (listener().await, listener().await);
+impl Fixture {
+    async fn new() -> Fixture {
+        let (front, upstream) = (listener().await, listener().await);
         let address = front.local_addr().expect("it is bound").to_string();
         let advertised: Arc<[String]> = vec!["peer-0:1".to_string(), address.clone()].into();
-        let cuts = Cuts::default();
-        let proxy = Proxy::stand_before(front, (1, None), advertised, cuts.clone());
-        proxy.lead_to(&behind.local_addr().expect("it is bound").to_string());
-        Stage { proxy, address, behind, cuts }
+        let link_faults = LinkFaults::default();
+        let proxy = Proxy::spawn(front, (1, None), advertised, link_faults.clone());
+        proxy.set_upstream(&upstream.local_addr().expect("it is bound").to_string());
+        Fixture { proxy, address, upstream, link_faults }
     }
 
     /// Dials as peer 0. Returns the socket and the hello that it sent.
     async fn dial(&self) -> (TcpStream, Vec<u8>) {
         let mut stream = TcpStream::connect(&self.address).await.expect("the proxy accepts");
         let mut hello = BytesMut::new();
-        encode_hello(&hello_of("peer-0:1"), &mut hello).expect("it fits");
+        encode_hello(&peer_hello("peer-0:1"), &mut hello).expect("it fits");
         // In two pieces: the proxy has to wait for the rest.
         stream.write_all(&hello[..9]).await.expect("sent");
         stream.flush().await.expect("sent");
@@ -50,15 +50,15 @@ impl Stage {
     }
 
     async fn accept(&self) -> TcpStream {
-        timeout(PATIENCE, self.behind.accept()).await.expect("the proxy dials").expect("accepted").0
+        timeout(WAIT_TIMEOUT, self.upstream.accept()).await.expect("the proxy dials").expect("accepted").0
     }
 
     /// A connection from peer 0 to peer 1, after the hello: both ends.
     async fn connected(&self) -> (TcpStream, TcpStream) {
         let (dialer, hello) = self.dial().await;
-        let mut behind = self.accept().await;
-        assert_eq!(read(&mut behind, hello.len()).await, hello, "the hello arrives as it was sent");
-        (dialer, behind)
+        let mut upstream = self.accept().await;
+        assert_eq!(read(&mut upstream, hello.len()).await, hello, "the hello arrives as it was sent");
+        (dialer, upstream)
     }
 }
 
@@ -66,7 +66,7 @@ async fn listener() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").await.expect("a port is free")
 }
 
-fn hello_of(address: &str) -> Hello {
+fn peer_hello(address: &str) -> Hello {
     let identity = Identity {
         cluster: None,
         member: MemberId(7),
@@ -82,120 +82,120 @@ fn hello_of(address: &str) -> Hello {
 
 async fn read(stream: &mut TcpStream, bytes: usize) -> Vec<u8> {
     let mut read = vec![0; bytes];
-    timeout(PATIENCE, stream.read_exact(&mut read)).await.expect("it arrives").expect("the connection lasts");
+    timeout(WAIT_TIMEOUT, stream.read_exact(&mut read)).await.expect("it arrives").expect("the connection lasts");
     read
 }
 
 async fn is_silent(stream: &mut TcpStream) -> bool {
-    timeout(NOTHING_COMES, stream.read_u8()).await.is_err()
+    timeout(SILENCE_WINDOW, stream.read_u8()).await.is_err()
 }
 
 #[tokio::test]
 async fn a_cut_silently_holds_one_direction_and_healing_delivers_in_order() {
-    let stage = Stage::new().await;
-    let (mut dialer, mut behind) = stage.connected().await;
-    stage.cuts.cut([THERE]);
-    let passed = stage.cuts.passed(THERE);
+    let fixture = Fixture::new().await;
+    let (mut dialer, mut upstream) = fixture.connected().await;
+    fixture.link_faults.cut([FORWARD]);
+    let forwarded_bytes = fixture.link_faults.forwarded_bytes(FORWARD);
     dialer.write_all(b"first ").await.expect("nobody says that it is cut");
-    behind.write_all(b"back").await.expect("sent");
+    upstream.write_all(b"back").await.expect("sent");
     assert_eq!(read(&mut dialer, 4).await, b"back", "the other way is open");
     dialer.write_all(b"second").await.expect("sent");
     dialer.shutdown().await.expect("sent");
-    assert!(is_silent(&mut behind).await, "neither bytes nor the end pass");
-    assert_eq!(stage.cuts.passed(THERE), passed);
-    stage.cuts.heal();
+    assert!(is_silent(&mut upstream).await, "neither bytes nor the end pass");
+    assert_eq!(fixture.link_faults.forwarded_bytes(FORWARD), forwarded_bytes);
+    fixture.link_faults.heal();
     let mut all = Vec::new();
-    timeout(PATIENCE, behind.read_to_end(&mut all)).await.expect("the end arrives").expect("no reset");
+    timeout(WAIT_TIMEOUT, upstream.read_to_end(&mut all)).await.expect("the end arrives").expect("no reset");
     assert_eq!(all, b"first second");
-    assert_eq!(stage.cuts.passed(THERE), passed + all.len() as u64);
+    assert_eq!(fixture.link_faults.forwarded_bytes(FORWARD), forwarded_bytes + all.len() as u64);
 }
 
 #[tokio::test]
 async fn new_connections_stall_while_either_direction_is_cut() {
-    for cut in [THERE, THERE.back()] {
-        let stage = Stage::new().await;
-        stage.cuts.cut([cut]);
-        let (mut waiting, hello) = stage.dial().await;
+    for cut in [FORWARD, FORWARD.reverse()] {
+        let fixture = Fixture::new().await;
+        fixture.link_faults.cut([cut]);
+        let (mut waiting, hello) = fixture.dial().await;
         assert!(is_silent(&mut waiting).await);
-        let (given_up, _) = stage.dial().await;
-        drop(given_up);
+        let (abandoned, _) = fixture.dial().await;
+        drop(abandoned);
         // A non-peer bypasses the cut. It is accepted first, which shows that neither earlier dialer got through.
-        let mut client = TcpStream::connect(&stage.address).await.expect("the proxy accepts");
+        let mut client = TcpStream::connect(&fixture.address).await.expect("the proxy accepts");
         client.write_all(b"this is no frame of a hello, and long enough to say so").await.expect("sent");
-        let mut behind = stage.accept().await;
-        assert_eq!(read(&mut behind, 4).await, b"this");
+        let mut upstream = fixture.accept().await;
+        assert_eq!(read(&mut upstream, 4).await, b"this");
         assert!(is_silent(&mut waiting).await);
-        stage.cuts.heal();
-        let mut behind = stage.accept().await;
-        assert_eq!(read(&mut behind, hello.len()).await, hello);
-        behind.write_all(b"welcome").await.expect("sent");
+        fixture.link_faults.heal();
+        let mut upstream = fixture.accept().await;
+        assert_eq!(read(&mut upstream, hello.len()).await, hello);
+        upstream.write_all(b"welcome").await.expect("sent");
         assert_eq!(read(&mut waiting, 7).await, b"welcome");
-        assert!(timeout(NOTHING_COMES, stage.behind.accept()).await.is_err(), "who has given up is forgotten");
+        assert!(timeout(SILENCE_WINDOW, fixture.upstream.accept()).await.is_err(), "who has given up is forgotten");
     }
 }
 
 #[tokio::test]
 async fn a_delay_applies_and_cuts_of_other_links_do_not() {
-    let stage = Stage::new().await;
-    let (mut dialer, mut behind) = stage.connected().await;
-    stage.cuts.cut([Way { from: 0, to: 2 }, Way { from: 2, to: 1 }]);
-    stage.cuts.delay(THERE, Duration::from_millis(200));
+    let fixture = Fixture::new().await;
+    let (mut dialer, mut upstream) = fixture.connected().await;
+    fixture.link_faults.cut([Link { from: 0, to: 2 }, Link { from: 2, to: 1 }]);
+    fixture.link_faults.delay(FORWARD, Duration::from_millis(200));
     let sent = Instant::now();
     dialer.write_all(b"late").await.expect("sent");
-    assert_eq!(read(&mut behind, 4).await, b"late");
+    assert_eq!(read(&mut upstream, 4).await, b"late");
     assert!(sent.elapsed() >= Duration::from_millis(200), "never sooner");
 }
 
 #[tokio::test]
 async fn the_connections_of_a_proxy_end_with_it() {
-    let stage = Stage::new().await;
-    let (mut dialer, mut behind) = stage.connected().await;
-    let Stage { proxy, .. } = stage;
+    let fixture = Fixture::new().await;
+    let (mut dialer, mut upstream) = fixture.connected().await;
+    let Fixture { proxy, .. } = fixture;
     drop(proxy);
-    for end in [&mut dialer, &mut behind] {
-        let ended = timeout(PATIENCE, end.read_u8()).await.expect("it ends");
+    for end in [&mut dialer, &mut upstream] {
+        let ended = timeout(WAIT_TIMEOUT, end.read_u8()).await.expect("it ends");
         assert!(ended.is_err());
     }
 }
 
 #[tokio::test]
 async fn break_after_closes_one_connection_at_the_byte_limit() {
-    let stage = Stage::new().await;
-    let (mut dialer, mut behind) = stage.connected().await;
-    stage.cuts.break_after(THERE, 3);
+    let fixture = Fixture::new().await;
+    let (mut dialer, mut upstream) = fixture.connected().await;
+    fixture.link_faults.break_after(FORWARD, 3);
     dialer.write_all(b"frame").await.expect("sent");
     let mut all = Vec::new();
-    let _ = timeout(PATIENCE, behind.read_to_end(&mut all)).await.expect("it ends");
+    let _ = timeout(WAIT_TIMEOUT, upstream.read_to_end(&mut all)).await.expect("it ends");
     assert_eq!(all, b"fra");
-    assert!(timeout(PATIENCE, dialer.read_u8()).await.expect("the other way ends with it").is_err());
-    stage.connected().await;
+    assert!(timeout(WAIT_TIMEOUT, dialer.read_u8()).await.expect("the other way ends with it").is_err());
+    fixture.connected().await;
 }
 
 #[tokio::test]
 async fn reset_closes_connections_and_allows_reconnecting() {
-    let stage = Stage::new().await;
-    let (mut dialer, mut behind) = stage.connected().await;
-    stage.cuts.reset();
-    for end in [&mut dialer, &mut behind] {
-        assert!(timeout(PATIENCE, end.read_u8()).await.expect("it ends").is_err());
+    let fixture = Fixture::new().await;
+    let (mut dialer, mut upstream) = fixture.connected().await;
+    fixture.link_faults.reset();
+    for end in [&mut dialer, &mut upstream] {
+        assert!(timeout(WAIT_TIMEOUT, end.read_u8()).await.expect("it ends").is_err());
     }
-    stage.connected().await;
+    fixture.connected().await;
 }
 
 #[tokio::test]
 async fn initial_bytes_are_captured_and_stop_reading_stalls_the_sender() {
-    let stage = Stage::new().await;
-    let (mut dialer, mut behind) = stage.connected().await;
-    let hello = stage.cuts.said(THERE).expect("it has said hello");
+    let fixture = Fixture::new().await;
+    let (mut dialer, mut upstream) = fixture.connected().await;
+    let hello = fixture.link_faults.captured(FORWARD).expect("it has said hello");
     dialer.write_all(b"more").await.expect("sent");
-    assert_eq!(read(&mut behind, 4).await, b"more");
-    assert_eq!(stage.cuts.said(THERE).expect("it is kept"), [hello.as_slice(), b"more"].concat());
-    stage.cuts.stop_reading(THERE);
+    assert_eq!(read(&mut upstream, 4).await, b"more");
+    assert_eq!(fixture.link_faults.captured(FORWARD).expect("it is kept"), [hello.as_slice(), b"more"].concat());
+    fixture.link_faults.stop_reading(FORWARD);
     // The read that was already pending still completes.
     dialer.write_all(b"last").await.expect("sent");
-    assert_eq!(read(&mut behind, 4).await, b"last");
+    assert_eq!(read(&mut upstream, 4).await, b"last");
     dialer.write_all(b"held").await.expect("sent");
-    assert!(is_silent(&mut behind).await);
-    stage.cuts.calm();
-    assert_eq!(read(&mut behind, 4).await, b"held");
+    assert!(is_silent(&mut upstream).await);
+    fixture.link_faults.clear_faults();
+    assert_eq!(read(&mut upstream, 4).await, b"held");
 }

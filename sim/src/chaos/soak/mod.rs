@@ -16,7 +16,7 @@ use workload::Workload;
 /// Samples per run.
 const SAMPLES: u32 = 60;
 /// Shortest run in which growth is judged. Its first third has to cover the TTLs, the expiry grace period and a checkpoint.
-const JUDGED_FROM: Duration = Duration::from_secs(9 * 60);
+const GROWTH_CHECK_DURATION_MIN: Duration = Duration::from_secs(9 * 60);
 /// A run fails below this fraction of the requested write rate.
 const RATE_SHARE_MIN: f64 = 0.9;
 
@@ -64,11 +64,11 @@ async fn soak(peers: &mut Peers<'_>, options: &Options) -> Result<Vec<String>, S
     let workload = Rc::new(Workload::new(peers.client().clone(), peers.addresses(), options.rate));
     let mut clients = JoinSet::new();
     workload.spawn(&mut clients);
-    let (began, mut samples, mut restarts) = (Instant::now(), Vec::new(), 0);
+    let (started_at, mut samples, mut restarts) = (Instant::now(), Vec::new(), 0);
     println!("{}", Sample::HEADER);
     for number in 1..=SAMPLES {
-        sleep_until(began + options.minutes * number / SAMPLES).await;
-        let sample = Sample { elapsed: began.elapsed(), traffic: workload.take_traffic(), peers: peers.measure().await? };
+        sleep_until(started_at + options.minutes * number / SAMPLES).await;
+        let sample = Sample { elapsed: started_at.elapsed(), traffic: workload.take_traffic(), peers: peers.measure().await? };
         println!("{sample}");
         samples.push(sample);
         if restarts < options.restarts && number * (options.restarts + 1) >= (restarts + 1) * SAMPLES {
@@ -78,13 +78,13 @@ async fn soak(peers: &mut Peers<'_>, options: &Options) -> Result<Vec<String>, S
         }
     }
     let writes: u64 = samples.iter().map(|sample| sample.traffic.writes).sum();
-    let rate = writes as f64 / began.elapsed().as_secs_f64();
+    let rate = writes as f64 / started_at.elapsed().as_secs_f64();
     workload.stop();
     clients.join_all().await;
     println!("{writes} writes at {rate:.0}/s, {restarts} restarts");
 
     let mut failures = workload.verify().await;
-    if options.minutes < JUDGED_FROM {
+    if options.minutes < GROWTH_CHECK_DURATION_MIN {
         println!("the run was too short to judge growth and rate");
         return Ok(failures);
     }

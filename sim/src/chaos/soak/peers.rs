@@ -5,8 +5,8 @@ use super::samples::Resources;
 use crate::chaos::cluster::free_port;
 use crate::chaos::process::Process;
 use crate::chaos::program::Program;
-use crate::chaos::temp_dir::Folder;
-use crate::chaos::until;
+use crate::chaos::temp_dir::TempDir;
+use crate::chaos::wait_until;
 use henge::client::Client;
 use rustix::process::Signal;
 use std::os::unix::fs::MetadataExt;
@@ -18,7 +18,7 @@ pub(super) struct Peers<'a> {
     client: Client,
     program: &'a Program,
     options: &'a Options,
-    directory: Folder,
+    directory: TempDir,
 }
 
 struct Peer {
@@ -33,8 +33,8 @@ impl Peer {
         command.args(["serve", "--stop-at-eof", "--listen", &address, "--dir"]).arg(&data).args(&options.serve_arguments);
         let mut process =
             Process::start(command, &data.with_extension("log")).map_err(|error| format!("cannot start a peer: {error}"))?;
-        until("a response from a new peer", async || match process.has_ended() {
-            true => Some(Err(format!("the peer at {address} exited: {}", process.said_now()))),
+        wait_until("a response from a new peer", async || match process.has_exited() {
+            true => Some(Err(format!("the peer at {address} exited: {}", process.output()))),
             false => Client::connect(std::slice::from_ref(&address), Default::default()).await.ok().map(Ok),
         })
         .await??;
@@ -44,7 +44,7 @@ impl Peer {
 
 impl<'a> Peers<'a> {
     pub async fn form(program: &'a Program, options: &'a Options) -> Result<Peers<'a>, String> {
-        let directory = Folder::new(program.folders()).map_err(|error| format!("cannot create a directory: {error}"))?;
+        let directory = TempDir::new(program.temp_root()).map_err(|error| format!("cannot create a directory: {error}"))?;
         let mut peers = Vec::new();
         for number in 1..=options.peers {
             let address = format!("127.0.0.1:{}", free_port().ok_or("no port is free")?);
@@ -78,7 +78,7 @@ impl<'a> Peers<'a> {
     pub async fn restart(&mut self, index: usize) -> Result<(), String> {
         let peer = &mut self.peers[index];
         peer.process.signal(Signal::TERM);
-        let status = until("the exit of a peer", async || peer.process.child.try_wait().ok().flatten()).await?;
+        let status = wait_until("the exit of a peer", async || peer.process.child.try_wait().ok().flatten()).await?;
         if !status.success() {
             return Err(format!("the peer at {} ended with {status}", peer.address));
         }
@@ -88,7 +88,7 @@ impl<'a> Peers<'a> {
 
     async fn wait_for_links(&self) -> Result<(), String> {
         for peer in &self.peers {
-            until("links between all peers, and no pending hints", async || {
+            wait_until("links between all peers, and no pending hints", async || {
                 let status = self.client.status_at(&peer.address).await.ok()?;
                 (status.links.iter().all(|link| link.up) && status.member.debts.iter().all(|target| target.hints == 0))
                     .then_some(())

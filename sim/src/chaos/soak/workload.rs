@@ -2,7 +2,7 @@
 //! error shows.
 
 use super::samples::Traffic;
-use crate::chaos::until;
+use crate::chaos::wait_until;
 use crate::dice::Dice;
 use bytes::Bytes;
 use henge::client::Client;
@@ -81,7 +81,7 @@ impl Workload {
     /// Takes a peer out of rotation for the duration of `work`. Other peers still forward requests to it.
     pub async fn while_avoiding(&self, peer: usize, work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
         self.state.borrow_mut().avoided = Some(peer);
-        until("the last replies of a peer", async || (self.state.borrow().in_flight[peer] == 0).then_some(())).await?;
+        wait_until("the last replies of a peer", async || (self.state.borrow().in_flight[peer] == 0).then_some(())).await?;
         work.await?;
         self.state.borrow_mut().avoided = None;
         Ok(())

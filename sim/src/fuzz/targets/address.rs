@@ -1,16 +1,16 @@
 //! The `HOST:PORT` values of `--advertise` and `--seeds`.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
-use super::{lines, no_mending, no_rules};
+use super::{lines, no_fix_up, no_structure};
 use henge::server::check_dial_address;
 
 pub(super) fn targets() -> Vec<Target> {
     vec![Target {
         name: "addresses",
         seeds: || lines("10.0.0.1:7401\n[::1]:1\nfe80::1%eth0:80\nhenge-0.henge.svc.:65535"),
-        words: &[b":", b"[", b"]", b".", b"%", b":0", b"65536", b"\n"],
-        mend: no_mending,
-        perturb: no_rules,
+        dictionary: &[b":", b"[", b"]", b".", b"%", b":0", b"65536", b"\n"],
+        fix_up: no_fix_up,
+        mutate_structure: no_structure,
         check,
         memory_max: |_| 0,
     }]
@@ -20,7 +20,7 @@ pub(super) fn targets() -> Vec<Target> {
 fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let text = String::from_utf8_lossy(input);
     if let Err(reason) = probe.decode(|| check_dial_address(&text)) {
-        return Ok(Outcome::Refused(outcome_class(reason, &[])));
+        return Ok(Outcome::Rejected(outcome_class(reason, &[])));
     }
     let has_port =
         text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<std::num::NonZeroU16>().is_ok());

@@ -1,7 +1,7 @@
 //! Disk format targets: records and batches, segment headers, the node identity, member records and membership changes.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
-use super::{examples, msgpack, no_rules};
+use super::{examples, msgpack, no_structure};
 use crate::dice::Dice;
 use henge::message::Position;
 use henge::ring::{Change, Placement};
@@ -16,14 +16,14 @@ const SEGMENT: SegmentInfo = SegmentInfo { id: 7, salt: 0x5a5b_5c5d_5e5f_6061, s
 const OFFSET: u64 = 4_096;
 /// Record header length, including the kind byte.
 const FRAME_BYTES: usize = 17;
-const UNIT: usize = 8;
+const ALIGNMENT: usize = 8;
 /// Used length of an identity slot; the rest is zeros.
 const SLOT_BYTES: usize = 128;
 const MEMBER: u8 = 13;
 /// Larger rings are not placed: that would dominate the run time and exercise the same member lists.
 const PARTITIONS_PLACED_MAX: u16 = 32;
 
-const WORDS: &[&[u8]] = &[
+const DICTIONARY: &[&[u8]] = &[
     b"\x00\x00\x00\x00",
     b"\xff\xff\xff\xff",
     b"\xff\xff\xff\xff\x0f",
@@ -34,17 +34,24 @@ const WORDS: &[&[u8]] = &[
 ];
 
 pub(super) fn targets() -> Vec<Target> {
-    let target =
-        |name, seeds, mend, perturb, check, memory_max| Target { name, seeds, words: WORDS, mend, perturb, check, memory_max };
+    let target = |name, seeds, fix_up, mutate_structure, check, memory_max| Target {
+        name,
+        seeds,
+        dictionary: DICTIONARY,
+        fix_up,
+        mutate_structure,
+        check,
+        memory_max,
+    };
     vec![
         // Record decoding is zero-copy.
-        target("records", || examples("record"), mend_framed, perturb_record, check_record, |_| 0),
-        target("members", member_records, mend_framed, perturb_record, check_member, |bytes| 512 + 4 * bytes),
+        target("records", || examples("record"), fix_up_record, mutate_record, check_record, |_| 0),
+        target("members", member_records, fix_up_record, mutate_record, check_member, |bytes| 512 + 4 * bytes),
         target(
             "changes",
             changes,
             |_| {},
-            msgpack::perturb,
+            msgpack::mutate_structure,
             check_change,
             |bytes| {
                 // rmp-serde preallocates for the claimed number of founders, up to 1 MiB. That is acceptable for checksummed bytes
@@ -52,8 +59,8 @@ pub(super) fn targets() -> Vec<Target> {
                 (1 << 20) + 4_096 + 64 * bytes
             },
         ),
-        target("segments", segments, |header| mend_copies(header), no_rules, check_segment, |_| 256),
-        target("identity", || examples("node"), |slot| mend_slot(slot), no_rules, check_identity, |_| 0),
+        target("segments", segments, |header| fix_up_header(header), no_structure, check_segment, |_| 256),
+        target("identity", || examples("node"), |slot| fix_up_slot(slot), no_structure, check_identity, |_| 0),
     ]
 }
 
@@ -76,20 +83,20 @@ fn changes() -> Vec<Vec<u8>> {
 }
 
 /// Fixes up length, padding and checksum.
-fn mend_framed(record: &mut Vec<u8>) {
+fn fix_up_record(record: &mut Vec<u8>) {
     if record.len() < FRAME_BYTES {
         return;
     }
-    let stated = u32::from_le_bytes([record[4], record[5], record[6], record[7]]) as usize;
-    if stated < FRAME_BYTES || stated.next_multiple_of(UNIT) != record.len() {
+    let declared = u32::from_le_bytes([record[4], record[5], record[6], record[7]]) as usize;
+    if declared < FRAME_BYTES || declared.next_multiple_of(ALIGNMENT) != record.len() {
         let length = record.len();
         record[4..8].copy_from_slice(&(length as u32).to_le_bytes());
-        record.resize(length.next_multiple_of(UNIT), 0);
+        record.resize(length.next_multiple_of(ALIGNMENT), 0);
     }
     mend_record(record, SEGMENT, OFFSET);
 }
 
-fn mend_copies(header: &mut [u8]) {
+fn fix_up_header(header: &mut [u8]) {
     for at in [0, 2_048] {
         if let Some(copy) = header.get_mut(at..at + 64) {
             mend_checksum(copy);
@@ -97,7 +104,7 @@ fn mend_copies(header: &mut [u8]) {
     }
 }
 
-fn mend_slot(slot: &mut [u8]) {
+fn fix_up_slot(slot: &mut [u8]) {
     if let Some(slot) = slot.get_mut(..SLOT_BYTES) {
         mend_checksum(slot);
     }
@@ -105,64 +112,64 @@ fn mend_slot(slot: &mut [u8]) {
 
 /// Kind and body of a framed record.
 fn contents(record: &[u8]) -> Option<&[u8]> {
-    let stated = u32::from_le_bytes(*record.get(4..)?.first_chunk()?) as usize;
-    record.get(FRAME_BYTES - 1..stated.clamp(FRAME_BYTES, record.len().max(FRAME_BYTES)))
+    let declared = u32::from_le_bytes(*record.get(4..)?.first_chunk()?) as usize;
+    record.get(FRAME_BYTES - 1..declared.clamp(FRAME_BYTES, record.len().max(FRAME_BYTES)))
 }
 
 /// Changes the kind, swaps in the other record's body, or builds a possibly nested batch.
-fn perturb_record(record: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
+fn mutate_record(record: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
     let (Some(mine), Some(theirs)) = (contents(record), contents(other)) else { return };
-    let one = |contents: &[u8]| {
-        let mut coded: Vec<u8> = Vec::new();
+    let length_prefixed = |contents: &[u8]| {
+        let mut encoded: Vec<u8> = Vec::new();
         let mut length = contents.len();
         while length >= 0x80 {
-            coded.push(length as u8 | 0x80);
+            encoded.push(length as u8 | 0x80);
             length >>= 7;
         }
-        coded.push(length as u8);
-        coded.extend_from_slice(contents);
-        coded
+        encoded.push(length as u8);
+        encoded.extend_from_slice(contents);
+        encoded
     };
-    let changed = match dice.below(4) {
-        0 => [&[dice.below(16) as u8], &mine[1..]].concat(),
-        1 => [&[2][..], &one(mine), &one(theirs)].concat(),
-        2 if mine[0] == 2 => [mine, &one(theirs)].concat(),
-        2 => [&[2][..], &one(mine)].concat(),
+    let changed = match rng.below(4) {
+        0 => [&[rng.below(16) as u8], &mine[1..]].concat(),
+        1 => [&[2][..], &length_prefixed(mine), &length_prefixed(theirs)].concat(),
+        2 if mine[0] == 2 => [mine, &length_prefixed(theirs)].concat(),
+        2 => [&[2][..], &length_prefixed(mine)].concat(),
         _ => [&mine[..1], &theirs[1..]].concat(),
     };
     record.truncate(FRAME_BYTES - 1);
     record.extend(changed);
     let length = record.len();
     record[4..8].copy_from_slice(&(length as u32).to_le_bytes());
-    record.resize(length.next_multiple_of(UNIT), 0);
+    record.resize(length.next_multiple_of(ALIGNMENT), 0);
 }
 
 fn check_record(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    let (position, record) = match probe.decode(|| decode_record(input, SEGMENT, OFFSET)) {
+    let (lsn, record) = match probe.decode(|| decode_record(input, SEGMENT, OFFSET)) {
         None => {
             // Read jobs verify checksums first, but `Record::read` must also be safe on unverified bytes.
             let class = probe.decode(|| Record::read(input).is_ok());
-            return Ok(Outcome::Refused(outcome_class("no record", &[usize::from(class)])));
+            return Ok(Outcome::Rejected(outcome_class("no record", &[usize::from(class)])));
         }
         Some(Err(error)) => {
             let kind = char::from(input[FRAME_BYTES - 1]).to_string();
-            return Ok(Outcome::Refused(outcome_class(&format!("{kind}{error}"), &[])));
+            return Ok(Outcome::Rejected(outcome_class(&format!("{kind}{error}"), &[])));
         }
         Some(Ok(read)) => read,
     };
-    let written = encode_record(&record, SEGMENT, OFFSET, position);
-    if decode_record(&written, SEGMENT, OFFSET) != Some(Ok((position, record))) {
+    let written = encode_record(&record, SEGMENT, OFFSET, lsn);
+    if decode_record(&written, SEGMENT, OFFSET) != Some(Ok((lsn, record))) {
         return Err(format!("{record:?} is not what is read back"));
     }
     let (mut count, mut bytes) = (0, 0);
     if let Record::Batch(batch) = record {
-        let mut again = bytes::BytesMut::new();
+        let mut rebuilt = bytes::BytesMut::new();
         for record in batch.iter() {
             count += 1;
-            henge::storage::Batch::push(&mut again, &record);
+            henge::storage::Batch::push(&mut rebuilt, &record);
         }
-        let again = henge::storage::Batch::new(&again).map_err(|error| format!("its records make no batch: {error}"))?;
-        if !again.iter().eq(batch.iter()) {
+        let rebuilt = henge::storage::Batch::new(&rebuilt).map_err(|error| format!("its records make no batch: {error}"))?;
+        if !rebuilt.iter().eq(batch.iter()) {
             return Err(format!("{record:?} has other records"));
         }
         bytes = written.len();
@@ -173,19 +180,19 @@ fn check_record(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 
 fn check_member(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let read = decode_record(input, SEGMENT, OFFSET);
-    let Some(Ok((position, Record::Member(note)))) = read else {
+    let Some(Ok((lsn, Record::Member(record)))) = read else {
         let is_other = input.get(FRAME_BYTES - 1).is_some_and(|kind| *kind != MEMBER);
-        return Ok(Outcome::Refused(outcome_class("no member", &[usize::from(is_other)])));
+        return Ok(Outcome::Rejected(outcome_class("no member", &[usize::from(is_other)])));
     };
-    let member = match probe.decode(|| decode_member(&note)) {
-        Err(error) => return Ok(Outcome::Refused(outcome_class(&error, &[]))),
+    let member = match probe.decode(|| decode_member(&record)) {
+        Err(error) => return Ok(Outcome::Rejected(outcome_class(&error, &[]))),
         Ok(member) => member,
     };
     let mut written = None;
-    encode_member(&member, |note| written = Some(encode_record(&Record::Member(note), SEGMENT, OFFSET, position)));
+    encode_member(&member, |record| written = Some(encode_record(&Record::Member(record), SEGMENT, OFFSET, lsn)));
     let written = written.expect("it is handed over");
     match decode_record(&written, SEGMENT, OFFSET) {
-        Some(Ok((Position(_), Record::Member(note)))) if decode_member(&note).as_ref() == Ok(&member) => {
+        Some(Ok((Position(_), Record::Member(record)))) if decode_member(&record).as_ref() == Ok(&member) => {
             Ok(Outcome::Accepted(outcome_class("member", &[member.ended.len(), member.name.len(), member.address.len()])))
         }
         other => Err(format!("{member:?} is read back as {other:?}")),
@@ -194,7 +201,7 @@ fn check_member(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 
 fn check_change(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let change = match probe.decode(|| decode_change(input)) {
-        Err(error) => return Ok(Outcome::Refused(outcome_class(&error, &[]))),
+        Err(error) => return Ok(Outcome::Rejected(outcome_class(&error, &[]))),
         Ok(change) => change,
     };
     if decode_change(&encode_change(&change)).as_ref() != Ok(&change) {
@@ -211,7 +218,7 @@ fn check_change(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 
 fn check_segment(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     match probe.decode(|| decode_segment_header(input, SEGMENT.id)) {
-        Err(error) => Ok(Outcome::Refused(outcome_class(error.get(..14).unwrap_or(""), &[]))),
+        Err(error) => Ok(Outcome::Rejected(outcome_class(error.get(..14).unwrap_or(""), &[]))),
         Ok(info) if decode_segment_header(&encode_segment_header(info, 0), SEGMENT.id) != Ok(info) => {
             Err(format!("{info:?} is not what is read back"))
         }
@@ -223,8 +230,8 @@ fn check_identity(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     // The store reads only this much of the file.
     let slot = &input[..input.len().min(SLOT_BYTES)];
     match probe.decode(|| decode_identity(slot)) {
-        None => Ok(Outcome::Refused(outcome_class("no slot", &[]))),
-        Some(Err(_)) => Ok(Outcome::Refused(outcome_class("another version", &[]))),
+        None => Ok(Outcome::Rejected(outcome_class("no slot", &[]))),
+        Some(Err(_)) => Ok(Outcome::Rejected(outcome_class("another version", &[]))),
         Some(Ok(identity)) if decode_identity(&encode_identity(&identity)[..SLOT_BYTES]) != Some(Ok(identity)) => {
             Err(format!("{identity:?} is not what is read back"))
         }

@@ -1,7 +1,7 @@
 //! Wire protocol targets: stream framing and every kind of frame body.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
-use super::{msgpack, no_mending, no_rules, sample_frames};
+use super::{msgpack, no_fix_up, no_structure, sample_frames};
 use crate::dice::Dice;
 use bytes::{Bytes, BytesMut};
 use henge::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
@@ -18,10 +18,10 @@ const HEADER_BYTES: usize = 17;
 /// Frame kinds of peer messages: request handling, gossip and anti-entropy.
 const MESSAGES: RangeInclusive<u8> = 64..=71;
 const GOSSIP: RangeInclusive<u8> = 72..=78;
-const COMPARING: RangeInclusive<u8> = 80..=91;
+const ANTI_ENTROPY: RangeInclusive<u8> = 80..=91;
 
 /// Huge length prefixes and common MessagePack values.
-const WORDS: &[&[u8]] = &[
+const DICTIONARY: &[&[u8]] = &[
     b"\xdd\xff\xff\xff\xff",
     b"\xdd\x00\x00\x10\x00",
     b"\xdc\xff\xff",
@@ -47,9 +47,9 @@ pub(super) fn targets() -> Vec<Target> {
     let body = |name, seeds, check, memory_max| Target {
         name,
         seeds,
-        words: WORDS,
-        mend: |frame| mend_frame(frame),
-        perturb: perturb_frame,
+        dictionary: DICTIONARY,
+        fix_up: |frame| fix_up_frame(frame),
+        mutate_structure: mutate_frame,
         check,
         memory_max,
     };
@@ -57,65 +57,73 @@ pub(super) fn targets() -> Vec<Target> {
         Target {
             name: "stream",
             seeds: streams,
-            words: WORDS,
-            mend: no_mending,
-            perturb: no_rules,
+            dictionary: DICTIONARY,
+            fix_up: no_fix_up,
+            mutate_structure: no_structure,
             check: check_stream,
             // Frames are slices of the receive buffer, so each costs only a refcount and a slot in the check's list.
             memory_max: |bytes| 512 + 16 * bytes,
         },
-        body("hellos", || kinds(1..=3), check_hello, |bytes| 2_048 + 16 * bytes),
-        body("requests", || kinds(16..=26), check_request, lists_of_structs),
-        body("replies", || kinds(32..=41), check_reply, lists_of_structs),
-        body("messages", || kinds(MESSAGES), |input, probe| check_message(MESSAGES, input, probe), lists_of_structs),
-        body("gossip", || kinds(GOSSIP), |input, probe| check_message(GOSSIP, input, probe), |bytes| 2_048 + 16 * bytes),
-        body("comparing", || kinds(COMPARING), |input, probe| check_message(COMPARING, input, probe), front_coded),
+        body("hellos", || frames_of_kinds(1..=3), check_hello, |bytes| 2_048 + 16 * bytes),
+        body("requests", || frames_of_kinds(16..=26), check_request, list_memory_max),
+        body("replies", || frames_of_kinds(32..=41), check_reply, list_memory_max),
+        body("messages", || frames_of_kinds(MESSAGES), |input, probe| check_message(MESSAGES, input, probe), list_memory_max),
+        body("gossip", || frames_of_kinds(GOSSIP), |input, probe| check_message(GOSSIP, input, probe), |bytes| 2_048 + 16 * bytes),
+        body(
+            "comparing",
+            || frames_of_kinds(ANTI_ENTROPY),
+            |input, probe| check_message(ANTI_ENTROPY, input, probe),
+            front_coded_memory_max,
+        ),
     ]
 }
 
 /// A list element takes at least one byte on the wire and up to about 100 in memory. The list is allocated before an invalid
 /// one-byte element is rejected.
-fn lists_of_structs(bytes: usize) -> usize {
+fn list_memory_max(bytes: usize) -> usize {
     2_048 + 128 * bytes
 }
 
 /// Front coding can expand two bytes into a 4,096-byte key. `limits::FRONT_CODED_BYTES_MAX` bounds the total.
-fn front_coded(bytes: usize) -> usize {
+fn front_coded_memory_max(bytes: usize) -> usize {
     2_048 + 128 * bytes + (2_200 * bytes).min(2 * henge::limits::FRONT_CODED_BYTES_MAX)
 }
 
-fn kinds(of: RangeInclusive<u8>) -> Vec<Vec<u8>> {
-    sample_frames().iter().filter(|frame| of.contains(&frame[4])).cloned().collect()
+fn frames_of_kinds(kinds: RangeInclusive<u8>) -> Vec<Vec<u8>> {
+    sample_frames().iter().filter(|frame| kinds.contains(&frame[4])).cloned().collect()
 }
 
 /// Groups of three frames, prefixed with a byte that seeds the chunking.
 fn streams() -> Vec<Vec<u8>> {
     let small: Vec<&[u8]> = sample_frames().iter().map(Vec::as_slice).filter(|frame| frame.len() < 200).collect();
-    small.chunks(3).zip(1..).map(|(row, cut)| [&[cut][..], &row.concat()].concat()).collect()
+    small.chunks(3).zip(1..).map(|(row, seed)| [&[seed][..], &row.concat()].concat()).collect()
 }
 
 /// Fixes up the header's lengths to match the data.
-fn mend_frame(frame: &mut [u8]) {
-    let Some(room) = frame.len().checked_sub(HEADER_BYTES) else { return };
+fn fix_up_frame(frame: &mut [u8]) {
+    let Some(available) = frame.len().checked_sub(HEADER_BYTES) else { return };
     let length = (frame.len() - 4) as u32;
     frame[..4].copy_from_slice(&length.to_be_bytes());
-    let stated = u32::from_be_bytes([frame[13], frame[14], frame[15], frame[16]]);
+    let declared = u32::from_be_bytes([frame[13], frame[14], frame[15], frame[16]]);
     // Most mutations hit the body and most kinds have no payload, so only small payloads are kept.
-    let body =
-        if (stated as usize) < room && room - stated as usize <= 32 && !room.is_multiple_of(3) { stated } else { room as u32 };
+    let body = if (declared as usize) < available && available - declared as usize <= 32 && !available.is_multiple_of(3) {
+        declared
+    } else {
+        available as u32
+    };
     frame[13..17].copy_from_slice(&body.to_be_bytes());
 }
 
-fn perturb_frame(frame: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
+fn mutate_frame(frame: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
     let (Some(_), Some(theirs)) = (frame.get(HEADER_BYTES), other.get(HEADER_BYTES..)) else { return };
-    if dice.chance(0.05) {
+    if rng.chance(0.05) {
         // Relabel the body as another kind.
         frame[4] = other[4];
     }
-    let stated = u32::from_be_bytes([frame[13], frame[14], frame[15], frame[16]]) as usize;
-    let end = frame.len().min(HEADER_BYTES.saturating_add(stated));
+    let declared = u32::from_be_bytes([frame[13], frame[14], frame[15], frame[16]]) as usize;
+    let end = frame.len().min(HEADER_BYTES.saturating_add(declared));
     let mut body = frame[HEADER_BYTES..end].to_vec();
-    msgpack::perturb(&mut body, theirs, dice);
+    msgpack::mutate_structure(&mut body, theirs, rng);
     frame[13..17].copy_from_slice(&(body.len() as u32).to_be_bytes());
     frame.splice(HEADER_BYTES..end, body);
     let length = (frame.len() - 4) as u32;
@@ -123,53 +131,53 @@ fn perturb_frame(frame: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
 }
 
 /// The frames of a chunked stream, the leftover bytes, and any error.
-type Cut = (Vec<Frame>, Vec<u8>, Option<String>);
+type Parsed = (Vec<Frame>, Vec<u8>, Option<String>);
 
-fn cut(stream: &[u8], max: usize, mut piece: impl FnMut() -> usize, probe: &mut Probe) -> Cut {
+fn parse_stream(stream: &[u8], max: usize, mut chunk: impl FnMut() -> usize, probe: &mut Probe) -> Parsed {
     let (mut buffer, mut rest, mut frames) = (BytesMut::new(), stream, Vec::new());
     loop {
-        let taken = probe.decode(|| {
-            let mut taken = Vec::new();
+        let parsed = probe.decode(|| {
+            let mut parsed = Vec::new();
             loop {
                 match take_frame(&mut buffer, max) {
-                    Ok(Some(frame)) => taken.push(frame),
-                    Ok(None) => break Ok(taken),
-                    Err(error) => break Err((taken, error.to_string())),
+                    Ok(Some(frame)) => parsed.push(frame),
+                    Ok(None) => break Ok(parsed),
+                    Err(error) => break Err((parsed, error.to_string())),
                 }
             }
         });
-        match taken {
-            Ok(taken) => frames.extend(taken),
-            Err((taken, error)) => {
-                frames.extend(taken);
+        match parsed {
+            Ok(parsed) => frames.extend(parsed),
+            Err((parsed, error)) => {
+                frames.extend(parsed);
                 return (frames, [&buffer[..], rest].concat(), Some(error));
             }
         }
         if rest.is_empty() {
             return (frames, buffer.to_vec(), None);
         }
-        let (piece, later) = rest.split_at(piece().clamp(1, rest.len()));
-        buffer.extend_from_slice(piece);
+        let (chunk, later) = rest.split_at(chunk().clamp(1, rest.len()));
+        buffer.extend_from_slice(chunk);
         rest = later;
     }
 }
 
 fn check_stream(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    let Some((&seed, stream)) = input.split_first() else { return Ok(Outcome::Refused(0)) };
+    let Some((&seed, stream)) = input.split_first() else { return Ok(Outcome::Rejected(0)) };
     let max = if seed & 1 == 0 { FRAME_BYTES_MAX } else { FRAME_BYTES_BEFORE_HELLO_MAX };
-    let whole = cut(stream, max, || usize::MAX, probe);
-    let mut dice = u32::from(seed) + 1;
+    let whole = parse_stream(stream, max, || usize::MAX, probe);
+    let mut rng = u32::from(seed) + 1;
     let mut next = || {
-        dice = dice.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        (dice >> 27) as usize
+        rng = rng.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        (rng >> 27) as usize
     };
-    let pieces = cut(stream, max, &mut next, probe);
-    if whole != pieces {
-        return Err(format!("cut into pieces a stream is another: {whole:?} and {pieces:?}"));
+    let chunked = parse_stream(stream, max, &mut next, probe);
+    if whole != chunked {
+        return Err(format!("cut into pieces a stream is another: {whole:?} and {chunked:?}"));
     }
-    let (frames, rest, end) = whole;
-    let again: Vec<u8> = frames.iter().flat_map(|frame| frame.bytes().to_vec()).chain(rest).collect();
-    if again != stream {
+    let (frames, rest, error) = whole;
+    let round_tripped: Vec<u8> = frames.iter().flat_map(|frame| frame.bytes().to_vec()).chain(rest).collect();
+    if round_tripped != stream {
         return Err("the frames and what is left are not the stream".into());
     }
     for frame in &frames {
@@ -177,8 +185,8 @@ fn check_stream(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
             return Err("body and payload are not the frame".into());
         }
     }
-    let class = outcome_class(end.as_deref().unwrap_or("whole"), &[frames.len()]);
-    Ok(if end.is_some() { Outcome::Refused(class) } else { Outcome::Accepted(class) })
+    let class = outcome_class(error.as_deref().unwrap_or("whole"), &[frames.len()]);
+    Ok(if error.is_some() { Outcome::Rejected(class) } else { Outcome::Accepted(class) })
 }
 
 /// Decodes the first frame and checks that it round-trips.
@@ -190,28 +198,28 @@ fn check_frame<T: PartialEq + Debug>(
 ) -> Result<Outcome, String> {
     let frame = match take_frame(&mut BytesMut::from(input), FRAME_BYTES_MAX) {
         Ok(Some(frame)) => frame,
-        Ok(None) => return Ok(Outcome::Refused(outcome_class("cut", &[]))),
-        Err(error) => return Ok(Outcome::Refused(outcome_class(&error.to_string(), &[]))),
+        Ok(None) => return Ok(Outcome::Rejected(outcome_class("cut", &[]))),
+        Err(error) => return Ok(Outcome::Rejected(outcome_class(&error.to_string(), &[]))),
     };
     let kind = char::from(frame.kind());
-    let said = match probe.decode(|| decode(&frame)) {
-        Ok(said) => said,
-        Err(error) => return Ok(Outcome::Refused(outcome_class(&format!("{kind}{error}"), &[]))),
+    let decoded = match probe.decode(|| decode(&frame)) {
+        Ok(decoded) => decoded,
+        Err(error) => return Ok(Outcome::Rejected(outcome_class(&format!("{kind}{error}"), &[]))),
     };
-    let written = write(frame.id(), &said, &encode)?;
-    let again = decode(&read(&written)?).map_err(|error| format!("what was written is not read: {error}"))?;
-    if again != said {
-        return Err(format!("{said:?} was written, and {again:?} was read"));
+    let written = write(frame.id(), &decoded, &encode)?;
+    let round_tripped = decode(&read(&written)?).map_err(|error| format!("what was written is not read: {error}"))?;
+    if round_tripped != decoded {
+        return Err(format!("{decoded:?} was written, and {round_tripped:?} was read"));
     }
-    if write(frame.id(), &again, &encode)? != written {
-        return Err(format!("{said:?} is written in two ways"));
+    if write(frame.id(), &round_tripped, &encode)? != written {
+        return Err(format!("{decoded:?} is written in two ways"));
     }
     Ok(Outcome::Accepted(outcome_class(&kind.to_string(), &[written.len(), frame.payload().len()])))
 }
 
-fn write<T>(id: u64, said: &T, encode: &impl Fn(u64, &T, &mut BytesMut) -> Result<(), WireError>) -> Result<Bytes, String> {
+fn write<T>(id: u64, decoded: &T, encode: &impl Fn(u64, &T, &mut BytesMut) -> Result<(), WireError>) -> Result<Bytes, String> {
     let mut out = BytesMut::new();
-    encode(id, said, &mut out).map_err(|error| format!("what was read cannot be written: {error}"))?;
+    encode(id, decoded, &mut out).map_err(|error| format!("what was read cannot be written: {error}"))?;
     Ok(out.freeze())
 }
 
@@ -230,10 +238,10 @@ fn check_reply(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     check_frame(input, probe, decode_reply, encode_reply)
 }
 
-/// Rejects kinds outside `of`: a mutation may change the kind, and each target has its own memory limit.
-fn check_message(of: RangeInclusive<u8>, input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
+/// Rejects kinds outside `kinds`: a mutation may change the kind, and each target has its own memory limit.
+fn check_message(kinds: RangeInclusive<u8>, input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     match input.get(4) {
-        Some(kind) if !of.contains(kind) => Ok(Outcome::Refused(outcome_class("of another target", &[]))),
+        Some(kind) if !kinds.contains(kind) => Ok(Outcome::Rejected(outcome_class("of another target", &[]))),
         _ => check_frame(input, probe, decode_message, |_, message: &Message, out: &mut BytesMut| encode_message(message, out)),
     }
 }

@@ -26,10 +26,10 @@ pub fn named(name: &str) -> Option<Target> {
 }
 
 /// For formats without lengths and checksums.
-fn no_mending(_: &mut Vec<u8>) {}
+fn no_fix_up(_: &mut Vec<u8>) {}
 
 /// For formats that are best changed byte by byte.
-fn no_rules(_: &mut Vec<u8>, _: &[u8], _: &mut Dice) {}
+fn no_structure(_: &mut Vec<u8>, _: &[u8], _: &mut Dice) {}
 
 /// The hex examples in docs/storage-format.md whose names start with `prefix`.
 fn examples(prefix: &str) -> Vec<Vec<u8>> {

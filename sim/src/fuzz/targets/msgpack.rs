@@ -4,33 +4,33 @@ use crate::dice::Dice;
 use std::ops::Range;
 
 /// A value's byte range and, if its parent is a fixarray, the offset of that array's marker.
-struct Place {
+struct Span {
     value: Range<usize>,
-    short_array: Option<usize>,
+    fixarray: Option<usize>,
 }
 
 /// Locates all values, including nested ones, up to the first malformed one.
-fn places(body: &[u8]) -> Vec<Place> {
-    let mut places = Vec::new();
+fn spans(body: &[u8]) -> Vec<Span> {
+    let mut spans = Vec::new();
     let mut at = 0;
-    while at < body.len() && places.len() < 4_096 {
-        match walk(body, at, None, 0, &mut places) {
+    while at < body.len() && spans.len() < 4_096 {
+        match walk(body, at, None, 0, &mut spans) {
             Some(end) => at = end,
             None => break,
         }
     }
-    places
+    spans
 }
 
-fn walk(body: &[u8], at: usize, short_array: Option<usize>, depth: usize, places: &mut Vec<Place>) -> Option<usize> {
-    let mark = *body.get(at)?;
+fn walk(body: &[u8], at: usize, fixarray: Option<usize>, depth: usize, spans: &mut Vec<Span>) -> Option<usize> {
+    let marker = *body.get(at)?;
     let length = |bytes: usize| -> Option<usize> {
         Some(body.get(at + 1..at + 1 + bytes)?.iter().fold(0, |length, byte| length << 8 | usize::from(*byte)))
     };
-    let (head, content, elements) = match mark {
-        0x80..=0x8f => (1, 0, 2 * usize::from(mark & 0x0f)),
-        0x90..=0x9f => (1, 0, usize::from(mark & 0x0f)),
-        0xa0..=0xbf => (1, usize::from(mark & 0x1f), 0),
+    let (head, content, elements) = match marker {
+        0x80..=0x8f => (1, 0, 2 * usize::from(marker & 0x0f)),
+        0x90..=0x9f => (1, 0, usize::from(marker & 0x0f)),
+        0xa0..=0xbf => (1, usize::from(marker & 0x1f), 0),
         0xc4 | 0xd9 => (2, length(1)?, 0),
         0xc5 | 0xda => (3, length(2)?, 0),
         0xc6 | 0xdb => (5, length(4)?, 0),
@@ -43,53 +43,53 @@ fn walk(body: &[u8], at: usize, short_array: Option<usize>, depth: usize, places
         _ => (1, 0, 0),
     };
     let mut end = at.checked_add(head)?.checked_add(content)?;
-    if end > body.len() || depth > 32 || places.len() >= 4_096 {
+    if end > body.len() || depth > 32 || spans.len() >= 4_096 {
         return None;
     }
-    let own = places.len();
-    places.push(Place { value: at..end, short_array });
+    let index = spans.len();
+    spans.push(Span { value: at..end, fixarray });
     for _ in 0..elements {
-        end = walk(body, end, (mark & 0xf0 == 0x90).then_some(at), depth + 1, places)?;
+        end = walk(body, end, (marker & 0xf0 == 0x90).then_some(at), depth + 1, spans)?;
     }
-    places[own].value = at..end;
+    spans[index].value = at..end;
     Some(end)
 }
 
 /// Mutates one value of a body.
-pub(super) fn perturb(body: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
-    let (mine, theirs) = (places(body), places(other));
+pub(super) fn mutate_structure(body: &mut Vec<u8>, other: &[u8], rng: &mut Dice) {
+    let (mine, theirs) = (spans(body), spans(other));
     if mine.is_empty() || theirs.is_empty() {
         return;
     }
-    let place = dice.pick(&mine);
-    let value = body[place.value.clone()].to_vec();
-    let count = place.short_array.map(|at| body[at] & 0x0f);
-    match (dice.below(5), place.short_array, count) {
+    let span = rng.pick(&mine);
+    let value = body[span.value.clone()].to_vec();
+    let count = span.fixarray.map(|at| body[at] & 0x0f);
+    match (rng.below(5), span.fixarray, count) {
         // Add an element: a duplicate, or one from the other input.
         (0, Some(array), Some(count @ 0..15)) => {
             body[array] = 0x90 | (count + 1);
-            let more = if dice.chance(0.5) { value } else { other[dice.pick(&theirs).value.clone()].to_vec() };
-            body.splice(place.value.end..place.value.end, more);
+            let more = if rng.chance(0.5) { value } else { other[rng.pick(&theirs).value.clone()].to_vec() };
+            body.splice(span.value.end..span.value.end, more);
         }
         (1, Some(array), Some(count @ 1..)) => {
             body[array] = 0x90 | (count - 1);
-            body.drain(place.value.clone());
+            body.drain(span.value.clone());
         }
         // Repeat the element many times.
-        (2, Some(array), Some(count)) if dice.chance(0.3) => {
-            let more = dice.spread(1, 1_000) as usize;
-            body.splice(place.value.end..place.value.end, value.repeat(more));
+        (2, Some(array), Some(count)) if rng.chance(0.3) => {
+            let more = rng.spread(1, 1_000) as usize;
+            body.splice(span.value.end..span.value.end, value.repeat(more));
             let total = u16::try_from(more).unwrap_or(u16::MAX) + u16::from(count);
             body.splice(array..=array, [0xdc, (total >> 8) as u8, total as u8]);
         }
         (3, ..) => {
             let numbers: [&[u8]; 6] =
                 [b"\x00", b"\x7f", b"\xcc\xff", b"\xcd\xff\xff", b"\xce\xff\xff\xff\xff", b"\xcf\xff\xff\xff\xff\xff\xff\xff\xff"];
-            body.splice(place.value.clone(), dice.pick(&numbers).iter().copied());
+            body.splice(span.value.clone(), rng.pick(&numbers).iter().copied());
         }
         _ => {
-            let by = other[dice.pick(&theirs).value.clone()].to_vec();
-            body.splice(place.value.clone(), by);
+            let replacement = other[rng.pick(&theirs).value.clone()].to_vec();
+            body.splice(span.value.clone(), replacement);
         }
     }
 }

@@ -1,12 +1,12 @@
 //! RESP target: multibulk and inline commands.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
-use super::{no_mending, no_rules};
+use super::{no_fix_up, no_structure};
 use bytes::BytesMut;
 use henge::gateway::resp::framing::{Bounds, Frame, Framing};
 
 /// Huge lengths, terminators, quotes and escapes.
-const WORDS: &[&[u8]] = &[
+const DICTIONARY: &[&[u8]] = &[
     b"*",
     b"$",
     b"*2\r\n",
@@ -35,9 +35,9 @@ pub(super) fn targets() -> Vec<Target> {
     vec![Target {
         name: "resp",
         seeds,
-        words: WORDS,
-        mend: no_mending,
-        perturb: no_rules,
+        dictionary: DICTIONARY,
+        fix_up: no_fix_up,
+        mutate_structure: no_structure,
         check,
         // The input buffer grows by doubling. An inline argument takes two bytes of input and about a hundred in memory; a
         // multibulk argument takes six bytes of input, a range and a slice.
@@ -58,19 +58,19 @@ fn seeds() -> Vec<Vec<u8>> {
         b"*17\r\n$3\r\nDEL\r\n",
         b"\"\" \"\"\n",
     ];
-    streams.iter().zip(0_u8..).map(|(stream, cut)| [&[cut][..], stream].concat()).collect()
+    streams.iter().zip(0_u8..).map(|(stream, seed)| [&[seed][..], stream].concat()).collect()
 }
 
 /// The parsed commands and any protocol error.
-type Taken = (Vec<Vec<Vec<u8>>>, Option<String>);
+type Parsed = (Vec<Vec<Vec<u8>>>, Option<String>);
 
-fn take(stream: &[u8], bounds: Bounds, mut piece: impl FnMut() -> usize, probe: &mut Probe) -> Taken {
+fn parse_stream(stream: &[u8], bounds: Bounds, mut chunk: impl FnMut() -> usize, probe: &mut Probe) -> Parsed {
     let (mut inbox, mut framing, mut rest, mut commands) = (BytesMut::new(), Framing::default(), stream, Vec::new());
     loop {
         loop {
             match probe.decode(|| framing.next_frame(&mut inbox, bounds)) {
                 Ok(Some(Frame::Oversized(limit))) => commands.push(vec![limit.to_string().into_bytes()]),
-                Ok(Some(Frame::Command(words, _))) => commands.push(words.iter().map(|word| word.to_vec()).collect()),
+                Ok(Some(Frame::Command(args, _))) => commands.push(args.iter().map(|arg| arg.to_vec()).collect()),
                 Ok(None) => break,
                 Err(error) => return (commands, Some(error.to_string())),
             }
@@ -78,45 +78,45 @@ fn take(stream: &[u8], bounds: Bounds, mut piece: impl FnMut() -> usize, probe: 
         if rest.is_empty() {
             return (commands, None);
         }
-        let (piece, later) = rest.split_at(piece().clamp(1, rest.len()));
-        inbox.extend_from_slice(piece);
+        let (chunk, later) = rest.split_at(chunk().clamp(1, rest.len()));
+        inbox.extend_from_slice(chunk);
         rest = later;
     }
 }
 
 /// Checks that chunking does not affect parsing and that the commands round-trip as multibulk arrays.
 fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    let Some((&seed, stream)) = input.split_first() else { return Ok(Outcome::Refused(0)) };
+    let Some((&seed, stream)) = input.split_first() else { return Ok(Outcome::Rejected(0)) };
     let bounds = if seed & 128 == 0 { Bounds::CLIENT } else { Bounds::STRANGER };
-    let (commands, end) = take(stream, bounds, || usize::MAX, probe);
-    let mut dice = u32::from(seed) + 1;
-    let pieces = take(
+    let (commands, error) = parse_stream(stream, bounds, || usize::MAX, probe);
+    let mut rng = u32::from(seed) + 1;
+    let chunked = parse_stream(
         stream,
         bounds,
         || {
-            dice = dice.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-            (dice >> 26) as usize
+            rng = rng.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            (rng >> 26) as usize
         },
         probe,
     );
-    let whole = (commands, end);
-    if whole != pieces {
-        return Err(format!("cut into pieces a stream is another: {whole:?} and {pieces:?}"));
+    let whole = (commands, error);
+    if whole != chunked {
+        return Err(format!("cut into pieces a stream is another: {whole:?} and {chunked:?}"));
     }
-    let (commands, end) = whole;
+    let (commands, error) = whole;
     let mut written = Vec::new();
     for command in &commands {
         written.extend(format!("*{}\r\n", command.len()).bytes());
-        for word in command {
-            written.extend(format!("${}\r\n", word.len()).bytes());
-            written.extend(word);
+        for arg in command {
+            written.extend(format!("${}\r\n", arg.len()).bytes());
+            written.extend(arg);
             written.extend(b"\r\n");
         }
     }
-    let again = take(&written, Bounds::CLIENT, || usize::MAX, probe);
-    if again != (commands.clone(), None) {
-        return Err(format!("{commands:?} was written, and {again:?} was read"));
+    let round_tripped = parse_stream(&written, Bounds::CLIENT, || usize::MAX, probe);
+    if round_tripped != (commands.clone(), None) {
+        return Err(format!("{commands:?} was written, and {round_tripped:?} was read"));
     }
-    let class = outcome_class(end.as_deref().unwrap_or("whole"), &[commands.len(), commands.iter().map(Vec::len).sum()]);
-    Ok(if end.is_some() { Outcome::Refused(class) } else { Outcome::Accepted(class) })
+    let class = outcome_class(error.as_deref().unwrap_or("whole"), &[commands.len(), commands.iter().map(Vec::len).sum()]);
+    Ok(if error.is_some() { Outcome::Rejected(class) } else { Outcome::Accepted(class) })
 }

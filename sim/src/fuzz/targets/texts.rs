@@ -1,7 +1,7 @@
 //! Text targets: documents, patches, paths, `load` lines and text-encoded contexts.
 
 use super::super::{Outcome, Probe, Target, outcome_class};
-use super::{lines, no_mending, no_rules};
+use super::{lines, no_fix_up, no_structure};
 use bytes::Bytes;
 use henge::cli::load_lines::parse_line;
 use henge::limits::DOCUMENT_PATH_BYTES_MAX;
@@ -10,7 +10,7 @@ use henge::vclock::{
     merge_patch, pack, render, set, unpack,
 };
 
-const JSON_WORDS: &[&[u8]] = &[
+const JSON_DICTIONARY: &[&[u8]] = &[
     b"{",
     b"}",
     b"[",
@@ -45,10 +45,10 @@ const JSON_WORDS: &[&[u8]] = &[
     b"{\"\":{\"\":{\"\":{\"\":{\"\":",
 ];
 
-const PATH_WORDS: &[&[u8]] =
+const PATH_DICTIONARY: &[&[u8]] =
     &[b".", b"..", b"\\.", b"\\\\", b"\\e", b".\\e.", b"a.b", b"\x01\x01", b"\x01\x02", b"\x00", b"\xc3\xa9", b"\xf0\x9f\x98\x80"];
 
-const LINE_WORDS: &[&[u8]] = &[
+const LINE_DICTIONARY: &[&[u8]] = &[
     b"'",
     b"\"",
     b" : ",
@@ -85,28 +85,28 @@ const LINE_WORDS: &[&[u8]] = &[
 ];
 
 pub(super) fn targets() -> Vec<Target> {
-    let target = |name, seeds, words, check, memory_max| Target {
+    let target = |name, seeds, dictionary, check, memory_max| Target {
         name,
         seeds,
-        words,
-        mend: no_mending,
-        perturb: no_rules,
+        dictionary,
+        fix_up: no_fix_up,
+        mutate_structure: no_structure,
         check,
         memory_max,
     };
     vec![
-        target("documents", documents, JSON_WORDS, check_document, leaves),
-        target("patches", documents, JSON_WORDS, check_patch, leaves),
-        target("paths", paths, PATH_WORDS, check_path, |bytes| 512 + 8 * bytes),
+        target("documents", documents, JSON_DICTIONARY, check_document, leaves_memory_max),
+        target("patches", documents, JSON_DICTIONARY, check_patch, leaves_memory_max),
+        target("paths", paths, PATH_DICTIONARY, check_path, |bytes| 512 + 8 * bytes),
         // An object member takes as few as five bytes of input, but needs a `String` and a tree slot in memory.
-        target("load", load_lines, LINE_WORDS, check_line, |bytes| 2_048 + 48 * bytes),
+        target("load", load_lines, LINE_DICTIONARY, check_line, |bytes| 2_048 + 48 * bytes),
         target("tokens", tokens, &[b"-", b"_", b"=", b" ", b"AAAA"], check_token, |bytes| 256 + 2 * bytes),
     ]
 }
 
 /// A five-byte member becomes a leaf of about 200 bytes, plus vector growth. Paths have a separate limit, also subject to vector
 /// growth.
-fn leaves(bytes: usize) -> usize {
+fn leaves_memory_max(bytes: usize) -> usize {
     2_048 + 160 * bytes + (2_100 * bytes).min(3 * DOCUMENT_PATH_BYTES_MAX)
 }
 
@@ -115,8 +115,8 @@ fn documents() -> Vec<Vec<u8>> {
     let arrays = ["[".repeat(64), "]".repeat(64)].concat();
     let wide: Vec<String> = (0..50).map(|n| format!("\"{n}\":{n}")).collect();
     let long = format!("{{\"{}\":{{\"a\":1,\"b\":{{}},\"c\":[2]}}}}", "x".repeat(1_000));
-    let made = [deep, arrays, format!("{{{}}}", wide.join(",")), long].map(String::into_bytes);
-    lines(include_str!("../../../corpus/documents.txt")).into_iter().chain(made).collect()
+    let generated = [deep, arrays, format!("{{{}}}", wide.join(",")), long].map(String::into_bytes);
+    lines(include_str!("../../../corpus/documents.txt")).into_iter().chain(generated).collect()
 }
 
 fn paths() -> Vec<Vec<u8>> {
@@ -128,18 +128,18 @@ fn load_lines() -> Vec<Vec<u8>> {
 }
 
 fn tokens() -> Vec<Vec<u8>> {
-    super::examples("sealed").iter().map(|sealed| Sealed::to_text(sealed).into_bytes()).chain([b"Zm9v".to_vec()]).collect()
+    super::examples("sealed").iter().map(|signed| Sealed::to_text(signed).into_bytes()).chain([b"Zm9v".to_vec()]).collect()
 }
 
 /// An entry of these leaves, written by a different actor in each round.
-fn written(leaves: &[Leaf], round: u64) -> Entry {
+fn entry_from_leaves(leaves: &[Leaf], round: u64) -> Entry {
     let dot = |n| Dot { actor: Actor(round), counter: 7 << 32 | (n + 1) };
     let version = |(n, leaf): (u64, &Leaf)| leaf.clone().into_version(dot(n), Timestamp(round << 16), 0);
     Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), Seen::new())
 }
 
 /// Renders an entry as JSON, or `None` if it is empty. A single document must not produce siblings or raw bytes.
-fn shown(entry: &Entry) -> Result<Option<Bytes>, String> {
+fn render_json(entry: &Entry) -> Result<Option<Bytes>, String> {
     let Some(rendered) = render(entry, &Path::ROOT, 0, false) else { return Ok(None) };
     match rendered.value {
         Some(Value::Json(text)) if rendered.conflicts.is_empty() => Ok(Some(text)),
@@ -147,7 +147,7 @@ fn shown(entry: &Entry) -> Result<Option<Bytes>, String> {
     }
 }
 
-fn reason(error: &DocumentError) -> u64 {
+fn error_class(error: &DocumentError) -> u64 {
     match error {
         DocumentError::PathTooLong { .. } => outcome_class("a path is too long", &[]),
         other => outcome_class(&other.to_string(), &[]),
@@ -157,16 +157,16 @@ fn reason(error: &DocumentError) -> u64 {
 fn check_document(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let leaves = match probe.decode(|| leaves_from_json(input, &Path::ROOT)) {
         Ok(leaves) => leaves,
-        Err(error) => return Ok(Outcome::Refused(reason(&error))),
+        Err(error) => return Ok(Outcome::Rejected(error_class(&error))),
     };
-    let entry = written(&leaves, 1);
+    let entry = entry_from_leaves(&leaves, 1);
     if entry.versions().len() != leaves.len() || unpack(&pack(&entry)).as_ref() != Ok(&entry) {
         return Err(format!("{leaves:?} are not what is kept"));
     }
-    let text = shown(&entry)?.ok_or("nothing is shown of a document")?;
-    let again = leaves_from_json(&text, &Path::ROOT).map_err(|error| format!("{text:?} is shown, and refused: {error}"))?;
-    if again != leaves || shown(&written(&again, 1))? != Some(text.clone()) {
-        return Err(format!("{text:?} is shown, and read as {again:?} instead of {leaves:?}"));
+    let text = render_json(&entry)?.ok_or("nothing is shown of a document")?;
+    let reparsed = leaves_from_json(&text, &Path::ROOT).map_err(|error| format!("{text:?} is shown, and refused: {error}"))?;
+    if reparsed != leaves || render_json(&entry_from_leaves(&reparsed, 1))? != Some(text.clone()) {
+        return Err(format!("{text:?} is shown, and read as {reparsed:?} instead of {leaves:?}"));
     }
     // Paths into arrays select well-formed parts of the stored text.
     for leaf in leaves.iter().filter(|leaf| leaf.kind == Kind::Array).take(4) {
@@ -180,10 +180,10 @@ fn check_document(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     }
     // Parse again under a path prefix, which may legitimately exceed a limit.
     let path = Path::parse("a.b").expect("a path");
-    if let Ok(below) = probe.decode(|| leaves_from_json(input, &path))
-        && (below.len() != leaves.len() || !below.iter().all(|leaf| path.contains(&leaf.path)))
+    if let Ok(nested) = probe.decode(|| leaves_from_json(input, &path))
+        && (nested.len() != leaves.len() || !nested.iter().all(|leaf| path.contains(&leaf.path)))
     {
-        return Err(format!("below a path it is {below:?}"));
+        return Err(format!("below a path it is {nested:?}"));
     }
     let depth = leaves.iter().map(|leaf| leaf.path.depth()).max().unwrap_or(0);
     Ok(Outcome::Accepted(outcome_class("document", &[leaves.len(), depth, leaves[0].kind as usize])))
@@ -193,7 +193,7 @@ fn check_document(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 fn patched(entry: &Entry, draft: &Draft, round: u64) -> Entry {
     let (mut versions, context) = entry.clone().into_parts();
     versions.retain(|version| !draft.covers.contains(&version.dot));
-    versions.extend(written(&draft.leaves, round).into_parts().0);
+    versions.extend(entry_from_leaves(&draft.leaves, round).into_parts().0);
     Entry::new(versions, context)
 }
 
@@ -202,13 +202,13 @@ fn check_patch(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let _ = probe.decode(|| set(path, input));
     let changes = match probe.decode(|| merge_patch(input)) {
         Ok(changes) => changes,
-        Err(error) => return Ok(Outcome::Refused(reason(&error))),
+        Err(error) => return Ok(Outcome::Rejected(error_class(&error))),
     };
     let before = leaves_from_json(br#"{"a":{"b":1,"c":[2]},"d":"x","e":{}}"#, &Path::ROOT).expect("a document");
-    for view in [Entry::default(), written(&before, 1)] {
+    for view in [Entry::default(), entry_from_leaves(&before, 1)] {
         let once = patched(&view, &draft(&view, &changes), 2);
         let twice = patched(&once, &draft(&once, &changes), 3);
-        let (once, twice) = (shown(&once)?, shown(&twice)?);
+        let (once, twice) = (render_json(&once)?, render_json(&twice)?);
         if once != twice {
             return Err(format!("it makes {once:?}, and of that {twice:?}"));
         }
@@ -240,7 +240,7 @@ fn check_path(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
                 if checked.as_ref() != Ok(&path) || Path::from_segments(path.segments()).as_ref() != Ok(&path) {
                     return Err(format!("{path:?} is not the path of its names"));
                 }
-                if path.ancestors().any(|above| !above.contains(&path)) {
+                if path.ancestors().any(|ancestor| !ancestor.contains(&path)) {
                     return Err(format!("{path:?} does not lie below what is above it"));
                 }
                 accepted = true;
@@ -248,7 +248,7 @@ fn check_path(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
             }
         }
     }
-    Ok(if accepted { Outcome::Accepted(class) } else { Outcome::Refused(class) })
+    Ok(if accepted { Outcome::Accepted(class) } else { Outcome::Rejected(class) })
 }
 
 /// Encodes a JSON string literal.
@@ -270,16 +270,16 @@ fn check_line(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
             let reason = outcome_class(&error.reason, &[]);
             let width = String::from_utf8_lossy(input).chars().count();
             // The column must be within the line or just past its end.
-            return if (1..=width + 1).contains(&error.column) { Ok(Outcome::Refused(reason)) } else { Err(error.to_string()) };
+            return if (1..=width + 1).contains(&error.column) { Ok(Outcome::Rejected(reason)) } else { Err(error.to_string()) };
         }
         Ok(None) => return Ok(Outcome::Accepted(outcome_class("blank", &[]))),
         Ok(Some(line)) => line,
     };
-    for same in
+    for equivalent in
         [format!("{} : {}", quoted(&line.key), line.json), format!("{{\"value\":{},\"key\":{}}}\r\n", line.json, quoted(&line.key))]
     {
-        if parse_line(same.as_bytes()) != Ok(Some(line.clone())) {
-            return Err(format!("{same:?} says something else than {line:?}"));
+        if parse_line(equivalent.as_bytes()) != Ok(Some(line.clone())) {
+            return Err(format!("{equivalent:?} says something else than {line:?}"));
         }
     }
     match leaves_from_json(line.json.as_bytes(), &Path::ROOT) {
@@ -291,10 +291,10 @@ fn check_line(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 }
 
 fn check_token(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    let Ok(text) = std::str::from_utf8(input) else { return Ok(Outcome::Refused(outcome_class("no text", &[]))) };
+    let Ok(text) = std::str::from_utf8(input) else { return Ok(Outcome::Rejected(outcome_class("no text", &[]))) };
     match probe.decode(|| Sealed::from_text(text)) {
-        Err(error) => Ok(Outcome::Refused(outcome_class(&error.to_string(), &[text.len() % 4]))),
-        Ok(sealed) if Sealed::to_text(&sealed) != text.trim() => Err(format!("{text:?} has another spelling")),
-        Ok(sealed) => Ok(Outcome::Accepted(outcome_class("token", &[sealed.len()]))),
+        Err(error) => Ok(Outcome::Rejected(outcome_class(&error.to_string(), &[text.len() % 4]))),
+        Ok(signed) if Sealed::to_text(&signed) != text.trim() => Err(format!("{text:?} has another spelling")),
+        Ok(signed) => Ok(Outcome::Accepted(outcome_class("token", &[signed.len()]))),
     }
 }
