@@ -26,20 +26,16 @@ async fn a_short_nemesis_run_finds_no_violations() {
     println!("{summary}");
     summary.skipped.iter().for_each(|(kind, reason)| report_skipped(kind, reason));
     assert_eq!(summary.violations, Vec::<String>::new());
-    assert!(summary.rounds > 0 && summary.acked > 0 && summary.reads > 0, "something was tried");
-    assert!(summary.success_rate() >= 0.6, "most requests came to an answer: {:.2}", summary.success_rate());
+    assert!(summary.rounds > 0 && summary.acked > 0 && summary.reads > 0, "the run is not vacuous");
+    assert!(summary.success_rate() >= 0.6, "most requests succeed: {:.2}", summary.success_rate());
     // With namespaces every cut is verified, so an ineffective one would have been a violation.
-    let is_cut = summary.network.starts_with("namespaces; the cut is real");
+    let is_cut = summary.network.starts_with("namespaces; cut verified");
     assert!(is_cut || summary.skipped.contains_key("loss"), "{} and {:?}", summary.network, summary.skipped);
-    assert!(summary.rounds < 2 || summary.faults.contains_key("cuts"), "of two rounds, one has a cut");
-    assert_eq!(
-        network(),
-        original_network,
-        "this thread is back from the network between the peers, and nothing of that is seen here"
-    );
+    assert!(summary.rounds < 2 || summary.faults.contains_key("cuts"), "every other round has a cut");
+    assert_eq!(network(), original_network, "this thread is back in its original namespace, with no leaked interfaces");
     for kind in ["kill", "power"] {
         let is_injected = summary.faults.get(kind).is_some_and(|count| *count > 0);
-        assert!(is_injected || summary.skipped.contains_key(kind), "{kind} belongs to every round");
+        assert!(is_injected || summary.skipped.contains_key(kind), "{kind} was injected or reported as skipped");
     }
     assert_no_leaks();
 }
@@ -58,9 +54,9 @@ async fn no_op_syncs_are_detected() {
     }
     let is_lost = |line: &&String| line.contains("oracle a: LOST") || line.contains("oracle e:");
     assert!(summary.violations.iter().any(|line| is_lost(&line)), "{:#?}", summary.violations);
-    let dir = summary.violations.last().and_then(|line| line.rsplit(' ').next()).expect("the folder is named");
-    assert!(std::fs::metadata(dir).is_ok_and(|dir| dir.is_dir()), "it is kept for somebody to look at: {dir}");
-    std::fs::remove_dir_all(dir).expect("nobody does");
+    let dir = summary.violations.last().and_then(|line| line.rsplit(' ').next()).expect("the report names the directory");
+    assert!(std::fs::metadata(dir).is_ok_and(|dir| dir.is_dir()), "the directory is kept for inspection: {dir}");
+    std::fs::remove_dir_all(dir).expect("the directory is removable");
     assert_no_leaks();
 }
 

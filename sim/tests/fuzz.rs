@@ -63,7 +63,7 @@ fn find_failure(check: fn(&[u8], &mut Probe) -> Result<Outcome, String>) -> Opti
     let target = toy_target(check);
     let (input, failure) = fuzz(&[target], CONFIG).remove(0).failure?;
     let shortest = shrink(&target, &input, failure.property);
-    assert_eq!(run_input(&target, &shortest).0.expect_err("it still fails").property, failure.property);
+    assert_eq!(run_input(&target, &shortest).0.expect_err("the minimised input still fails").property, failure.property);
     Some((failure, shortest))
 }
 
@@ -74,7 +74,7 @@ fn faulty_decoders_are_caught_and_their_inputs_minimised() {
     assert!(failure.message.contains("out of range"), "{failure}");
     let (failure, shortest) = find_failure(over_allocates).expect("too much memory");
     assert_eq!((failure.property, shortest.len()), (Property::Memory, 6), "{failure}");
-    let (failure, shortest) = find_failure(ignores_trailing_bytes).expect("another spelling");
+    let (failure, shortest) = find_failure(ignores_trailing_bytes).expect("a round-trip failure");
     assert_eq!((failure.property, shortest), (Property::TargetCheck, b"henge\0\0".to_vec()), "{failure}");
     assert_eq!(find_failure(correct_decoder), None);
 }

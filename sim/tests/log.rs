@@ -24,7 +24,7 @@ fn open_at(disk: &SimDisk, wall_ms: u64) -> (Opened, Vec<(Vec<u8>, Position)>) {
 }
 
 fn open_error(disk: &SimDisk) -> OpenError {
-    open(disk, &options(0), &mut |_, _, _| {}).err().expect("it is refused")
+    open(disk, &options(0), &mut |_, _, _| {}).err().expect("the store refuses to open")
 }
 
 fn entry<'a>(key: &'a [u8], entry: &'a [u8]) -> Record<'a> {
@@ -65,7 +65,7 @@ fn all_records_are_recovered_across_segments_and_restarts() {
         let mut log = opened.log;
         for number in 0..100u32 {
             let key = [generation.to_be_bytes(), number.to_be_bytes()].concat();
-            let appended = log.append(&entry(&key, &vec![7; number as usize * 5])).expect("it is small");
+            let appended = log.append(&entry(&key, &vec![7; number as usize * 5])).expect("the record fits");
             expected.push((key, appended.position));
             if number % 7 == 0 {
                 run_disk_jobs(&disk, &mut log, true);
@@ -106,14 +106,15 @@ fn appends_during_a_write_form_the_next_batch() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
     let mut files = OpenFiles::default();
-    let first = log.append(&entry(b"a", b"1")).expect("it is small");
-    let write = log.take_write(true).expect("there is something to write");
-    let second = log.append(&entry(b"b", b"2")).expect("it is small");
-    let third = log.append(&entry(b"c", b"3")).expect("it is small");
+    let first = log.append(&entry(b"a", b"1")).expect("the record fits");
+    let write = log.take_write(true).expect("a batch is pending");
+    let second = log.append(&entry(b"b", b"2")).expect("the record fits");
+    let third = log.append(&entry(b"c", b"3")).expect("the record fits");
     assert_eq!(log.take_write(true), None);
     assert_eq!(log.progress().durable, Position(0));
     for (appended, key) in [(first, b"a"), (second, b"b"), (third, b"c")] {
-        let (lsn, record) = Record::read(log.peek(appended.location).expect("it is pending")).expect("it is whole");
+        let (lsn, record) =
+            Record::read(log.peek(appended.location).expect("the record is pending")).expect("the record is intact");
         assert!(lsn == appended.position && matches!(record, Record::Entry { key: got, .. } if got == key));
     }
     let DiskDone::Written(done) = execute(&disk, &mut files, DiskJob::Write(write)) else { unreachable!() };
@@ -125,7 +126,7 @@ fn appends_during_a_write_form_the_next_batch() {
         let DiskDone::Read(read) = execute(&disk, &mut files, DiskJob::Read(log.read_job(5, appended.location))) else {
             unreachable!()
         };
-        let bytes = read.result.expect("it is on the disk");
+        let bytes = read.result.expect("the record is on disk");
         assert_eq!(Record::read(&bytes).map(|(lsn, _)| lsn), Ok(appended.position));
     }
 }
@@ -134,7 +135,7 @@ fn appends_during_a_write_form_the_next_batch() {
 fn written_records_are_not_durable_until_synced() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
-    let appended = log.append(&entry(b"a", b"1")).expect("it is small");
+    let appended = log.append(&entry(b"a", b"1")).expect("the record fits");
     assert_eq!(run_disk_jobs(&disk, &mut log, false), (1, 0));
     assert_eq!((log.progress().written, log.progress().durable), (appended.position, Position(0)));
     assert_eq!(log.take_write(false), None);
@@ -151,17 +152,17 @@ fn an_idle_log_syncs_one_mark_and_then_nothing() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
     assert_eq!(log.take_idle_mark(), None);
-    let appended = log.append(&entry(b"a", b"1")).expect("it is small");
+    let appended = log.append(&entry(b"a", b"1")).expect("the record fits");
     assert_eq!(log.take_idle_mark(), None);
     run_disk_jobs(&disk, &mut log, true);
-    let write = log.take_idle_mark().expect("the last batch has no mark behind it");
+    let write = log.take_idle_mark().expect("no mark follows the last batch");
     assert!(write.sync);
     let DiskDone::Written(done) = execute(&disk, &mut OpenFiles::default(), DiskJob::Write(write)) else { unreachable!() };
     log.on_write_done(done).expect("the disk works");
     assert_eq!(log.take_idle_mark(), None);
     // The mark distinguishes corruption of that batch from a torn write.
     disk.damage(&segment_path(1), |bytes| bytes[appended.location.byte() as usize + 20] ^= 1);
-    let OpenError::Recovery(RecoveryError::Rot(corruption)) = open_error(&disk) else { panic!("it is rot") };
+    let OpenError::Recovery(RecoveryError::Rot(corruption)) = open_error(&disk) else { panic!("expected a corruption error") };
     assert_eq!(
         (corruption.file, corruption.offset, corruption.position),
         (segment_path(1), appended.location.byte(), appended.position)
@@ -172,13 +173,13 @@ fn an_idle_log_syncs_one_mark_and_then_nothing() {
 fn a_failed_sync_ends_the_log() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
-    log.append(&entry(b"a", b"1")).expect("it is small");
-    let write = log.take_write(true).expect("there is something to write");
+    log.append(&entry(b"a", b"1")).expect("the record fits");
+    let write = log.take_write(true).expect("a batch is pending");
     // The calls are open, write, sync; fail the sync.
     disk.set_faults(Faults { fail: Some(2), ..Faults::default() });
     let DiskDone::Written(done) = execute(&disk, &mut OpenFiles::default(), DiskJob::Write(write)) else { unreachable!() };
     assert!(log.on_write_done(done).is_err());
-    log.append(&entry(b"b", b"2")).expect("it is small");
+    log.append(&entry(b"b", b"2")).expect("the record fits");
     assert_eq!((log.take_write(true), log.take_idle_mark(), log.take_prepare(0, 0)), (None, None, None));
     assert_eq!(log.progress().durable, Position(0));
 }
@@ -188,14 +189,14 @@ fn writes_resume_without_loss_after_a_full_disk() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
     disk.set_faults(Faults { capacity: Some(20 << 10), ..Faults::default() });
-    let appended: Vec<_> = (0..40u8).map(|number| log.append(&entry(&[number], &[7; 500])).expect("it is small")).collect();
+    let appended: Vec<_> = (0..40u8).map(|number| log.append(&entry(&[number], &[7; 500])).expect("the record fits")).collect();
     run_disk_jobs(&disk, &mut log, true);
     assert!(log.is_full() && log.progress().durable < appended[0].position);
     assert_eq!(log.take_prepare(500, 0), None);
     disk.set_faults(Faults::default());
-    let prepare = log.take_prepare(1_000, 0).expect("a second later it is tried again");
+    let prepare = log.take_prepare(1_000, 0).expect("allocation is retried after a second");
     let DiskDone::Prepared(done) = execute(&disk, &mut OpenFiles::default(), DiskJob::Prepare(prepare)) else { unreachable!() };
-    log.on_prepared(done).expect("there is room now");
+    log.on_prepared(done).expect("the disk has space again");
     assert!(!log.is_full());
     run_disk_jobs(&disk, &mut log, true);
     assert_eq!(open_at(&disk.after_power_cut(|_| Fate::Lost), 0).1.len(), 40);
@@ -206,17 +207,17 @@ fn a_record_larger_than_a_segment_gets_one_that_holds_it() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
     let large = vec![3; 2 << 20];
-    let appended = log.append(&entry(b"large", &large)).expect("it is below the limit");
-    log.append(&entry(b"small", b"1")).expect("it is small");
+    let appended = log.append(&entry(b"large", &large)).expect("the record fits");
+    log.append(&entry(b"small", b"1")).expect("the record fits");
     run_disk_jobs(&disk, &mut log, true);
     let DiskDone::Read(read) = execute(&disk, &mut OpenFiles::default(), DiskJob::Read(log.read_job(0, appended.location))) else {
         unreachable!()
     };
-    let bytes = read.result.expect("it is on the disk");
+    let bytes = read.result.expect("the record is on disk");
     assert!(matches!(Record::read(&bytes), Ok((_, Record::Entry { entry, .. })) if entry == large));
     let too_large = vec![3; RECORD_BYTES_MAX];
     assert!(log.append(&entry(b"too large", &too_large)).is_err());
-    log.append(&entry(b"small again", b"2")).expect("it is small");
+    log.append(&entry(b"small again", b"2")).expect("the record fits");
     run_disk_jobs(&disk, &mut log, true);
     assert_eq!(open_at(&disk, 0).1.len(), 3);
 }
@@ -225,9 +226,9 @@ fn a_record_larger_than_a_segment_gets_one_that_holds_it() {
 fn two_records_in_one_batch() -> (SimDisk, SimDisk) {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
-    log.append(&entry(b"first", &[1; 500])).expect("it is small");
-    log.append(&entry(b"second", &[2; 700])).expect("it is small");
-    let write = log.take_write(false).expect("there is something to write");
+    log.append(&entry(b"first", &[1; 500])).expect("the record fits");
+    log.append(&entry(b"second", &[2; 700])).expect("the record fits");
+    let write = log.take_write(false).expect("a batch is pending");
     execute(&disk, &mut OpenFiles::default(), DiskJob::Write(write));
     (disk.copy(), disk.after_power_cut(|_| Fate::Kept))
 }
@@ -240,7 +241,7 @@ fn the_tail_of_a_torn_batch_never_joins_a_later_batch() {
     let (mut opened, found) = open_at(&disk, 0);
     assert!(found.is_empty() && opened.recovered.cut_bytes > 700);
     // Append the first record again. It ends where the stale second record begins, which has the next LSN.
-    opened.log.append(&entry(b"first", &[1; 500])).expect("it is small");
+    opened.log.append(&entry(b"first", &[1; 500])).expect("the record fits");
     run_disk_jobs(&disk, &mut opened.log, true);
     let keys: Vec<_> = open_at(&disk, 0).1.into_iter().map(|(key, _)| key).collect();
     assert_eq!(keys, [b"first".to_vec()]);
@@ -252,10 +253,10 @@ fn a_reappearing_sector_does_not_resurrect_truncated_records() {
     let disk = unsynced.after_power_cut(|piece| if piece == 2 { Fate::Lost } else { Fate::Kept });
     let (mut opened, found) = open_at(&disk, 0);
     assert_eq!(found.len(), 1);
-    opened.log.append(&entry(b"third", &[3; 50])).expect("it is small");
+    opened.log.append(&entry(b"third", &[3; 50])).expect("the record fits");
     run_disk_jobs(&disk, &mut opened.log, true);
     let path = segment_path(1);
-    let bytes = intact.durable_files().into_iter().find(|(name, _)| *name == path).expect("it is there").1;
+    let bytes = intact.durable_files().into_iter().find(|(name, _)| *name == path).expect("the segment exists").1;
     disk.damage(&path, |to| to.copy_from_slice(&bytes));
     let keys: Vec<_> = open_at(&disk, 0).1.into_iter().map(|(key, _)| key).collect();
     assert_eq!(keys, [b"first".to_vec(), b"third".to_vec()]);
@@ -265,7 +266,7 @@ fn a_reappearing_sector_does_not_resurrect_truncated_records() {
 fn a_damaged_record_is_not_read() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
-    let appended = log.append(&entry(b"a", &[7; 100])).expect("it is small");
+    let appended = log.append(&entry(b"a", &[7; 100])).expect("the record fits");
     run_disk_jobs(&disk, &mut log, true);
     let path = segment_path(appended.location.segment);
     for byte in appended.location.byte()..appended.location.byte() + 100 {
@@ -285,15 +286,15 @@ fn a_damaged_record_is_not_read() {
 fn unknown_files_are_kept_and_temporary_files_removed() {
     let disk = SimDisk::new();
     let mut log = open_at(&disk, 0).0.log;
-    log.append(&entry(b"a", b"1")).expect("it is small");
+    log.append(&entry(b"a", b"1")).expect("the record fits");
     run_disk_jobs(&disk, &mut log, true);
     use henge::storage::{Disk, Mode};
-    disk.open("log/notes.txt", Mode::Create).expect("it can be made");
-    disk.open("tmp/half", Mode::Create).expect("it can be made");
+    disk.open("log/notes.txt", Mode::Create).expect("the file is created");
+    disk.open("tmp/half", Mode::Create).expect("the file is created");
     let (opened, found) = open_at(&disk, 0);
     assert_eq!((opened.recovered.strangers, found.len()), (vec!["notes.txt".to_string()], 1));
     assert_eq!(disk.list("tmp"), Ok(vec![]));
-    assert_eq!(disk.list("log").expect("it can be listed").len(), 3);
+    assert_eq!(disk.list("log").expect("the directory is readable").len(), 3);
 }
 
 #[test]
@@ -320,7 +321,7 @@ fn the_same_seed_writes_the_same_bytes() {
         let disk = SimDisk::new();
         let mut log = open_at(&disk, 5_000).0.log;
         (0..50u8).for_each(|number| {
-            log.append(&entry(&[number], &[number; 300])).expect("it is small");
+            log.append(&entry(&[number], &[number; 300])).expect("the record fits");
             run_disk_jobs(&disk, &mut log, number % 3 == 0);
         });
         disk.durable_files()

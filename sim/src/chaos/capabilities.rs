@@ -33,7 +33,7 @@ impl Capabilities {
 
 /// Checks that a power cut keeps synced data and loses unsynced data.
 async fn disks(dir: &Path) -> Result<(), String> {
-    let with_requirements = |error: String| format!("{error} (root is needed, and mkfs.ext4, perl, loop devices)");
+    let with_requirements = |error: String| format!("{error} (requires root, mkfs.ext4, perl and loop devices)");
     let disks = Disks::open(dir).map_err(with_requirements)?;
     disks.create(0).await.map_err(with_requirements)?;
     let mount_point = disks.host_path(&disks.mount_point(0));
@@ -42,13 +42,17 @@ async fn disks(dir: &Path) -> Result<(), String> {
         file.write_all(b"probe")?;
         if is_synced { file.sync_all().and_then(|()| std::fs::File::open(&mount_point)?.sync_all()) } else { Ok(()) }
     };
-    write("synced", true).and_then(|()| write("unsynced", false)).map_err(|error| format!("a new ext4 cannot be used: {error}"))?;
+    write("synced", true)
+        .and_then(|()| write("unsynced", false))
+        .map_err(|error| format!("cannot write to a new ext4 file system: {error}"))?;
     disks.lose_power(&[0]).await?;
     disks.power_on(&[0]).await?;
     let kept = ["synced", "unsynced"].map(|name| std::fs::read(mount_point.join(name)).is_ok_and(|bytes| bytes == b"probe"));
     match kept {
         [true, false] => Ok(()),
-        [synced, unsynced] => Err(format!("after a power cut, synced bytes: {synced}, others: {unsynced}")),
+        [synced, unsynced] => {
+            Err(format!("unexpected state after a power cut: synced data kept: {synced}, unsynced data kept: {unsynced}"))
+        }
     }
 }
 
@@ -64,7 +68,7 @@ pub async fn namespaces() -> Result<(), String> {
     };
     let result = async { cut(Namespaces::open(2).await?).await };
     result.await.map_err(|error| {
-        format!("{error} (root is needed, or a user namespace, which cargo sim chaos makes; and ip, unshare, nsenter)")
+        format!("{error} (requires ip, unshare, nsenter, and either root or the user namespace that cargo sim chaos creates)")
     })
 }
 
@@ -94,7 +98,7 @@ pub fn reexec_in_user_namespace() {
 async fn tracing() -> Result<(), String> {
     let mut command = Command::new("strace");
     command.args(["-D", "-f", "--seccomp-bpf", "-e", "trace=fdatasync", "-e", "inject=fdatasync:error=EIO:when=1"]);
-    run_quietly(command, &["-o", "/dev/null", "true"]).await.map_err(|error| format!("{error} (strace is needed, and ptrace)"))
+    run_quietly(command, &["-o", "/dev/null", "true"]).await.map_err(|error| format!("{error} (requires strace and ptrace)"))
 }
 
 async fn run_quietly(mut command: Command, arguments: &[&str]) -> Result<(), String> {

@@ -82,14 +82,14 @@ pub fn check_listing(observer: &str, names: &[Bytes], final_state: &FinalState) 
         match parse_key(name).filter(|key| final_state.states.contains_key(key)) {
             Some(key) if listed.insert(key) => {}
             Some(key) => violations.push(Violation::new("c", format!("{observer} lists a key twice: {}", key.0))),
-            None => violations.push(Violation::new("b: phantom", format!("{observer} lists {name:?}, which nobody wrote"))),
+            None => violations.push(Violation::new("b: phantom", format!("{observer} lists {name:?}, which was never written"))),
         }
     }
     for (key, states) in &final_state.states {
         let is_live = states.iter().any(|(_, live)| !live.is_empty());
         let problem = match (is_live, listed.contains(key)) {
-            (true, false) => "does not list a key that is there",
-            (false, true) => "lists a key that is gone",
+            (true, false) => "does not list a live key",
+            (false, true) => "lists a deleted key",
             _ => continue,
         };
         violations.push(Violation::new("c", format!("{observer} {problem}: {}", key.0)));

@@ -84,7 +84,7 @@ impl Cluster {
     /// # Errors
     /// Describes the step that failed.
     pub async fn form(program: &Program, config: ClusterConfig) -> Result<Cluster, String> {
-        let dir = TempDir::new(&program.temp_root).map_err(|error| format!("no folder for the cluster: {error}"))?;
+        let dir = TempDir::new(&program.temp_root).map_err(|error| format!("cannot create the cluster directory: {error}"))?;
         let link_faults = LinkFaults::default();
         let network = if config.in_namespaces { Some(Namespaces::open(config.peers).await?) } else { None };
         let (mut listeners, mut client_listeners) = (Vec::new(), Vec::new());
@@ -93,12 +93,15 @@ impl Cluster {
                 Some(network) => network.listen(index, PROXY_PORT),
                 None => TcpListener::bind("127.0.0.1:0").await,
             };
-            listeners.push(listener.map_err(|error| format!("no port for a proxy: {error}"))?);
+            listeners.push(listener.map_err(|error| format!("cannot bind a proxy port: {error}"))?);
             let client_proxy = network.as_ref().map(|network| network.listen(index, CLIENT_PORT)).transpose();
-            client_listeners.push(client_proxy.map_err(|error| format!("no port for the neighbours of a peer: {error}"))?);
+            client_listeners.push(client_proxy.map_err(|error| format!("cannot bind a peer's client port: {error}"))?);
         }
         let address_of = |listener: &TcpListener| {
-            listener.local_addr().map(|address| address.to_string()).map_err(|error| format!("a proxy has no address: {error}"))
+            listener
+                .local_addr()
+                .map(|address| address.to_string())
+                .map_err(|error| format!("cannot get a proxy's address: {error}"))
         };
         let advertised: Arc<[String]> = listeners.iter().map(address_of).collect::<Result<Vec<_>, _>>()?.into();
         let mut disks = None;
@@ -140,12 +143,12 @@ impl Cluster {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn();
-        let mut child = child.map_err(|error| format!("henge form cannot be started: {error}"))?;
+        let mut child = child.map_err(|error| format!("cannot start henge form: {error}"))?;
         // Poll instead of blocking: the proxies run on this thread.
-        let exit_status = wait_until("the end of henge form", async || child.try_wait().ok().flatten()).await?;
+        let exit_status = wait_until("henge form to exit", async || child.try_wait().ok().flatten()).await?;
         if !exit_status.success() {
             let stderr = child.wait_with_output().map(|output| String::from_utf8_lossy(&output.stderr).into_owned());
-            return Err(format!("henge form has failed: {}", stderr.unwrap_or_default().trim()));
+            return Err(format!("henge form failed: {}", stderr.unwrap_or_default().trim()));
         }
         cluster.wait_for_links().await?;
         Ok(cluster)
@@ -246,9 +249,9 @@ impl Cluster {
         loop {
             let peer = &mut self.peers[index];
             let client_address = peer.client_address().to_string();
-            let Some(process) = &mut peer.process else { return Err(format!("{} does not run", peer.name)) };
+            let Some(process) = &mut peer.process else { return Err(format!("{} is not running", peer.name)) };
             let listen = std::slice::from_ref(&client_address);
-            let condition = format!("an answer of {}", peer.name);
+            let condition = format!("a response from {}", peer.name);
             let ready = wait_until(&condition, async || match process.has_exited() {
                 true => Some(false),
                 false => Client::connect(listen, Options::default()).await.is_ok().then_some(true),
@@ -260,7 +263,7 @@ impl Cluster {
             // Ignore the output of earlier runs.
             let output = process.output();
             if !output.contains("the port of") {
-                return Err(format!("{} has ended: {}", peer.name, output.trim()));
+                return Err(format!("{} exited: {}", peer.name, output.trim()));
             }
             // Another process took the port. Retry with a new one.
             peer.listen.clear();
@@ -283,14 +286,16 @@ impl Cluster {
         let trace = peer.data.with_extension("trace");
         // strace truncates the file only some time after it starts. Until then a stale trace would be mistaken for the new one.
         match std::fs::remove_file(&trace) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(format!("{} stays: {error}", trace.display())),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(format!("cannot remove {}: {error}", trace.display()));
+            }
             _ => {}
         }
         let mut command = program.serve(index, (self.disks.as_ref(), self.network.as_ref()), &trace, launch);
         command.arg("--dir").arg(&peer.data).args(["--listen", &peer.listen, "--advertise", &peer.advertised, "--stop-at-eof"]);
         command.args(["--sync", &sync_flag(self.sync)]);
         let started = Process::start(command, &self.dir.path.join(format!("{}.log", peer.name)));
-        peer.process = Some(started.map_err(|error| format!("{} cannot be started: {error}", peer.name))?);
+        peer.process = Some(started.map_err(|error| format!("cannot start {}: {error}", peer.name))?);
         Ok(())
     }
 
@@ -310,7 +315,7 @@ impl Cluster {
     /// The wait times out.
     pub async fn wait_for_exit(&mut self, index: usize) -> Result<String, String> {
         let peer = &mut self.peers[index];
-        let condition = format!("the end of {}", peer.name);
+        let condition = format!("{} to exit", peer.name);
         let Some(process) = &mut peer.process else { return Ok(String::new()) };
         wait_until(&condition, async || process.has_exited().then_some(())).await?;
         Ok(process.output())
@@ -337,7 +342,7 @@ impl Cluster {
     /// # Errors
     /// There are no per-peer file systems, or a system command failed.
     pub async fn cut_power(&mut self, indices: &[usize]) -> Result<(), String> {
-        let disks = self.disks.as_ref().ok_or("the peers have no disks of their own")?;
+        let disks = self.disks.as_ref().ok_or("the cluster has no per-peer file systems")?;
         // Disks first: all further I/O fails, so the processes cannot acknowledge anything new.
         disks.lose_power(indices).await?;
         for index in indices {
@@ -413,7 +418,7 @@ impl Cluster {
             let full_log = process.full_log();
             if process.has_exited() || full_log.contains("panicked at") {
                 let last = full_log.lines().rev().take(5).collect::<Vec<_>>().join(" | ");
-                crashes.push(format!("{} has ended or panicked: {last}", peer.name));
+                crashes.push(format!("{} exited or panicked: {last}", peer.name));
             }
         }
         crashes

@@ -1,6 +1,6 @@
 //! Counter workload: one client per peer increments a shared counter during a network partition.
 //!
-//! Each client adds to its own bit field ("digit"), so the total shows how many of each client's increments were applied. It must
+//! Each client adds to its own bit field, so the total shows how many of each client's increments were applied. It must
 //! include all acknowledged increments, may include those with an unknown outcome, and must include no others.
 
 use super::partition::{HEALTHY_DEADLINE_MS, with_retries};
@@ -71,7 +71,7 @@ pub(super) async fn check(clients: &[Recorder], counts: &[Count]) -> Vec<String>
     for client in clients {
         let peer = client.peer + 1;
         let Some(value) = with_retries(|| read_total(client)).await else {
-            failures.push(format!("peer {peer} does not say after healing what the counter is"));
+            failures.push(format!("cannot read the counter through peer {peer} after healing"));
             continue;
         };
         failures.extend(check_total(value, counts).into_iter().map(|message| format!("VIOLATED n: peer {peer}: {message}")));
@@ -104,12 +104,12 @@ fn check_total(sum: i64, counts: &[Count]) -> Vec<String> {
         if applied < count.acked || applied > max {
             let Count { acked, unknown, .. } = count;
             violations.push(format!(
-                "the counter holds {applied} increments of client {client}, of which {acked} were acknowledged and {unknown} are unknown"
+                "the counter holds {applied} increments of client {client}; {acked} were acknowledged and {unknown} are unknown"
             ));
         }
     }
     if rest != 0 {
-        violations.push(format!("the counter is {sum}, which no increments of these clients make"));
+        violations.push(format!("the counter is {sum}, which the clients' increments cannot produce"));
     }
     violations
 }

@@ -53,7 +53,7 @@ impl Disks {
     /// The namespace or tmpfs cannot be created.
     pub fn open(dir: &Path) -> Result<Disks, String> {
         let keeper = Keeper::spawn(&["--mount", "--propagation", "private"], KEEPER_SCRIPT, dir)
-            .map_err(|reason| format!("no mount namespace with a tmpfs can be made: {reason}"))?;
+            .map_err(|reason| format!("cannot create a mount namespace with a tmpfs: {reason}"))?;
         Ok(Disks { keeper, root: dir.to_path_buf() })
     }
 

@@ -26,7 +26,7 @@ impl Keeper {
             // Ctrl-C must not reach the keeper: the harness stops it after the peers.
             .process_group(0)
             .spawn()
-            .map_err(|error| format!("unshare cannot be started: {error}"))?;
+            .map_err(|error| format!("cannot start unshare: {error}"))?;
         let mut keeper = Keeper(child);
         let mut first_line = String::new();
         let read = keeper.0.stdout.take().map(|out| BufReader::new(out).read_line(&mut first_line));
@@ -64,9 +64,9 @@ impl Drop for Keeper {
 pub async fn run(mut command: Command) -> Result<String, String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = tokio::task::spawn_blocking(move || command.output()).await;
-    let output = output.map_err(|error| error.to_string())?.map_err(|error| format!("{name} cannot be started: {error}"))?;
+    let output = output.map_err(|error| error.to_string())?.map_err(|error| format!("cannot start {name}: {error}"))?;
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(format!("{name} has failed: {}", String::from_utf8_lossy(&output.stderr).trim())),
+        false => Err(format!("{name} failed: {}", String::from_utf8_lossy(&output.stderr).trim())),
     }
 }

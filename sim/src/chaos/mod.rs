@@ -51,7 +51,7 @@ async fn wait_until<T>(condition: &str, mut poll: impl AsyncFnMut() -> Option<T>
             return Ok(found);
         }
         if Instant::now() >= deadline {
-            return Err(format!("after {} s still missing: {condition}", WAIT_TIMEOUT.as_secs()));
+            return Err(format!("timed out after {} s waiting for {condition}", WAIT_TIMEOUT.as_secs()));
         }
         sleep(POLL_INTERVAL).await;
     }

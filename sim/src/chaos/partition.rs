@@ -110,11 +110,11 @@ pub async fn run_with(program: &Program, config: ClusterConfig, cut: Cut, keys: 
     cluster.keep_dir();
     let mut run = Run { cluster, shared_history, recorders, keys: (0..keys).map(KeyId).collect(), cut };
     let result = run.execute().await;
-    let with_log_path = |reason: String| format!("{reason}; the peers' folders and logs are in {}", dir.display());
+    let with_log_path = |reason: String| format!("{reason}; logs and data are kept in {}", dir.display());
     let mut report = result.map_err(with_log_path)?;
     match report.failures.is_empty() {
         true => run.cluster.discard_dir(),
-        false => report.failures.push(with_log_path("the run was not accepted".to_string())),
+        false => report.failures.push(with_log_path("the run failed".to_string())),
     }
     Ok(report)
 }
@@ -122,7 +122,7 @@ pub async fn run_with(program: &Program, config: ClusterConfig, cut: Cut, keys: 
 pub(super) async fn fetch_ring(address: &str) -> Result<std::sync::Arc<henge::message::RingTable>, String> {
     let client = henge::client::Client::connect(&[address.to_string()], henge::client::Options::default()).await;
     let client = client.map_err(|error| error.to_string())?;
-    client.ring_table().await.map_err(|failure| format!("the ring cannot be learnt: {}", failure.message))
+    client.ring_table().await.map_err(|failure| format!("cannot fetch the ring: {}", failure.message))
 }
 
 impl Run {
@@ -150,7 +150,7 @@ impl Run {
             Some(network) => network.check().await,
             // Only valid without a router: during a router cut, a proxy may still forward bytes that it read earlier.
             None if forwarded_bytes != forwarded_after => {
-                Err(format!("bytes have passed the cut: {forwarded_bytes:?}, then {forwarded_after:?}"))
+                Err(format!("bytes crossed the cut: {forwarded_bytes:?}, then {forwarded_after:?}"))
             }
             None => Ok(()),
         };
@@ -192,7 +192,7 @@ impl Run {
             |plan: KeyPlan| self.keys.iter().copied().filter(move |key| KeyPlan::for_key(*key) == plan).filter(is_settled);
         let (mut untouched, mut removed) = (keys_with(KeyPlan::Untouched), keys_with(KeyPlan::Removed));
         let (Some(lost), Some(invented), Some(resurrected)) = (untouched.next(), untouched.next(), removed.next()) else {
-            return report.failures.push("too little was tried: no keys for the control".to_string());
+            return report.failures.push("inconclusive: no keys for the negative control".to_string());
         };
         for (key, value, oracle) in [
             (lost, None, "a"),
@@ -202,15 +202,15 @@ impl Run {
             let (writer, reader) = (&self.recorders[Side::Left.peer(key)], &self.recorders[Side::Right.peer(key)]);
             let mut final_state = FinalState::default();
             if with_retries(|| async { writer.tamper(key, value, HEALTHY_DEADLINE_MS).await.then_some(()) }).await.is_none() {
-                report.failures.push(format!("key {} could not be tampered with", key.0));
+                report.failures.push(format!("cannot tamper with key {}", key.0));
                 continue;
             }
             if let Some(result) = with_retries(|| reader.read(key, Quorum::All, HEALTHY_DEADLINE_MS)).await {
-                final_state.record("the control".to_string(), key, result.live);
+                final_state.record("the negative control".to_string(), key, result.live);
             }
             let violations = check_history(&self.shared_history.lock().history, &final_state, self.shared_history.replicas());
             if !violations.iter().any(|violation| violation.oracle == oracle) {
-                report.failures.push(format!("the control failed: nobody noticed what should break oracle {oracle}"));
+                report.failures.push(format!("negative control failed: oracle {oracle} missed an injected violation"));
             }
         }
     }
@@ -227,7 +227,7 @@ impl Run {
         });
         match created.await.values().filter(|is_created| !**is_created).count() {
             0 => Ok(()),
-            failed => Err(format!("{failed} of {} keys could not be made while all was well", keys.len())),
+            failed => Err(format!("cannot create {failed} of {} keys on a healthy network", keys.len())),
         }
     }
 
@@ -263,7 +263,7 @@ impl Run {
         if self.cut == Cut::Partial {
             return Ok(());
         }
-        wait_until("all peers take those beyond the cut for dead", async || {
+        wait_until("all peers to mark the other side dead", async || {
             for peer in 0..PEERS {
                 let unreachable = (0..PEERS).filter(|other| Side::of_peer(*other) != Side::of_peer(peer)).count();
                 let status = self.cluster.status(peer).await?;
@@ -288,7 +288,7 @@ impl Run {
             pairs == Pairs::All || self.cut.severs(link) || self.cut.severs(link.reverse())
         };
         let mut blocker = String::new();
-        let converged = wait_until("no hints left, and all peers in step after healing", async || {
+        let converged = wait_until("all hints to be delivered and all peers to be in sync after healing", async || {
             for peer in 0..PEERS {
                 let fresh_with: Vec<MemberId> = (0..PEERS)
                     .filter(|other| needs_fresh_exchange(peer, *other))
@@ -304,7 +304,7 @@ impl Run {
         });
         match converged.await {
             Ok(()) => Ok(blocker),
-            Err(error) => Err(format!("{error}; last of all {blocker}")),
+            Err(error) => Err(format!("{error}; last blocker: {blocker}")),
         }
     }
 
@@ -333,7 +333,7 @@ impl Run {
                     }
                     final_state.listings.push((name(recorder.peer), keys));
                 }
-                None => report.failures.push(format!("{} does not list its keys after healing", name(recorder.peer))),
+                None => report.failures.push(format!("cannot scan through {} after healing", name(recorder.peer))),
             }
         }
     }
@@ -346,12 +346,12 @@ impl Run {
         let observer = name(recorder.peer);
         for (key, result) in result.await {
             let Some(result) = result else {
-                report.failures.push(format!("{observer} does not answer for key {} after healing", key.0));
+                report.failures.push(format!("{observer} failed to read key {} after healing", key.0));
                 continue;
             };
             let is_complete = r != Quorum::All || (result.is_agreed && result.owners == self.shared_history.replicas());
             if !is_complete {
-                report.failures.push(format!("{observer} finds that the owners of key {} do not agree", key.0));
+                report.failures.push(format!("{observer} reports that the owners of key {} disagree", key.0));
             }
             final_state.record(format!("{observer} with R={r:?}"), key, result.live);
         }
@@ -399,23 +399,26 @@ impl Run {
             missing += usize::from(plan.is_conflict() && all_acked && !both_survive);
         }
         if missing > 0 {
-            failures.push(format!("{missing} keys were written in both parts, and have no siblings"));
+            failures.push(format!("{missing} keys were written on both sides but have no siblings"));
         }
         let mut require = |is_met: bool, reason: &str| {
             if !is_met {
-                failures.push(format!("too little was tried: {reason}"));
+                failures.push(format!("inconclusive: {reason}"));
             }
         };
         for (side, name) in ["left", "right"].into_iter().enumerate() {
             let share = report.acked[side] as f64 / report.issued[side].max(1) as f64;
-            let reason = format!("the {name} part had {} of {} writes acknowledged", report.acked[side], report.issued[side]);
+            let reason = format!("the {name} side had {} of {} writes acknowledged", report.acked[side], report.issued[side]);
             require(share >= ACKED_SHARE_MIN, &reason);
         }
         let share = report.increments.acked as f64 / (INCREMENTS as f64 * PEERS as f64);
-        require(share >= ACKED_SHARE_MIN, &format!("of {INCREMENTS} increments of each client {:?}", report.increments));
+        require(
+            share >= ACKED_SHARE_MIN,
+            &format!("too few of {INCREMENTS} increments per client succeeded: {:?}", report.increments),
+        );
         require(report.conflicts > 0, "no key has siblings");
-        require(report.deleted > 0, "no key was removed");
-        require(self.cut == Cut::Partial || report.fallback_writes > 0, "nobody stood in");
+        require(report.deleted > 0, "no key was deleted");
+        require(self.cut == Cut::Partial || report.fallback_writes > 0, "no write used a fallback node");
     }
 }
 
@@ -424,13 +427,13 @@ fn is_early(key: &KeyId) -> bool {
     key.0 % EARLY_KEY_STRIDE == EARLY_KEY_STRIDE - 1
 }
 
-/// Why a peer has not converged, or `None` if it has. `healed` is the time since healing; exchanges with the members in `fresh_with` must
-/// be more recent than that.
+/// Why a peer has not converged, or `None` if it has. `healed` is the time since healing; exchanges with the members in
+/// `fresh_with` must be more recent than that.
 pub(super) fn convergence_blocker(status: &Status, fresh_with: &[MemberId], healed: Duration) -> Option<String> {
     let Status { member, links, comparisons, gossip } = status;
     let incomplete = member.incomplete_partitions;
     if incomplete > 0 {
-        return Some(format!("{} has lost something of {incomplete} partitions", member.name));
+        return Some(format!("{} has {incomplete} incomplete partitions", member.name));
     }
     let name = |id| links.iter().find(|link| link.member == id).map_or("a member", |link| &link.name);
     let no_link = links.iter().find(|link| !link.up).map(|link| format!("has no link to {}", link.name));
@@ -441,13 +444,13 @@ pub(super) fn convergence_blocker(status: &Status, fresh_with: &[MemberId], heal
     };
     let differs = comparisons.iter().find(|exchange| exchange.in_step != exchange.partitions || !is_fresh(exchange));
     let reason = no_link
-        .or_else(|| dead.map(|view| format!("takes {} for {:?}", name(view.member), view.state)))
-        .or_else(|| hint_target.map(|hint_target| format!("keeps {} keys for {}", hint_target.hints, hint_target.name)))
+        .or_else(|| dead.map(|view| format!("has marked {} as {:?}", name(view.member), view.state)))
+        .or_else(|| hint_target.map(|hint_target| format!("holds {} hints for {}", hint_target.hints, hint_target.name)))
         .or_else(|| {
             differs.map(|exchange| {
                 let (name, within) = (name(exchange.member), exchange.all_within_ms.map_or(u64::MAX, |ms| ms / 1_000));
                 format!(
-                    "is in step with {name} in {} of {} partitions, compared within {within} s",
+                    "is in sync with {name} in {} of {} partitions, compared within {within} s",
                     exchange.in_step, exchange.partitions
                 )
             })
@@ -509,13 +512,13 @@ impl fmt::Display for Report {
             let refused = issued - acked - unknown;
             writeln!(
                 f,
-                "  {name:<12} {acked} of {issued} writes acknowledged, {unknown} unknown ({} surprised by the cut), {refused} refused",
+                "  {name:<12} {acked} of {issued} writes acknowledged, {unknown} unknown ({} before detection), {refused} refused",
                 unknown - later
             )?;
         }
         writeln!(
             f,
-            "  {} writes with the help of stand-ins; at rest {:.1} s after healing (before that: {})",
+            "  {} writes used fallback nodes; converged {:.1} s after healing (last blocker: {})",
             self.fallback_writes,
             self.healing.as_secs_f64(),
             if self.waited_for.is_empty() { "nothing" } else { &self.waited_for }
@@ -524,7 +527,7 @@ impl fmt::Display for Report {
         writeln!(f, "  one counter: {acked} increments acknowledged by five peers, {unknown} unknown, {refused} refused")?;
         write!(
             f,
-            "  {} keys are there, {} of them with siblings; {} were removed and are gone; {} reads",
+            "  {} live keys, {} of them with siblings; {} stayed deleted; {} reads",
             self.live, self.conflicts, self.deleted, self.reads
         )
     }

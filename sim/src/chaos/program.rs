@@ -31,7 +31,7 @@ impl Program {
     /// The mutant is unknown, or cargo cannot be started or fails.
     pub fn with_mutant(name: &str) -> Result<Program, String> {
         if !Rule::ALL.iter().any(|(known, ..)| *known == name) {
-            return Err(format!("{name:?} is no bug that can be planted: src/broken.rs names them"));
+            return Err(format!("unknown mutant {name:?}; see src/broken.rs for the list"));
         }
         let built = Built::here()?;
         let environment = vec![("HENGE_BROKEN".to_string(), name.to_string())];
@@ -53,18 +53,19 @@ impl Program {
     /// # Errors
     /// The harness is not in a cargo target directory, or cargo cannot be started or fails.
     pub fn build() -> Result<Program, String> {
-        let built = Built::here().map_err(|error| format!("{error}; name the program with --program"))?;
+        let built = Built::here().map_err(|error| format!("{error}; pass a binary with --program"))?;
         Program::built(built.cargo("build"), &built)
     }
 
     fn built(mut cargo: Command, into: &Built) -> Result<Program, String> {
-        let status = cargo.args(["--workspace", "--bin", "henge"]).status().map_err(|error| {
-            format!("cargo, which is to build henge, cannot be started: {error}; name a program with --program")
-        })?;
+        let status = cargo
+            .args(["--workspace", "--bin", "henge"])
+            .status()
+            .map_err(|error| format!("cannot start cargo to build henge: {error}; pass a binary with --program"))?;
         let path = into.program("henge");
         match status.success() && path.exists() {
             true => Ok(Program { temp_root: into.target.join("tmp"), ..Program::at(&path) }),
-            false => Err(format!("cargo has not built {}: {status}", path.display())),
+            false => Err(format!("cargo failed to build {}: {status}", path.display())),
         }
     }
 

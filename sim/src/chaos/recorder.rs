@@ -240,7 +240,7 @@ impl SharedHistory {
                 return None;
             }
             other => {
-                self.lock().violations.push(Violation::new("i", format!("a read is answered {other:?}")));
+                self.lock().violations.push(Violation::new("i", format!("unexpected response to a read: {other:?}")));
                 return None;
             }
         };
@@ -251,7 +251,7 @@ impl SharedHistory {
         let mut recorded = self.lock();
         let named = recorded.dots.values(partition, &dots);
         if dots.iter().all(|dot| recorded.dots.is_known(partition, *dot)) && named != live {
-            let message = format!("an answer for key {} shows {live:?}, and its dots name {named:?}", key.0);
+            let message = format!("a read of key {} returned {live:?}, but its dots identify {named:?}", key.0);
             recorded.violations.push(Violation::new("b: phantom", message));
         }
         recorded.history.note_read(read);
@@ -266,7 +266,7 @@ impl Recorder {
     /// The peer does not respond.
     pub async fn pinned(peer: usize, address: &str, shared_history: &SharedHistory) -> Result<Recorder, String> {
         let client = Client::connect(&[address.to_string()], Options::default()).await;
-        let client = client.map_err(|error| format!("no client at peer {}: {error}", peer + 1))?;
+        let client = client.map_err(|error| format!("cannot connect to peer {}: {error}", peer + 1))?;
         Ok(Recorder { peer, client, address: Some(address.to_string()), shared_history: shared_history.clone() })
     }
 
@@ -276,7 +276,7 @@ impl Recorder {
     /// No peer responds.
     pub async fn unpinned(number: usize, addresses: &[String], shared_history: &SharedHistory) -> Result<Recorder, String> {
         let client = Client::connect(addresses, Options::default()).await;
-        let client = client.map_err(|error| format!("no client: {error}"))?;
+        let client = client.map_err(|error| format!("cannot connect to the cluster: {error}"))?;
         Ok(Recorder { peer: number, client, address: None, shared_history: shared_history.clone() })
     }
 
@@ -306,7 +306,10 @@ impl Recorder {
                 None
             }
             other => {
-                self.shared_history.lock().violations.push(Violation::new("i", format!("a write is answered {other:?}")));
+                self.shared_history
+                    .lock()
+                    .violations
+                    .push(Violation::new("i", format!("unexpected response to a write: {other:?}")));
                 None
             }
         }
@@ -405,7 +408,7 @@ fn record_dots(dots: &mut Dots, history: &History, id: WriteId, partition: u16, 
     let mut values = write.values.clone();
     values.sort_by_key(|(path, _)| Path::parse(path).ok());
     if values.len() != issued.len() {
-        let message = format!("a write of {} leaves of key {} made {} dots", values.len(), write.key.0, issued.len());
+        let message = format!("a write of {} leaves of key {} issued {} dots", values.len(), write.key.0, issued.len());
         return vec![Violation::new("a″", message)];
     }
     let note =

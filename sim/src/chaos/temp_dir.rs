@@ -48,7 +48,7 @@ fn remove_stale_dirs(parent: &Path) {
 impl Drop for TempDir {
     fn drop(&mut self) {
         if self.is_kept || std::thread::panicking() {
-            let _ = std::fs::write(self.path.join(KEEP_MARKER), b"for somebody to look at; nobody else needs it\n");
+            let _ = std::fs::write(self.path.join(KEEP_MARKER), b"kept for inspection; safe to delete\n");
         } else {
             let _ = std::fs::remove_dir_all(&self.path);
         }

@@ -57,14 +57,14 @@ fn each_call(seed: u64, config: CrashConfig, compaction_threshold: u64) -> Resul
     let mut counts = Counts::default();
     let description = if compaction_threshold == ALWAYS { "compaction" } else { "checkpoints" };
     let scenario = |cut: String| format!("history {seed}, {description}, {cut}");
-    baseline.check_recovery(&baseline.disk, &mut counts, &|| scenario("whole".into()))?;
+    baseline.check_recovery(&baseline.disk, &mut counts, &|| scenario("no faults".into()))?;
     if counts.from_checkpoint == 0 {
-        return Err(Violation::new("no image was read", scenario("whole".into())));
+        return Err(Violation::new("no checkpoint file was loaded", scenario("no faults".into())));
     }
     if compaction_threshold == ALWAYS
         && (baseline.store.compacted_bytes() == 0 || open(&without_checkpoint(&baseline.disk), 1, compaction_threshold).is_ok())
     {
-        return Err(Violation::new("nothing was moved, or no segment was dropped", scenario("whole".into())));
+        return Err(Violation::new("compaction moved no data or freed no segment", scenario("no faults".into())));
     }
     let calls: Vec<u64> = (0..baseline.disk.calls()).step_by(config.call_stride).collect();
     counts.add(run_parallel(config, &calls, |_, call| {
@@ -84,9 +84,9 @@ fn each_call(seed: u64, config: CrashConfig, compaction_threshold: u64) -> Resul
             run.disk.set_faults(Faults::default());
             let lost = run.disk.after_power_cut(|_| Fate::Lost);
             let kept = run.disk.after_power_cut(|_| Fate::Kept);
-            run.check_recovery(&run.disk, &mut counts, &|| scenario("started again"))?;
-            run.check_recovery(&lost, &mut counts, &|| scenario("all is lost"))?;
-            run.check_recovery(&kept, &mut counts, &|| scenario("all is kept"))?;
+            run.check_recovery(&run.disk, &mut counts, &|| scenario("process restart"))?;
+            run.check_recovery(&lost, &mut counts, &|| scenario("all unsynced data lost"))?;
+            run.check_recovery(&kept, &mut counts, &|| scenario("all unsynced data kept"))?;
             for cut in 0..6 {
                 run.check_recovery(&random_cut(&run.disk, cut), &mut counts, &|| scenario(&format!("cut {cut}")))?;
             }
@@ -103,7 +103,7 @@ fn each_call(seed: u64, config: CrashConfig, compaction_threshold: u64) -> Resul
             }
             // A crash must never invalidate a checkpoint: once segments are freed there is no fallback.
             if counts.checkpoints_rejected > 0 {
-                return Err(Violation::new("a crash has left a checkpoint that is not believed", scenario("one of the cuts")));
+                return Err(Violation::new("a crash left an invalid checkpoint", scenario("one of the cuts")));
             }
         }
         Ok(counts)
@@ -141,7 +141,8 @@ fn without_checkpoint(disk: &SimDisk) -> SimDisk {
 impl StoreRun {
     fn new(seed: u64, disk: &SimDisk, compaction_threshold: u64) -> Result<StoreRun, Violation> {
         let disk = disk.copy();
-        let (store, _) = open(&disk, seed, compaction_threshold).map_err(|error| Violation::new(error, "an empty folder"))?;
+        let (store, _) =
+            open(&disk, seed, compaction_threshold).map_err(|error| Violation::new(error, "an empty data directory"))?;
         let (files, pending, acknowledged) = (OpenFiles::default(), Vec::new(), Vec::new());
         let mut run = StoreRun { disk, files, store, pending, acknowledged, now_ms: 0, compaction_threshold };
         run.store.append_membership(&bootstrap_change(run.store.member()));
@@ -190,7 +191,7 @@ impl StoreRun {
         loop {
             let location = match operation(&mut self.store) {
                 Err(StoreError::Cold(location)) => location,
-                done => return Some(done.expect("what was written can be read")),
+                done => return Some(done.expect("written records are readable")),
             };
             let job = DiskJob::Read(self.store.read_job(0, location));
             let read = self.store.on_disk(execute(&self.disk, &mut self.files, job));
@@ -224,17 +225,17 @@ impl StoreRun {
         let disk = disk.copy();
         for round in 0..2 {
             let wal_only = without_checkpoint(&disk);
-            let (store, recovery) =
-                open(&disk, 1_000 + round, self.compaction_threshold).map_err(|error| violation(format!("refused: {error}")))?;
+            let (store, recovery) = open(&disk, 1_000 + round, self.compaction_threshold)
+                .map_err(|error| violation(format!("failed to open: {error}")))?;
             match open(&wal_only, 1_000 + round, self.compaction_threshold) {
                 Err(error) if self.compaction_threshold != ALWAYS => {
-                    return Err(violation(format!("refused without images: {error}")));
+                    return Err(violation(format!("failed to open without the checkpoint: {error}")));
                 }
                 Ok((replayed, _))
                     if (store.digest(), store.appended(), store.keys())
                         != (replayed.digest(), replayed.appended(), replayed.keys()) =>
                 {
-                    return Err(violation("with images a start comes to something else than without".into()));
+                    return Err(violation("recovery from the checkpoint differs from a full WAL replay".into()));
                 }
                 _ => {}
             }
@@ -245,7 +246,7 @@ impl StoreRun {
                 }
             }
             if let Some((_, dot)) = self.acknowledged.iter().find(|(partition, dot)| !store.clock(*partition).contains(*dot)) {
-                return Err(violation(format!("{dot:?} was acknowledged and is gone")));
+                return Err(violation(format!("{dot:?} was acknowledged but is lost")));
             }
             counts.checkpoints += 1;
             counts.from_checkpoint += u64::from(recovery.has_images);
@@ -259,25 +260,25 @@ impl StoreRun {
         let disk = self.disk.after_power_cut(|_| Fate::Lost);
         // Startup removes files that the manifest does not list.
         open(&disk, 999, self.compaction_threshold)
-            .map_err(|error| Violation::new(error, scenario("before a bit flips".into())))?;
+            .map_err(|error| Violation::new(error, scenario("before flipping bits".into())))?;
         let disk = disk.after_power_cut(|_| Fate::Kept);
         let files = disk.durable_files().into_iter().filter(|(path, _)| path.starts_with(CHECKPOINT_DIR));
         let bits: Vec<(String, usize)> = files
             .flat_map(|(path, bytes)| (0..bytes.len() * 8).step_by(config.bit_stride).map(move |bit| (path.clone(), bit)))
             .collect();
-        assert!(!bits.is_empty(), "there are images");
+        assert!(!bits.is_empty(), "checkpoint files exist");
         run_parallel(config, &bits, |_, (path, bit)| {
             let mut counts = Counts::default();
             let corrupted = disk.copy();
             corrupted.damage(path, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
             let scenario = || scenario(format!("{path}, bit {bit}"));
             self.check_recovery(&corrupted, &mut counts, &scenario)?;
-            // A spare is read only if its primary is corrupt. A corrupt tables file is reported by both startups, since it has not
+            // A spare is read only if its primary is corrupt. A corrupt index file is reported by both startups, since it has not
             // been rewritten yet; other corruption only by the first.
             let is_index_file = path.ends_with(".img") && disk.open(&path.replace(".img", ".spare"), Mode::Read).is_ok();
             let expected = if is_index_file { 2 } else { u64::from(!path.ends_with(".spare")) };
             if counts.checkpoints_rejected != expected {
-                return Err(Violation::new("an image or a manifest with a flipped bit was believed", scenario()));
+                return Err(Violation::new("a bit flip in a checkpoint file or manifest went undetected", scenario()));
             }
             Ok(counts)
         })

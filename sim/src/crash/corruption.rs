@@ -45,7 +45,7 @@ enum Expected {
 }
 
 fn fixture(seed: u64) -> Result<Fixture, Violation> {
-    let failed = |halt: Halt| Violation::new(halt.to_string(), "a store to be damaged");
+    let failed = |halt: Halt| Violation::new(halt.to_string(), "building the fixture");
     let disk = SimDisk::new();
     let mut run = WalRun::new(&disk, History::default());
     let mut steps = script(seed, BATCHES / 2);
@@ -145,7 +145,7 @@ impl Fixture {
     fn must_be_refused(&self, disk: &SimDisk, scenario: &str) -> Result<(), Violation> {
         match self.refused_or_kept(disk, 0, scenario)? {
             true => Ok(()),
-            false => Err(Violation::new("not refused", scenario)),
+            false => Err(Violation::new("a corrupt store opened", scenario)),
         }
     }
 }
@@ -184,7 +184,10 @@ pub(super) fn bit_flips(seed: u64, config: CrashConfig) -> Result<Counts, Violat
                 Expected::All => counts.flips_harmless += 1,
             }
             if got != expected || !names_record {
-                return Err(Violation::new(format!("expected {expected:?}, got {got:?}, named: {names_record}"), scenario()));
+                return Err(Violation::new(
+                    format!("expected {expected:?}, got {got:?}, error names the record: {names_record}"),
+                    scenario(),
+                ));
             }
         }
         Ok(counts)
@@ -229,7 +232,7 @@ pub(super) fn sectors_and_files(seed: u64, config: CrashConfig) -> Result<Counts
         let mut corrupted = vec![("lost".to_string(), fixture.corrupted_copy(|disk| disk.lose(path)))];
         for size in (0..bytes.len()).step_by(SECTOR).chain([bytes.len() - 1, bytes.len() + 1]) {
             corrupted.push((
-                format!("of {size} bytes"),
+                format!("resized to {size} bytes"),
                 fixture.corrupted_copy(|disk| disk.damage(path, |bytes| bytes.resize(size, 0))),
             ));
         }
@@ -244,7 +247,7 @@ pub(super) fn sectors_and_files(seed: u64, config: CrashConfig) -> Result<Counts
         }
     }
     let without_identity = fixture.corrupted_copy(|disk| ["NODE.0", "NODE.1"].into_iter().for_each(|slot| disk.lose(slot)));
-    fixture.must_be_refused(&without_identity, "both slots of the identity lost")?;
+    fixture.must_be_refused(&without_identity, "both identity slots lost")?;
     counts.corruptions += 1;
     Ok(counts)
 }

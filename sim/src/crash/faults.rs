@@ -43,7 +43,7 @@ fn fail_each_call(seed: u64, config: CrashConfig, disk: &SimDisk, history: &Hist
 fn count_calls(disk: &SimDisk, history: &History, steps: &[Step]) -> Result<u64, Violation> {
     let baseline = disk.copy();
     baseline.set_faults(Faults::default());
-    WalRun::new(&baseline, history.clone()).run(steps).map_err(|halt| violation(halt, "a life without faults"))?;
+    WalRun::new(&baseline, history.clone()).run(steps).map_err(|halt| violation(halt, "a fault-free run"))?;
     Ok(baseline.calls())
 }
 
@@ -67,9 +67,9 @@ fn violation(halt: Halt, scenario: &str) -> Violation {
 fn check_restarts(disk: &SimDisk, history: &History, scenario: &dyn Fn() -> String) -> Result<u64, Violation> {
     let mut states = 0;
     let cuts = [
-        ("the process alone is started again", disk.copy()),
-        ("a power cut that loses all", disk.after_power_cut(|_| Fate::Lost)),
-        ("a power cut that keeps all", disk.after_power_cut(|_| Fate::Kept)),
+        ("a process restart", disk.copy()),
+        ("a power cut that loses all unsynced data", disk.after_power_cut(|_| Fate::Lost)),
+        ("a power cut that keeps all unsynced data", disk.after_power_cut(|_| Fate::Kept)),
         ("a power cut", random_cut(disk, 1)),
         ("a power cut", random_cut(disk, 2)),
         ("a power cut", random_cut(disk, 3)),
@@ -81,7 +81,7 @@ fn check_restarts(disk: &SimDisk, history: &History, scenario: &dyn Fn() -> Stri
         let mut run = WalRun::new(&start, history.clone());
         run.run(&second_script(seed as u64)).map_err(|halt| violation(halt, &scenario()))?;
         let end = start.after_power_cut(|_| Fate::Lost);
-        must_open(&end, &run.history, &|| format!("{}, lived on, and a power cut that loses all", scenario()))?;
+        must_open(&end, &run.history, &|| format!("{}, more writes, and a power cut that loses all unsynced data", scenario()))?;
         states += 3;
     }
     Ok(states)

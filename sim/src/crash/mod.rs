@@ -171,7 +171,7 @@ fn run_parallel<T: Sync>(
                     let index = next.fetch_add(1, Ordering::Relaxed);
                     let Some(item) = items.get(index) else { break };
                     let result = work(index, item);
-                    let mut done = done.lock().expect("no thread panics with it");
+                    let mut done = done.lock().expect("the lock is not poisoned");
                     match result {
                         Ok(counts) => done.0.add(counts),
                         Err(violation) => done.1.push((index, violation)),
@@ -180,7 +180,7 @@ fn run_parallel<T: Sync>(
             });
         }
     });
-    let (counts, mut violations) = done.into_inner().expect("no thread panics with it");
+    let (counts, mut violations) = done.into_inner().expect("the lock is not poisoned");
     violations.sort_by_key(|(index, _)| *index);
     violations.into_iter().next().map_or(Ok(counts), |(_, violation)| Err(violation))
 }

@@ -23,7 +23,7 @@ fn snapshots(disk: &SimDisk, history: &History, steps: &[Step]) -> Result<Vec<Sn
     let mut run = WalRun::new(disk, history.clone());
     run.run(steps).map_err(|halt| match halt {
         Halt::Violation(violation) => violation,
-        other => Violation::new(other.to_string(), "a life without faults"),
+        other => Violation::new(other.to_string(), "a fault-free run"),
     })?;
     let opened = run.progress.get(1).map_or(usize::MAX, |progress| progress.recorded);
     let snapshots = disk.take_recording().into_iter().enumerate().map(|(index, (call, disk))| {
@@ -130,7 +130,7 @@ pub(super) fn noop_syncs(seed: u64) -> Result<(), Violation> {
     disk.set_faults(Faults { sync_lies: true, ..Faults::default() });
     for snapshot in snapshots(&disk, &History::default(), &script(seed, BATCHES))? {
         let cut = snapshot.disk.after_power_cut(|_| Fate::Lost);
-        must_open(&cut, &snapshot.history, &|| "a lying disk".into())?;
+        must_open(&cut, &snapshot.history, &|| "a disk with no-op syncs".into())?;
     }
     Ok(())
 }

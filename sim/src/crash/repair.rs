@@ -58,18 +58,18 @@ struct CorruptStore {
 pub(super) fn interrupted_repairs(seed: u64, config: CrashConfig) -> Result<Counts, Violation> {
     let mut counts = Counts::default();
     for corruption in [Corruption::Record, Corruption::Range, Corruption::Delete, Corruption::Hint] {
-        let scenario = |description: &str| format!("history {seed}, damaged: {corruption:?}, {description}");
+        let scenario = |description: &str| format!("history {seed}, corrupt: {corruption:?}, {description}");
         let fixture = CorruptStore::new(seed, corruption);
-        if fixture.opens(&fixture.disk.copy(), &|| scenario("not healed"))? {
-            return Err(Violation::new("damage that nobody has healed is passed over", scenario("not healed")));
+        if fixture.opens(&fixture.disk.copy(), &|| scenario("before repair"))? {
+            return Err(Violation::new("the store opened with unrepaired corruption", scenario("before repair")));
         }
         let mut baseline = CorruptStore::new(seed, corruption);
         if !baseline.repair(None) {
-            return Err(Violation::new("the healing fails without a fault", scenario("healed")));
+            return Err(Violation::new("repair failed without an injected fault", scenario("repair")));
         }
         for (description, disk) in [("lost", baseline.disk.after_power_cut(|_| Fate::Lost)), ("kept", baseline.disk.copy())] {
             if baseline.opens(&disk, &|| scenario(description))? != corruption.is_repairable() {
-                return Err(Violation::new("refused, or not, at the end of the healing", scenario(description)));
+                return Err(Violation::new("the store must open exactly if the corruption was repairable", scenario(description)));
             }
         }
         let calls: Vec<u64> = (0..baseline.disk.calls()).collect();
@@ -89,7 +89,10 @@ pub(super) fn interrupted_repairs(seed: u64, config: CrashConfig) -> Result<Coun
                 counts.repairs += 1;
                 let opened = fixture.opens(disk, &|| scenario(&format!("call {call}, cut {number}")))?;
                 if opened && !corruption.is_repairable() {
-                    return Err(Violation::new("passed over", scenario(&format!("call {call}, cut {number}"))));
+                    return Err(Violation::new(
+                        "the store opened with irreparable corruption",
+                        scenario(&format!("call {call}, cut {number}")),
+                    ));
                 }
                 counts.repaired += u64::from(opened);
             }
@@ -111,7 +114,7 @@ fn options(seed: u64) -> StoreOptions {
 impl CorruptStore {
     fn new(seed: u64, corruption: Corruption) -> CorruptStore {
         let disk = SimDisk::new();
-        let (store, _) = Store::open(&disk, &options(seed)).expect("an empty folder");
+        let (store, _) = Store::open(&disk, &options(seed)).expect("an empty data directory");
         let mut fixture =
             CorruptStore { disk, files: OpenFiles::default(), store, entries: BTreeMap::new(), clock: Seen::new(), now_ms: 0 };
         fixture.store.append_membership(&bootstrap_change(fixture.store.member()));
@@ -131,7 +134,7 @@ impl CorruptStore {
             Corruption::Delete => {
                 let context = fixture.store.clock(PARTITION).clone();
                 let removal = pack(&Entry::new(Vec::new(), context));
-                fixture.store.take(PARTITION, &Bytes::from("removed"), &removal, None).expect("it is in memory");
+                fixture.store.take(PARTITION, &Bytes::from("removed"), &removal, None).expect("the record is cached");
                 fixture.entries.remove("removed".as_bytes());
             }
             Corruption::Hint => fixture.hint(false),
@@ -143,11 +146,11 @@ impl CorruptStore {
         let files = fixture.disk.durable_files().into_iter().filter(|(path, _)| path.starts_with("log/"));
         let offset_of = |bytes: &[u8], value: &str| bytes.windows(value.len()).position(|window| window == value.as_bytes());
         let found = files.into_iter().find_map(|(path, bytes)| Some((path, offset_of(&bytes, "value of first")?, bytes.clone())));
-        let (path, from, bytes) = found.expect("it is in the log");
+        let (path, from, bytes) = found.expect("the value is in the WAL");
         let to = if corruption == Corruption::Record {
             from + 3
         } else {
-            offset_of(&bytes, "value of last").expect("in the same segment")
+            offset_of(&bytes, "value of last").expect("both values are in one segment")
         };
         fixture.disk.damage(&path, |bytes| bytes[from..to].iter_mut().for_each(|byte| *byte ^= 0x55));
         fixture
@@ -157,15 +160,15 @@ impl CorruptStore {
         let dot = self.store.mint(PARTITION, 1);
         let (value, time) = (Bytes::from(format!("value of {key}")), Timestamp(self.entries.len() as u64));
         let entry = Entry::new(vec![Version { dot, path: Path::ROOT, kind: Kind::Bytes, value, time, expiry_ms: 0 }], Seen::new());
-        self.store.take(PARTITION, &Bytes::from(key.to_string()), &pack(&entry), None).expect("nothing has to be read");
+        self.store.take(PARTITION, &Bytes::from(key.to_string()), &pack(&entry), None).expect("no disk read is needed");
         self.entries.insert(Bytes::from(key.to_string()), entry);
     }
 
     fn hint(&mut self, is_delivered: bool) {
         let key = Bytes::from(HINTED);
-        let stored = self.store.take_hint(PARTITION, &key, &pack(&hinted()), &[OTHER], 5).expect("there is room");
+        let stored = self.store.take_hint(PARTITION, &key, &pack(&hinted()), &[OTHER], 5).expect("hint storage is not full");
         if is_delivered {
-            assert!(self.store.pay_hint(PARTITION, &key, OTHER, stored.position), "it was owed");
+            assert!(self.store.pay_hint(PARTITION, &key, OTHER, stored.position), "the hint is pending");
         }
     }
 
@@ -189,14 +192,14 @@ impl CorruptStore {
 
     fn repair_key(&mut self, key: &Bytes) {
         if key == HINTED {
-            let lost = self.store.lost_hint(PARTITION, key).expect("it is owed");
-            self.store.mend_hint(PARTITION, key, &lost, &hinted()).expect("nothing else has taken its place");
+            let lost = self.store.lost_hint(PARTITION, key).expect("the hint is pending");
+            self.store.mend_hint(PARTITION, key, &lost, &hinted()).expect("the record has not been superseded");
             return;
         }
-        let lost = self.store.lost(PARTITION, key).expect("it is live");
+        let lost = self.store.lost(PARTITION, key).expect("the key is live");
         let versions = self.entries[key].versions().to_vec();
         assert!(self.store.is_lost_state(key, &lost, &versions));
-        self.store.mend(PARTITION, key, &lost, versions).expect("nothing else has taken its place");
+        self.store.mend(PARTITION, key, &lost, versions).expect("the record has not been superseded");
     }
 
     /// Repairs as if a read had hit the corruption, cutting power at call `crash`. Returns false if the disk failed.
@@ -215,7 +218,7 @@ impl CorruptStore {
             let store = match Store::open(disk, &options(1_000 + round)) {
                 Ok((store, _)) => store,
                 Err(error) if round == 0 && error.to_string().contains("is damaged at byte") => return Ok(false),
-                Err(error) => return violation(format!("refused: {error}")),
+                Err(error) => return violation(format!("failed to open: {error}")),
             };
             let differs = |(key, entry): &(&Bytes, &Entry)| {
                 let is_new = **key == "afterwards".as_bytes();
@@ -223,18 +226,18 @@ impl CorruptStore {
                 !(is_new && hash == 0) && hash != self.store.state_hash(PARTITION, key) || entry.versions().is_empty()
             };
             if let Some((key, _)) = self.entries.iter().find(differs) {
-                return violation(format!("{key:?} is not what it was"));
+                return violation(format!("{key:?} changed in recovery"));
             }
             if store.keys() > self.store.keys() || !self.clock.is_subset_of(store.clock(PARTITION)) {
-                return violation("there is more than there was, or it has seen less".into());
+                return violation("recovery added keys or lost dots from the partition clock".into());
             }
             let pending_hint =
                 |store: &Store| store.lost_hint(PARTITION, &Bytes::from(HINTED)).map(|hint| (hint.live, hint.context));
             if store.hints() != self.store.hints() || pending_hint(&store) != pending_hint(&self.store) {
-                return violation("what it owes to another is not what it was".into());
+                return violation("pending hints changed in recovery".into());
             }
             if store.fence(Actor(9)) != self.store.fence(Actor(9)) || !store.is_complete(PARTITION) {
-                return violation("a promise is forgotten".into());
+                return violation("recovery lost a fence or left the partition incomplete".into());
             }
         }
         Ok(true)

@@ -1,4 +1,4 @@
-//! A scripted run ("life") of the WAL from open to crash, and the recovery oracle.
+//! A scripted run of the WAL from open to crash, and the recovery oracle.
 
 use crate::disk::SimDisk;
 use henge::message::Position;
@@ -179,16 +179,20 @@ impl<'d> WalRun<'d> {
 
     /// The history as of disk snapshot `snapshot`: the records that recovery may find, and how many it must.
     pub fn history_at(&self, snapshot: usize) -> History {
-        let progress =
-            self.progress.iter().rev().find(|progress| progress.recorded <= snapshot + 1).expect("the first note is from before");
-        // Recovery drops lost records from the history, so the first note may count more than remain.
+        let progress = self
+            .progress
+            .iter()
+            .rev()
+            .find(|progress| progress.recorded <= snapshot + 1)
+            .expect("the initial progress precedes every snapshot");
+        // Recovery drops lost records from the history, so the first progress entry may count more than remain.
         let records = self.history.records[..progress.appended.min(self.history.records.len())].to_vec();
         History { records, acknowledged: progress.acknowledged, generation: progress.generation, stopping: progress.stopping }
     }
 
     /// Opens the store, checks recovery, and executes `steps`.
     pub fn run(&mut self, steps: &[Step]) -> Result<(), Halt> {
-        let (opened, found) = check_recovery(self.disk, &self.history, "a life").map_err(|failure| match failure {
+        let (opened, found) = check_recovery(self.disk, &self.history, "opening the WAL").map_err(|failure| match failure {
             RecoveryFailure::Open(error) => Halt::Open(error),
             RecoveryFailure::Violation(violation) => Halt::Violation(violation),
         })?;
@@ -236,9 +240,9 @@ impl<'d> WalRun<'d> {
     fn append(&mut self, log: &mut Log, length: usize) {
         let number = self.history.records.len() as u64;
         let (key, value) = content(number, length);
-        let appended = log.append(&record(number, &key, &value)).expect("it is not too large");
-        let read = log.peek(appended.location).map(|bytes| Record::read(bytes).expect("it is whole"));
-        assert_eq!(read, Some((appended.position, record(number, &key, &value))), "what is pending can be read");
+        let appended = log.append(&record(number, &key, &value)).expect("the record fits");
+        let read = log.peek(appended.location).map(|bytes| Record::read(bytes).expect("the record is intact"));
+        assert_eq!(read, Some((appended.position, record(number, &key, &value))), "a pending record is readable");
         self.history.records.push(Written { lsn: appended.position, location: appended.location, number, length });
         self.record_progress();
     }
@@ -295,19 +299,19 @@ pub fn check_recovery(disk: &SimDisk, history: &History, scenario: &str) -> Resu
             (written.lsn, written.location) == (lsn, location) && is_record(written.number, written.length, got)
         });
         if !is_expected && violation.is_none() {
-            violation = Some(format!("record {found} at position {} is not what was appended there", lsn.0));
+            violation = Some(format!("record {found} at LSN {} differs from the one appended", lsn.0));
         }
         found += 1;
     });
     let opened = opened.map_err(RecoveryFailure::Open)?;
     if found < history.acknowledged {
-        violation = violation.or(Some(format!("{} records were acknowledged, {found} are found", history.acknowledged)));
+        violation = violation.or(Some(format!("{} records were acknowledged but {found} were recovered", history.acknowledged)));
     }
     if opened.identity.start <= Start(history.generation) {
-        violation = violation.or(Some(format!("start number {} is used again", opened.identity.start.0)));
+        violation = violation.or(Some(format!("generation {} was reused", opened.identity.start.0)));
     }
     if opened.stopped_cleanly && !history.stopping {
-        violation = violation.or(Some("a start counts as stopped cleanly that did not".into()));
+        violation = violation.or(Some("a crash was reported as a clean shutdown".into()));
     }
     match violation {
         None => Ok((opened, found)),
@@ -319,7 +323,7 @@ pub fn check_recovery(disk: &SimDisk, history: &History, scenario: &str) -> Resu
 pub fn must_open(disk: &SimDisk, history: &History, scenario: &dyn Fn() -> String) -> Result<usize, Violation> {
     match check_recovery(disk, history, "") {
         Ok((_, found)) => Ok(found),
-        Err(RecoveryFailure::Open(error)) => Err(Violation::new(format!("refused: {error}"), scenario())),
+        Err(RecoveryFailure::Open(error)) => Err(Violation::new(format!("failed to open: {error}"), scenario())),
         Err(RecoveryFailure::Violation(violation)) => Err(Violation { scenario: scenario(), ..violation }),
     }
 }

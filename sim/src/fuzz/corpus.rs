@@ -25,7 +25,7 @@ pub(super) struct Corpus {
 impl Corpus {
     /// Panics if `seeds` is empty.
     pub(super) fn new(seeds: Vec<Vec<u8>>) -> Corpus {
-        assert!(!seeds.is_empty(), "there is something to begin with");
+        assert!(!seeds.is_empty(), "a target needs seed inputs");
         let (features, outcomes) = (BTreeSet::new(), BTreeSet::new());
         Corpus { seeds: seeds.len(), accepted: seeds, rejected: Vec::new(), features, outcomes }
     }

@@ -107,7 +107,7 @@ pub fn fuzz(targets: &[Target], config: FuzzConfig) -> Vec<Report> {
                     let Some(target) = targets.get(at) else { return };
                     let runs = config.runs / SHARDS + u64::from(shard < config.runs % SHARDS);
                     let report = run_shard(target, runs, config.seed, shard, &progress);
-                    reports.lock().expect("nobody panics while he notes this")[at][shard as usize] = Some(report);
+                    reports.lock().expect("the lock is not poisoned")[at][shard as usize] = Some(report);
                 }
             });
         }
@@ -115,7 +115,7 @@ pub fn fuzz(targets: &[Target], config: FuzzConfig) -> Vec<Report> {
     if config.shows_progress {
         eprint!("\r{:70}\r", "");
     }
-    let reports = reports.into_inner().expect("nobody panicked while he noted it");
+    let reports = reports.into_inner().expect("the lock is not poisoned");
     targets.iter().zip(reports).map(|(target, shards)| merge_reports(target, shards.into_iter().flatten())).collect()
 }
 
@@ -199,7 +199,7 @@ impl Progress {
         // About twice a second, from whichever thread reaches the count.
         if self.config.shows_progress && (done / 1_024).is_multiple_of(32) {
             let rate = done as f64 / self.started_at.elapsed().as_secs_f64();
-            eprint!("\r{:>3} %  {rate:>9.0} runs a second  {name:<20}", done * 100 / self.total.max(1));
+            eprint!("\r{:>3} %  {rate:>9.0} runs/s  {name:<20}", done * 100 / self.total.max(1));
             let _ = std::io::stderr().flush();
         }
     }
@@ -209,7 +209,7 @@ impl Progress {
 pub fn print(reports: &[Report]) {
     println!(
         "{:<12} {:>12} {:>10} {:>9} {:>7} {:>13} {:>13} {:>11}",
-        "target", "runs", "accepted", "outcomes", "kept", "memory/input", "of allowance", "runs/s"
+        "target", "runs", "accepted", "outcomes", "kept", "memory/input", "of limit", "runs/s"
     );
     for report in reports {
         println!(

@@ -41,9 +41,9 @@ pub struct Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let property = match self.property {
-            Property::NoPanic => "it panics",
-            Property::Memory => "it takes too much memory",
-            Property::TargetCheck => "it does not come back as it was",
+            Property::NoPanic => "panic",
+            Property::Memory => "memory limit exceeded",
+            Property::TargetCheck => "check failed",
         };
         write!(f, "{property}: {}", self.message)
     }
@@ -62,7 +62,7 @@ impl Probe {
         // Unwinding through `measure` would leave the measurement running.
         let info = allocation_counter::measure(|| result = Some(catch_unwind(AssertUnwindSafe(decode))));
         self.memory = self.memory.max(info.bytes_max);
-        match result.expect("it was called") {
+        match result.expect("the closure ran") {
             Ok(value) => value,
             Err(panic) => resume_unwind(panic),
         }
@@ -92,7 +92,7 @@ pub fn run_input(target: &Target, input: &[u8]) -> (Result<Outcome, Failure>, u6
         Err(panic) => Err(Failure { property: Property::NoPanic, message: panic_message(panic.as_ref()) }),
         Ok(Err(message)) => Err(Failure { property: Property::TargetCheck, message }),
         Ok(Ok(_)) if probe.memory > max => {
-            let message = format!("{} bytes for an input of {}, where {max} are allowed", probe.memory, input.len());
+            let message = format!("{} bytes for a {}-byte input; the limit is {max}", probe.memory, input.len());
             Err(Failure { property: Property::Memory, message })
         }
         Ok(Ok(outcome)) => Ok(outcome),
@@ -105,7 +105,7 @@ fn panic_message(panic: &dyn Any) -> String {
     match panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied()) {
         _ if !recorded.is_empty() => recorded,
         Some(text) => text.into(),
-        None => "a panic that says nothing".into(),
+        None => "panic without a message".into(),
     }
 }
 

@@ -85,8 +85,12 @@ impl Namespaces {
     /// # Errors
     /// The namespaces cannot be set up.
     pub async fn open(peers: usize) -> Result<Namespaces, String> {
-        assert!(peers <= 250, "they are numbered by a byte of their addresses");
-        assert_eq!(Handle::current().runtime_flavor(), RuntimeFlavor::CurrentThread, "it is this thread that is in the router");
+        assert!(peers <= 250, "the peer number must fit in one address byte");
+        assert_eq!(
+            Handle::current().runtime_flavor(),
+            RuntimeFlavor::CurrentThread,
+            "only this thread enters the router namespace"
+        );
         let router = Namespace::open("router")?;
         let peers: Result<Vec<Namespace>, String> = (0..peers).map(|_| Namespace::open("peer")).collect();
         let network = Namespaces { router, peers: peers?, probe_sockets: Vec::new(), state: Mutex::default(), original: None };
@@ -113,10 +117,10 @@ impl Namespaces {
         for (index, peer) in self.peers.iter().enumerate() {
             let socket = peer.handle.within(|| UdpSocket::bind((address(index, 2), PROBE_PORT)));
             let socket = socket.and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
-            self.probe_sockets.push(socket.map_err(|error| describe("no socket in a namespace", error))?);
+            self.probe_sockets.push(socket.map_err(|error| describe("cannot bind a probe socket", error))?);
         }
-        let original = NamespaceHandle::current().map_err(|error| describe("this thread does not know its namespace", error))?;
-        self.router.handle.enter().map_err(|error| describe("this thread cannot go into a namespace", error))?;
+        let original = NamespaceHandle::current().map_err(|error| describe("cannot open this thread's namespace", error))?;
+        self.router.handle.enter().map_err(|error| describe("cannot enter the router namespace", error))?;
         self.original = Some(original);
         Ok(self)
     }
@@ -193,7 +197,7 @@ impl Namespaces {
         let (mut received, started_at) = (BTreeSet::new(), Instant::now());
         while !open.is_subset(&received) {
             if started_at.elapsed() > ARRIVAL_TIMEOUT {
-                return Err(format!("nothing cuts these ways, and nothing passes: {:?}", open.difference(&received)));
+                return Err(format!("links that are not cut deliver no packets: {:?}", open.difference(&received)));
             }
             // Resend, since a datagram can be lost even on an open link.
             open.difference(&received).for_each(|link| self.send_probe(*link, check_id));
@@ -207,7 +211,7 @@ impl Namespaces {
         match received.intersection(&cut).next() {
             None => Ok(()),
             Some(Link { from, to }) => {
-                Err(format!("a cut does nothing: what is sent from {} to {} arrives", address(*from, 2), address(*to, 2)))
+                Err(format!("ineffective cut: packets from {} reach {}", address(*from, 2), address(*to, 2)))
             }
         }
     }
@@ -238,8 +242,8 @@ impl Namespaces {
     /// # Errors
     /// Describes the check that failed.
     pub async fn self_test(&self) -> Result<String, String> {
-        let listener = self.listen(1, SELF_TEST_PORT).map_err(|error| format!("no listener in a namespace: {error}"))?;
-        let failed = |when: &str, error: io::Error| format!("{when} a cut, a call between two namespaces fails: {error}");
+        let listener = self.listen(1, SELF_TEST_PORT).map_err(|error| format!("cannot listen in a namespace: {error}"))?;
+        let failed = |when: &str, error: io::Error| format!("cannot connect between two namespaces {when} a cut: {error}");
         self.check().await?;
         self.connect(0, 1).await.map_err(|error| failed("before", error))?;
         self.set(BTreeSet::from([Link { from: 0, to: 1 }])).await?;
@@ -247,8 +251,8 @@ impl Namespaces {
         let started_at = Instant::now();
         match timeout(CONNECT_TIMEOUT, self.connect(0, 1)).await {
             Err(_) => {}
-            Ok(Ok(_)) => return Err("a cut does nothing: a call goes through".to_string()),
-            Ok(Err(error)) => return Err(format!("a cut is not silent: whoever calls is told {error}")),
+            Ok(Ok(_)) => return Err("ineffective cut: a connect succeeded".to_string()),
+            Ok(Err(error)) => return Err(format!("a connect over a cut link failed instead of hanging: {error}")),
         }
         let waited = started_at.elapsed();
         self.set(BTreeSet::new()).await?;
@@ -256,7 +260,7 @@ impl Namespaces {
         self.connect(0, 1).await.map_err(|error| failed("after", error))?;
         drop(listener);
         Ok(format!(
-            "the cut is real: with one way of two cut, datagrams pass the other one alone, and a call waits in vain ({} ms)",
+            "cut verified: a one-way cut drops datagrams in that direction only, and a connect hangs ({} ms)",
             waited.as_millis()
         ))
     }
@@ -272,7 +276,7 @@ impl Drop for Namespaces {
             && let Err(error) = original.enter()
         {
             // All later work on this thread would run in the wrong network.
-            panic!("this thread cannot leave a namespace that it has made: {error}");
+            panic!("cannot leave the router namespace: {error}");
         }
     }
 }
@@ -284,7 +288,7 @@ pub fn address(index: usize, host: u8) -> Ipv4Addr {
 
 impl Namespace {
     fn open(role: &str) -> Result<Namespace, String> {
-        let describe = |reason: String| format!("no network namespace can be made: {reason}");
+        let describe = |reason: String| format!("cannot create a network namespace: {reason}");
         let keeper = Keeper::spawn(&["--net"], KEEPER_SCRIPT, role).map_err(describe)?;
         let handle = File::open(format!("/proc/{}/ns/net", keeper.id())).map_err(|error| describe(error.to_string()))?;
         Ok(Namespace { keeper, handle: NamespaceHandle(Arc::new(handle)) })
@@ -299,7 +303,7 @@ impl Namespace {
     async fn ip(&self, lines: &[String]) -> Result<(), String> {
         let mut command = self.command();
         command.args(["--", "sh", "-c", IP, "ip"]).args(lines).stdin(Stdio::null());
-        run(command).await.map(drop).map_err(|error| format!("{error} (of ip)"))
+        run(command).await.map(drop).map_err(|error| format!("{error} (while running ip)"))
     }
 }
 
@@ -327,7 +331,7 @@ impl NamespaceHandle {
         self.enter()?;
         let result = create();
         // Otherwise the thread would be stuck in the peer's namespace.
-        current.enter().expect("a thread may go back to where it was");
+        current.enter().expect("the thread can return to its previous namespace");
         result
     }
 
@@ -336,7 +340,7 @@ impl NamespaceHandle {
     /// # Errors
     /// Any socket error, or `to` is not an IPv4 address.
     pub async fn connect(&self, to: &str) -> io::Result<TcpStream> {
-        let to = to.parse().map_err(|_| io::Error::new(ErrorKind::InvalidInput, "no IPv4 address"))?;
+        let to = to.parse().map_err(|_| io::Error::new(ErrorKind::InvalidInput, "not an IPv4 address"))?;
         self.within(TcpSocket::new_v4)?.connect(to).await
     }
 }

@@ -73,7 +73,7 @@ impl Kind {
     /// The name is unknown. The message lists the valid names.
     pub fn named(name: &str) -> Result<Kind, String> {
         let found = KINDS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
-        found.ok_or_else(|| format!("there are {}", KINDS.map(|(name, _)| name).join(", ")))
+        found.ok_or_else(|| format!("expected one of {}", KINDS.map(|(name, _)| name).join(", ")))
     }
 
     /// Faults that lose or compromise a disk, or need a peer to themselves. A round has at most one, because durability holds only
@@ -100,10 +100,10 @@ impl Kind {
     fn unavailable_reason(self, capabilities: &Capabilities, sync: SyncMode, replicas: u8) -> Option<String> {
         let crashes = !matches!(self, Kind::Pause | Kind::Cuts | Kind::Loss | Kind::Slow | Kind::Reset | Kind::Replay);
         if sync != SyncMode::Always && crashes {
-            return Some("a crash may lose what was acknowledged before its sync: only --sync always promises more".to_string());
+            return Some("requires --sync always: in other modes a crash may lose acknowledged writes".to_string());
         }
         if replicas < 3 && matches!(self, Kind::Wipe | Kind::StaleRestore) {
-            return Some("a disk may be lost only where there are three replicas or more".to_string());
+            return Some("losing a disk requires at least three replicas".to_string());
         }
         match self {
             Kind::Power | Kind::Full => capabilities.disks.clone().err(),
@@ -265,11 +265,11 @@ mod tests {
     use super::*;
 
     fn capabilities() -> Capabilities {
-        let unsupported = || Err("not here".to_string());
+        let unsupported = || Err("unsupported".to_string());
         Capabilities {
             disks: unsupported(),
             tracing: unsupported(),
-            faketime: Err("not here".to_string()),
+            faketime: Err("unsupported".to_string()),
             namespaces: unsupported(),
         }
     }
@@ -295,11 +295,11 @@ mod tests {
         for steps in &rounds {
             assert_eq!(steps.iter().filter(|step| matches!(step, Step::Inject(kind, _) if kind.is_heavy())).count(), 1);
             let network_fault = |step: &Step| matches!(step, Step::Cut(_) | Step::Slow(..) | Step::Stop(_));
-            let start = steps.iter().position(network_fault).expect("the network is in trouble, too");
+            let start = steps.iter().position(network_fault).expect("every round has a network fault");
             assert!(steps[start..].contains(&Step::ClearFaults));
         }
         assert!(rounds.iter().flatten().any(|step| matches!(step, Step::PowerOff(_))));
         let (mut again, mut rng) = (Plan::new(&all, 5), Dice::of(1, 0));
-        assert_eq!(rounds[0], again.draw(&mut rng), "one seed is one plan");
+        assert_eq!(rounds[0], again.draw(&mut rng), "the seed determines the schedule");
     }
 }

@@ -47,7 +47,7 @@ impl Injector<'_> {
 
     async fn start(&mut self, peer: usize) -> Result<(), String> {
         let started = self.cluster.start(self.program, peer).await;
-        started.map_err(|error| format!("{} does not start: {error}", name(peer)))
+        started.map_err(|error| format!("{} failed to start: {error}", name(peer)))
     }
 
     /// Executes one step.
@@ -195,7 +195,7 @@ impl Injector<'_> {
             let mut response = Vec::new();
             match timeout(WAIT_TIMEOUT, stream.read_to_end(&mut response)).await {
                 Ok(_) => Ok(()),
-                Err(_) => Err(format!("{} has not hung up on a connection that says what another has said", name(peer))),
+                Err(_) => Err(format!("{} did not close a replayed connection", name(peer))),
             }
         });
     }
@@ -213,7 +213,7 @@ impl Injector<'_> {
         }
         for peer in peers {
             let ready = self.cluster.wait_until_ready(self.program, *peer, &Launch::Plain).await;
-            ready.map_err(|error| format!("{} does not start after a power cut: {error}", name(*peer)))?;
+            ready.map_err(|error| format!("{} failed to start after a power cut: {error}", name(*peer)))?;
         }
         Ok(())
     }
@@ -235,9 +235,9 @@ impl Injector<'_> {
         if self.cluster.has_injected(peer) {
             self.count(Kind::Fsync.name());
             let result = self.cluster.wait_for_exit(peer).await;
-            result.map_err(|error| format!("{} goes on after a sync that has failed: {error}", name(peer)))?;
+            result.map_err(|error| format!("{} kept running after a failed sync: {error}", name(peer)))?;
         } else if !self.cluster.is_running(peer) {
-            return Err(format!("{} has ended, and nothing had failed: {}", name(peer), self.cluster.output(peer).trim()));
+            return Err(format!("{} exited before any fault was injected: {}", name(peer), self.cluster.output(peer).trim()));
         }
         if self.cluster.disks().is_some() {
             return self.power_off(&[peer]).await;
@@ -257,7 +257,7 @@ impl Injector<'_> {
         }
         for peer in &peers {
             let ready = self.cluster.wait_until_ready(self.program, *peer, &slow).await;
-            ready.map_err(|error| format!("{} does not start on a slow disk: {error}", name(*peer)))?;
+            ready.map_err(|error| format!("{} failed to start on a slow disk: {error}", name(*peer)))?;
         }
         *self.counts.entry(Kind::SlowDisk.name()).or_default() += peers.len() as u64;
         let duration_ms = self.rng.between(500, 2_000);
@@ -276,7 +276,7 @@ impl Injector<'_> {
     /// Fills a peer's disk temporarily. The peer is sometimes killed meanwhile, and may fail to restart until space is freed.
     async fn fill(&mut self, peer: usize) -> Result<(), String> {
         self.shared_history.lock().may_fail_storage = true;
-        let no_disks = || "the peers have no disks of their own".to_string();
+        let no_disks = || "the cluster has no per-peer file systems".to_string();
         self.cluster.disks().ok_or_else(no_disks)?.fill(peer).await?;
         self.count(Kind::Full.name());
         let duration_ms = self.rng.between(500, 2_500);
@@ -297,12 +297,12 @@ impl Injector<'_> {
         self.cluster.clear_faults().await?;
         self.allowances.disks_lost = true;
         self.cluster.kill(peer);
-        std::fs::remove_dir_all(self.cluster.data(peer)).map_err(|error| format!("a folder cannot be removed: {error}"))?;
+        std::fs::remove_dir_all(self.cluster.data(peer)).map_err(|error| format!("cannot remove a data directory: {error}"))?;
         self.count(Kind::Wipe.name());
         let from = self.cluster.client_address((peer + 1) % self.cluster.len()).to_string();
         let replace = Launch::Replace { member: name(peer), from };
         let started = self.cluster.start_with(self.program, peer, &replace).await;
-        started.map_err(|error| format!("{} cannot be replaced: {error}", name(peer)))
+        started.map_err(|error| format!("cannot replace {}: {error}", name(peer)))
     }
 
     /// Copies a peer's data directory, lets the peer run on, then restarts it from the stale copy. The other peers must reject it,
@@ -322,28 +322,24 @@ impl Injector<'_> {
         self.cluster.kill(peer);
         (self.allowances.disks_lost, self.allowances.stale_disk_restored) = (true, true);
         let moved = std::fs::remove_dir_all(&data).and_then(|()| std::fs::rename(&copy, &data));
-        moved.map_err(|error| format!("an old folder cannot be put back: {error}"))?;
+        moved.map_err(|error| format!("cannot restore a stale data directory: {error}"))?;
         self.count(Kind::StaleRestore.name());
         self.cluster.spawn(self.program, peer, &Launch::Plain)?;
         let output = self
             .cluster
             .wait_for_exit(peer)
             .await
-            .map_err(|error| format!("an old copy of {} is not refused: {error}", name(peer)))?;
+            .map_err(|error| format!("a stale copy of {} was not rejected: {error}", name(peer)))?;
         if !output.contains("old or second copy") && !output.contains("old copy") {
-            return Err(format!(
-                "{} was started from an old copy, and has ended for another reason: {}",
-                name(peer),
-                output.trim()
-            ));
+            return Err(format!("{} started from a stale copy but exited for another reason: {}", name(peer), output.trim()));
         }
         let started = self.cluster.start_with(self.program, peer, &Launch::Quarantine).await;
-        started.map_err(|error| format!("{} does not go on from an old copy with --quarantine: {error}", name(peer)))
+        started.map_err(|error| format!("{} failed to start from a stale copy with --quarantine: {error}", name(peer)))
     }
 
     async fn wait_for_links(&self, peer: usize) -> Result<(), String> {
         let others = self.cluster.len() - 1;
-        wait_until("links of a peer to all others", async || {
+        wait_until("a peer's links to all others", async || {
             let status = self.cluster.status(peer).await?;
             (status.links.iter().filter(|link| link.up).count() == others).then_some(())
         })
@@ -359,7 +355,7 @@ impl Injector<'_> {
         self.cluster.kill(peer);
         self.count(Kind::Clock.name());
         let started = self.cluster.start_with(self.program, peer, &Launch::Clock { library, offset_s }).await;
-        started.map_err(|error| format!("{} does not start with a clock that is {offset_s} s ahead: {error}", name(peer)))
+        started.map_err(|error| format!("{} failed to start with a clock offset of {offset_s} s: {error}", name(peer)))
     }
 
     /// Clears network faults and resets all connections, so that anti-entropy runs at once instead of over the next minute.

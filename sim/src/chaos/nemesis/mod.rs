@@ -1,6 +1,6 @@
 //! The nemesis run: clients continuously use shared keys while a seeded fault schedule hits the cluster.
 //!
-//! Each round injects faults, heals, waits for convergence and runs the oracles. A few rounds share one history (`SharedHistory`) and key
+//! Each round injects faults, heals, waits for convergence and runs the oracles. A few rounds share one `SharedHistory` and key
 //! range; afterwards those keys must not change. The cluster is replaced after several histories to keep WAL replay at startup
 //! short.
 //!
@@ -133,16 +133,16 @@ pub async fn run(program: &Program, options: &Options, mut on_round: impl FnMut(
     let started_at = Instant::now();
     let mut summary = Summary { seed: options.seed, ..Summary::default() };
     if let Err(error) = std::fs::create_dir_all(program.temp_root()) {
-        summary.violations.push(format!("{} cannot be made: {error}", program.temp_root().display()));
+        summary.violations.push(format!("cannot create {}: {error}", program.temp_root().display()));
         return summary;
     }
     let mut capabilities = probe(program).await;
     match (options.network, &capabilities.namespaces) {
         (Network::Namespaces, Err(reason)) => {
-            summary.violations.push(format!("there are no namespaces for the network: {reason}"));
+            summary.violations.push(format!("network namespaces are unavailable: {reason}"));
             return summary;
         }
-        (Network::Proxy, _) => capabilities.namespaces = Err("it was not to be (--network proxy)".to_string()),
+        (Network::Proxy, _) => capabilities.namespaces = Err("disabled by --network proxy".to_string()),
         _ => {}
     }
     let (kinds, skipped) = available(&options.faults, &capabilities, options.config.sync, options.config.replicas);
@@ -154,11 +154,11 @@ pub async fn run(program: &Program, options: &Options, mut on_round: impl FnMut(
         Ok(()) if in_namespaces => match self_test().await {
             Ok(report) => format!("namespaces; {report}"),
             Err(error) => {
-                summary.violations.push(format!("the network between namespaces does not do what it is told: {error}"));
+                summary.violations.push(format!("the namespace network failed its self-test: {error}"));
                 return summary;
             }
         },
-        Err(reason) if kinds.contains(&Kind::Cuts) => format!("proxies, which hold up what is cut; no namespaces: {reason}"),
+        Err(reason) if kinds.contains(&Kind::Cuts) => format!("proxies, which stall traffic on cut links; no namespaces: {reason}"),
         _ => "proxies".to_string(),
     };
     let config = ClusterConfig { has_disks: needs_disks && capabilities.disks.is_ok(), in_namespaces, ..options.config };
@@ -189,7 +189,7 @@ async fn probe(program: &Program) -> Capabilities {
     let created = std::fs::create_dir_all(&dir);
     let mut capabilities = Capabilities::probe(&dir).await;
     if let Err(error) = created {
-        capabilities.disks = Err(format!("{} cannot be made: {error}", dir.display()));
+        capabilities.disks = Err(format!("cannot create {}: {error}", dir.display()));
     }
     let _ = std::fs::remove_dir_all(&dir);
     capabilities
@@ -238,7 +238,7 @@ async fn run_cluster(
         // Best effort.
         let _ = std::fs::write(injector.cluster.dir().join("history.txt"), injector.shared_history.to_text());
         summary.violations.extend(result.err());
-        summary.violations.push(format!("the peers' folders and logs are in {dir}"));
+        summary.violations.push(format!("logs and data are kept in {dir}"));
     }
     Ok(())
 }
@@ -298,16 +298,16 @@ async fn run_round(
     let mut rng = Dice::of(seed, 1_000 + round);
     let checked = check_round(injector, &clients.workload, (&clients.keys, &clients.settled), reads, &mut rng).await;
     let RoundResult { violations, live, waited_for } =
-        checked.map_err(|error| format!("{error}; in round {round} of {steps:?}"))?;
+        checked.map_err(|error| format!("{error}; in round {round}, with steps {steps:?}"))?;
     injector.wait_for_replays().await?;
     let (chaos, healing) = ((healed - started_at).as_secs_f64(), healed.elapsed().as_secs_f64());
-    summary.last_round = format!("{chaos:.1} s of {steps:?}, {healing:.1} s to the judgement ({waited_for})");
+    summary.last_round = format!("{chaos:.1} s of {steps:?}, {healing:.1} s to converge and check ({waited_for})");
     summary.longest_healing = summary.longest_healing.max(healed.elapsed());
     summary.reads += (injector.shared_history.lock().history.reads().len() - reads) as u64;
     summary.rounds += 1;
     summary.violations.extend(truncate_violations(&violations));
     if !violations.is_empty() {
-        summary.violations.push(format!("in round {round} of a cluster, of {steps:?}"));
+        summary.violations.push(format!("in the cluster's round {round}, with steps {steps:?}"));
     }
     if (round + 1).is_multiple_of(HISTORY_ROUNDS) {
         clients.settled.extend(live);
@@ -324,7 +324,7 @@ fn truncate_violations(violations: &[Violation]) -> Vec<String> {
         lines.extend(matching.by_ref().take(VIOLATIONS_SHOWN).map(|violation| format!("VIOLATED {violation}")));
         let more = matching.count();
         if more > 0 {
-            lines.push(format!("and {more} more of oracle {oracle}"));
+            lines.push(format!("and {more} more violations of oracle {oracle}"));
         }
     }
     lines
@@ -363,21 +363,17 @@ impl fmt::Display for Summary {
         let Summary { issued, acked, unknown, reads_issued, reads_answered, .. } = self;
         let minutes = self.took.as_secs_f64() / 60.0;
         writeln!(f, "seed {}: {} rounds over {} clusters in {minutes:.1} minutes", self.seed, self.rounds, self.clusters)?;
+        writeln!(f, "  writes   {issued} issued, {acked} acknowledged, {unknown} unknown, {} refused", issued - acked - unknown)?;
         writeln!(
             f,
-            "  writes   {issued} asked for, {acked} acknowledged, {unknown} unknown, {} refused",
-            issued - acked - unknown
-        )?;
-        writeln!(
-            f,
-            "  reads    {reads_issued} asked for, {reads_answered} answered; {} judged, those after healing too",
+            "  reads    {reads_issued} issued, {reads_answered} answered; {} checked, including those after healing",
             self.reads
         )?;
-        writeln!(f, "  during chaos {:.1} % were acknowledged or answered", self.success_rate() * 100.0)?;
-        writeln!(f, "  at most {:.1} s from healing to the end of the judgement", self.longest_healing.as_secs_f64())?;
+        writeln!(f, "  {:.1} % of requests succeeded during faults", self.success_rate() * 100.0)?;
+        writeln!(f, "  at most {:.1} s from healing to the end of the checks", self.longest_healing.as_secs_f64())?;
         writeln!(f, "  network  {}", self.network)?;
         for (kind, count) in &self.faults {
-            writeln!(f, "  {kind:<24} {count:>7}  {:>6.1} a minute", *count as f64 / minutes.max(f64::MIN_POSITIVE))?;
+            writeln!(f, "  {kind:<24} {count:>7}  {:>6.1} per minute", *count as f64 / minutes.max(f64::MIN_POSITIVE))?;
         }
         for (kind, reason) in &self.skipped {
             writeln!(f, "  {kind:<24} skipped: {reason}")?;

@@ -63,7 +63,7 @@ pub async fn check_round(
     }
     let reader = &workload.recorders[rng.below(injector.cluster.len() as u64) as usize];
     for (key, live) in read_all_copies(reader, keys).await? {
-        final_state.record(format!("{} of all copies", name(reader.peer)), key, live);
+        final_state.record(format!("{} with R=All", name(reader.peer)), key, live);
     }
     let mut violations = check_history_with(
         injector.allowances,
@@ -77,7 +77,7 @@ pub async fn check_round(
     violations.extend(check_settled_keys(reader, settled, rng).await?);
     let listing = with_retries(|| reader.list(HEALTHY_DEADLINE_MS))
         .await
-        .ok_or_else(|| format!("{} does not list its keys", name(reader.peer)))?;
+        .ok_or_else(|| format!("cannot scan through {}", name(reader.peer)))?;
     let mut all = FinalState::default();
     for (key, live) in settled.iter().chain(&live) {
         all.record(String::new(), *key, live.clone());
@@ -92,10 +92,10 @@ async fn wait_for_convergence(injector: &Injector<'_>) -> Result<String, String>
     let members: Vec<MemberId> = (0..count).filter_map(|peer| injector.shared_history.member(&name(peer))).collect();
     let mut blocker = String::new();
     let (mut next_reset, mut pause) = (healed + FIRST_RESET_DELAY, FIRST_RESET_DELAY);
-    let converged = wait_until("no hints left, and all peers in step after healing", async || {
+    let converged = wait_until("all hints to be delivered and all peers to be in sync after healing", async || {
         for peer in 0..count {
             let Some(status) = injector.cluster.status(peer).await else {
-                blocker = format!("{} does not say how it is", name(peer));
+                blocker = format!("{} does not respond to status requests", name(peer));
                 return None;
             };
             if let Some(reason) = convergence_blocker(&status, &members, healed.elapsed()) {
@@ -112,7 +112,7 @@ async fn wait_for_convergence(injector: &Injector<'_>) -> Result<String, String>
     });
     match converged.await {
         Ok(()) => Ok(format!("{:.1} s, {blocker}", healed.elapsed().as_secs_f64())),
-        Err(error) => Err(format!("{error}; last of all {blocker}")),
+        Err(error) => Err(format!("{error}; last blocker: {blocker}")),
     }
 }
 
@@ -140,7 +140,7 @@ async fn read_keys(recorder: &Recorder, keys: &[KeyId], r: Quorum) -> Result<Vec
     });
     let answer = |(key, result): (KeyId, Option<crate::chaos::recorder::ReadResult>)| match result {
         Some(result) => Ok((key, result.live)),
-        None => Err(format!("{} does not answer for key {} after healing", name(recorder.peer), key.0)),
+        None => Err(format!("{} failed to read key {} after healing", name(recorder.peer), key.0)),
     };
     result.await.into_iter().map(answer).collect()
 }
@@ -156,13 +156,13 @@ async fn check_settled_keys(reader: &Recorder, settled: &FinalValues, rng: &mut 
         if !lost.is_empty() {
             violations.push(Violation::new(
                 "a",
-                format!("LOST {lost:?} of key {}, at rest since an earlier round; left {live:?}", key.0),
+                format!("LOST {lost:?} of key {}, not written since an earlier round; remaining: {live:?}", key.0),
             ));
         }
         if !resurrected.is_empty() {
             violations.push(Violation::new(
                 "b: resurrected",
-                format!("{resurrected:?} of key {} is back, gone since an earlier round", key.0),
+                format!("{resurrected:?} of key {} reappeared, absent since an earlier round", key.0),
             ));
         }
     }

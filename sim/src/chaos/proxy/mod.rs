@@ -215,7 +215,7 @@ struct Route {
 }
 
 impl Proxy {
-    /// Starts a proxy for peer `to`, which it dials from namespace `namespace`. `advertised` lists all proxy addresses by peer index;
+    /// Starts a proxy for peer `to`, which it dials from `namespace`. `advertised` lists all proxy addresses by peer index;
     /// faults do not apply to other dialers.
     pub fn spawn(
         listener: TcpListener,

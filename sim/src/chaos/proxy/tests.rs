@@ -29,11 +29,11 @@ struct Fixture {
 impl Fixture {
     async fn new() -> Fixture {
         let (front, upstream) = (listener().await, listener().await);
-        let address = front.local_addr().expect("it is bound").to_string();
+        let address = front.local_addr().expect("the listener is bound").to_string();
         let advertised: Arc<[String]> = vec!["peer-0:1".to_string(), address.clone()].into();
         let link_faults = LinkFaults::default();
         let proxy = Proxy::spawn(front, (1, None), advertised, link_faults.clone());
-        proxy.set_upstream(&upstream.local_addr().expect("it is bound").to_string());
+        proxy.set_upstream(&upstream.local_addr().expect("the listener is bound").to_string());
         Fixture { proxy, address, upstream, link_faults }
     }
 
@@ -41,7 +41,7 @@ impl Fixture {
     async fn dial(&self) -> (TcpStream, Vec<u8>) {
         let mut stream = TcpStream::connect(&self.address).await.expect("the proxy accepts");
         let mut hello = BytesMut::new();
-        encode_hello(&peer_hello("peer-0:1"), &mut hello).expect("it fits");
+        encode_hello(&peer_hello("peer-0:1"), &mut hello).expect("the hello fits in a frame");
         // In two pieces: the proxy has to wait for the rest.
         stream.write_all(&hello[..9]).await.expect("sent");
         stream.flush().await.expect("sent");
@@ -82,7 +82,7 @@ fn peer_hello(address: &str) -> Hello {
 
 async fn read(stream: &mut TcpStream, bytes: usize) -> Vec<u8> {
     let mut read = vec![0; bytes];
-    timeout(WAIT_TIMEOUT, stream.read_exact(&mut read)).await.expect("it arrives").expect("the connection lasts");
+    timeout(WAIT_TIMEOUT, stream.read_exact(&mut read)).await.expect("the data arrives").expect("the connection stays open");
     read
 }
 
@@ -96,16 +96,16 @@ async fn a_cut_silently_holds_one_direction_and_healing_delivers_in_order() {
     let (mut dialer, mut upstream) = fixture.connected().await;
     fixture.link_faults.cut([FORWARD]);
     let forwarded_bytes = fixture.link_faults.forwarded_bytes(FORWARD);
-    dialer.write_all(b"first ").await.expect("nobody says that it is cut");
+    dialer.write_all(b"first ").await.expect("a cut is silent");
     upstream.write_all(b"back").await.expect("sent");
-    assert_eq!(read(&mut dialer, 4).await, b"back", "the other way is open");
+    assert_eq!(read(&mut dialer, 4).await, b"back", "the reverse direction is open");
     dialer.write_all(b"second").await.expect("sent");
     dialer.shutdown().await.expect("sent");
-    assert!(is_silent(&mut upstream).await, "neither bytes nor the end pass");
+    assert!(is_silent(&mut upstream).await, "neither data nor EOF crosses the cut");
     assert_eq!(fixture.link_faults.forwarded_bytes(FORWARD), forwarded_bytes);
     fixture.link_faults.heal();
     let mut all = Vec::new();
-    timeout(WAIT_TIMEOUT, upstream.read_to_end(&mut all)).await.expect("the end arrives").expect("no reset");
+    timeout(WAIT_TIMEOUT, upstream.read_to_end(&mut all)).await.expect("EOF arrives").expect("no reset");
     assert_eq!(all, b"first second");
     assert_eq!(fixture.link_faults.forwarded_bytes(FORWARD), forwarded_bytes + all.len() as u64);
 }
@@ -130,7 +130,7 @@ async fn new_connections_stall_while_either_direction_is_cut() {
         assert_eq!(read(&mut upstream, hello.len()).await, hello);
         upstream.write_all(b"welcome").await.expect("sent");
         assert_eq!(read(&mut waiting, 7).await, b"welcome");
-        assert!(timeout(SILENCE_WINDOW, fixture.upstream.accept()).await.is_err(), "who has given up is forgotten");
+        assert!(timeout(SILENCE_WINDOW, fixture.upstream.accept()).await.is_err(), "the abandoned connection is not forwarded");
     }
 }
 
@@ -143,7 +143,7 @@ async fn a_delay_applies_and_cuts_of_other_links_do_not() {
     let sent = Instant::now();
     dialer.write_all(b"late").await.expect("sent");
     assert_eq!(read(&mut upstream, 4).await, b"late");
-    assert!(sent.elapsed() >= Duration::from_millis(200), "never sooner");
+    assert!(sent.elapsed() >= Duration::from_millis(200), "the full delay applies");
 }
 
 #[tokio::test]
@@ -153,7 +153,7 @@ async fn the_connections_of_a_proxy_end_with_it() {
     let Fixture { proxy, .. } = fixture;
     drop(proxy);
     for end in [&mut dialer, &mut upstream] {
-        let ended = timeout(WAIT_TIMEOUT, end.read_u8()).await.expect("it ends");
+        let ended = timeout(WAIT_TIMEOUT, end.read_u8()).await.expect("the connection closes");
         assert!(ended.is_err());
     }
 }
@@ -165,9 +165,9 @@ async fn break_after_closes_one_connection_at_the_byte_limit() {
     fixture.link_faults.break_after(FORWARD, 3);
     dialer.write_all(b"frame").await.expect("sent");
     let mut all = Vec::new();
-    let _ = timeout(WAIT_TIMEOUT, upstream.read_to_end(&mut all)).await.expect("it ends");
+    let _ = timeout(WAIT_TIMEOUT, upstream.read_to_end(&mut all)).await.expect("the connection closes");
     assert_eq!(all, b"fra");
-    assert!(timeout(WAIT_TIMEOUT, dialer.read_u8()).await.expect("the other way ends with it").is_err());
+    assert!(timeout(WAIT_TIMEOUT, dialer.read_u8()).await.expect("the reverse direction closes too").is_err());
     fixture.connected().await;
 }
 
@@ -177,7 +177,7 @@ async fn reset_closes_connections_and_allows_reconnecting() {
     let (mut dialer, mut upstream) = fixture.connected().await;
     fixture.link_faults.reset();
     for end in [&mut dialer, &mut upstream] {
-        assert!(timeout(WAIT_TIMEOUT, end.read_u8()).await.expect("it ends").is_err());
+        assert!(timeout(WAIT_TIMEOUT, end.read_u8()).await.expect("the connection closes").is_err());
     }
     fixture.connected().await;
 }
@@ -186,10 +186,10 @@ async fn reset_closes_connections_and_allows_reconnecting() {
 async fn initial_bytes_are_captured_and_stop_reading_stalls_the_sender() {
     let fixture = Fixture::new().await;
     let (mut dialer, mut upstream) = fixture.connected().await;
-    let hello = fixture.link_faults.captured(FORWARD).expect("it has said hello");
+    let hello = fixture.link_faults.captured(FORWARD).expect("the hello was captured");
     dialer.write_all(b"more").await.expect("sent");
     assert_eq!(read(&mut upstream, 4).await, b"more");
-    assert_eq!(fixture.link_faults.captured(FORWARD).expect("it is kept"), [hello.as_slice(), b"more"].concat());
+    assert_eq!(fixture.link_faults.captured(FORWARD).expect("the capture is kept"), [hello.as_slice(), b"more"].concat());
     fixture.link_faults.stop_reading(FORWARD);
     // The read that was already pending still completes.
     dialer.write_all(b"last").await.expect("sent");

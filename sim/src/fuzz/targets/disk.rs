@@ -159,7 +159,7 @@ fn check_record(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     };
     let written = encode_record(&record, SEGMENT, OFFSET, lsn);
     if decode_record(&written, SEGMENT, OFFSET) != Some(Ok((lsn, record))) {
-        return Err(format!("{record:?} is not what is read back"));
+        return Err(format!("{record:?} does not round-trip"));
     }
     let (mut count, mut bytes) = (0, 0);
     if let Record::Batch(batch) = record {
@@ -168,9 +168,10 @@ fn check_record(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
             count += 1;
             henge::storage::Batch::push(&mut rebuilt, &record);
         }
-        let rebuilt = henge::storage::Batch::new(&rebuilt).map_err(|error| format!("its records make no batch: {error}"))?;
+        let rebuilt =
+            henge::storage::Batch::new(&rebuilt).map_err(|error| format!("cannot rebuild the batch from its records: {error}"))?;
         if !rebuilt.iter().eq(batch.iter()) {
-            return Err(format!("{record:?} has other records"));
+            return Err(format!("{record:?} has different records when rebuilt"));
         }
         bytes = written.len();
     }
@@ -190,7 +191,7 @@ fn check_member(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     };
     let mut written = None;
     encode_member(&member, |record| written = Some(encode_record(&Record::Member(record), SEGMENT, OFFSET, lsn)));
-    let written = written.expect("it is handed over");
+    let written = written.expect("the callback ran");
     match decode_record(&written, SEGMENT, OFFSET) {
         Some(Ok((Position(_), Record::Member(record)))) if decode_member(&record).as_ref() == Ok(&member) => {
             Ok(Outcome::Accepted(outcome_class("member", &[member.ended.len(), member.name.len(), member.address.len()])))
@@ -205,7 +206,7 @@ fn check_change(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         Ok(change) => change,
     };
     if decode_change(&encode_change(&change)).as_ref() != Ok(&change) {
-        return Err(format!("{change:?} is not what is read back"));
+        return Err(format!("{change:?} does not round-trip"));
     }
     let Change::Formed { partitions, founders, .. } = &change;
     let placed = if *partitions > PARTITIONS_PLACED_MAX {
@@ -220,7 +221,7 @@ fn check_segment(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     match probe.decode(|| decode_segment_header(input, SEGMENT.id)) {
         Err(error) => Ok(Outcome::Rejected(outcome_class(error.get(..14).unwrap_or(""), &[]))),
         Ok(info) if decode_segment_header(&encode_segment_header(info, 0), SEGMENT.id) != Ok(info) => {
-            Err(format!("{info:?} is not what is read back"))
+            Err(format!("{info:?} does not round-trip"))
         }
         Ok(info) => Ok(Outcome::Accepted(outcome_class("segment", &[info.size as usize]))),
     }
@@ -233,7 +234,7 @@ fn check_identity(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         None => Ok(Outcome::Rejected(outcome_class("no slot", &[]))),
         Some(Err(_)) => Ok(Outcome::Rejected(outcome_class("another version", &[]))),
         Some(Ok(identity)) if decode_identity(&encode_identity(&identity)[..SLOT_BYTES]) != Some(Ok(identity)) => {
-            Err(format!("{identity:?} is not what is read back"))
+            Err(format!("{identity:?} does not round-trip"))
         }
         Some(Ok(identity)) => {
             let class = [usize::from(identity.cluster.is_some()), identity.segment as usize, identity.first_segment as usize];

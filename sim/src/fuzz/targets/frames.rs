@@ -173,16 +173,16 @@ fn check_stream(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     };
     let chunked = parse_stream(stream, max, &mut next, probe);
     if whole != chunked {
-        return Err(format!("cut into pieces a stream is another: {whole:?} and {chunked:?}"));
+        return Err(format!("chunking changes the parse: {whole:?} versus {chunked:?}"));
     }
     let (frames, rest, error) = whole;
     let round_tripped: Vec<u8> = frames.iter().flat_map(|frame| frame.bytes().to_vec()).chain(rest).collect();
     if round_tripped != stream {
-        return Err("the frames and what is left are not the stream".into());
+        return Err("the frames and leftover bytes do not add up to the stream".into());
     }
     for frame in &frames {
         if frame.bytes().len() != HEADER_BYTES + frame.body().len() + frame.payload().len() {
-            return Err("body and payload are not the frame".into());
+            return Err("header, body and payload do not add up to the frame".into());
         }
     }
     let class = outcome_class(error.as_deref().unwrap_or("whole"), &[frames.len()]);
@@ -207,26 +207,26 @@ fn check_frame<T: PartialEq + Debug>(
         Err(error) => return Ok(Outcome::Rejected(outcome_class(&format!("{kind}{error}"), &[]))),
     };
     let written = write(frame.id(), &decoded, &encode)?;
-    let round_tripped = decode(&read(&written)?).map_err(|error| format!("what was written is not read: {error}"))?;
+    let round_tripped = decode(&read(&written)?).map_err(|error| format!("cannot decode the re-encoded frame: {error}"))?;
     if round_tripped != decoded {
-        return Err(format!("{decoded:?} was written, and {round_tripped:?} was read"));
+        return Err(format!("{decoded:?} round-trips to {round_tripped:?}"));
     }
     if write(frame.id(), &round_tripped, &encode)? != written {
-        return Err(format!("{decoded:?} is written in two ways"));
+        return Err(format!("{decoded:?} has an unstable encoding"));
     }
     Ok(Outcome::Accepted(outcome_class(&kind.to_string(), &[written.len(), frame.payload().len()])))
 }
 
 fn write<T>(id: u64, decoded: &T, encode: &impl Fn(u64, &T, &mut BytesMut) -> Result<(), WireError>) -> Result<Bytes, String> {
     let mut out = BytesMut::new();
-    encode(id, decoded, &mut out).map_err(|error| format!("what was read cannot be written: {error}"))?;
+    encode(id, decoded, &mut out).map_err(|error| format!("cannot encode the decoded value: {error}"))?;
     Ok(out.freeze())
 }
 
 fn read(written: &Bytes) -> Result<Frame, String> {
     match take_frame(&mut BytesMut::from(&written[..]), FRAME_BYTES_MAX) {
         Ok(Some(frame)) if frame.bytes().len() == written.len() => Ok(frame),
-        other => Err(format!("what was written is no frame: {other:?}")),
+        other => Err(format!("the encoding is not a single frame: {other:?}")),
     }
 }
 

@@ -101,7 +101,7 @@ fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     );
     let whole = (commands, error);
     if whole != chunked {
-        return Err(format!("cut into pieces a stream is another: {whole:?} and {chunked:?}"));
+        return Err(format!("chunking changes the parse: {whole:?} versus {chunked:?}"));
     }
     let (commands, error) = whole;
     let mut written = Vec::new();
@@ -115,7 +115,7 @@ fn check(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     }
     let round_tripped = parse_stream(&written, Bounds::CLIENT, || usize::MAX, probe);
     if round_tripped != (commands.clone(), None) {
-        return Err(format!("{commands:?} was written, and {round_tripped:?} was read"));
+        return Err(format!("{commands:?} round-trips to {round_tripped:?}"));
     }
     let class = outcome_class(error.as_deref().unwrap_or("whole"), &[commands.len(), commands.iter().map(Vec::len).sum()]);
     Ok(if error.is_some() { Outcome::Rejected(class) } else { Outcome::Accepted(class) })

@@ -143,7 +143,7 @@ fn render_json(entry: &Entry) -> Result<Option<Bytes>, String> {
     let Some(rendered) = render(entry, &Path::ROOT, 0, false) else { return Ok(None) };
     match rendered.value {
         Some(Value::Json(text)) if rendered.conflicts.is_empty() => Ok(Some(text)),
-        _ => Err(format!("one document is shown as {rendered:?}")),
+        _ => Err(format!("a single document renders as {rendered:?}")),
     }
 }
 
@@ -161,12 +161,12 @@ fn check_document(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     };
     let entry = entry_from_leaves(&leaves, 1);
     if entry.versions().len() != leaves.len() || unpack(&pack(&entry)).as_ref() != Ok(&entry) {
-        return Err(format!("{leaves:?} are not what is kept"));
+        return Err(format!("{leaves:?} do not round-trip through an entry"));
     }
-    let text = render_json(&entry)?.ok_or("nothing is shown of a document")?;
-    let reparsed = leaves_from_json(&text, &Path::ROOT).map_err(|error| format!("{text:?} is shown, and refused: {error}"))?;
+    let text = render_json(&entry)?.ok_or("the document renders as empty")?;
+    let reparsed = leaves_from_json(&text, &Path::ROOT).map_err(|error| format!("cannot parse the rendered {text:?}: {error}"))?;
     if reparsed != leaves || render_json(&entry_from_leaves(&reparsed, 1))? != Some(text.clone()) {
-        return Err(format!("{text:?} is shown, and read as {reparsed:?} instead of {leaves:?}"));
+        return Err(format!("the rendered {text:?} parses as {reparsed:?} instead of {leaves:?}"));
     }
     // Paths into arrays select well-formed parts of the stored text.
     for leaf in leaves.iter().filter(|leaf| leaf.kind == Kind::Array).take(4) {
@@ -179,11 +179,11 @@ fn check_document(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         }
     }
     // Parse again under a path prefix, which may legitimately exceed a limit.
-    let path = Path::parse("a.b").expect("a path");
+    let path = Path::parse("a.b").expect("a valid path");
     if let Ok(nested) = probe.decode(|| leaves_from_json(input, &path))
         && (nested.len() != leaves.len() || !nested.iter().all(|leaf| path.contains(&leaf.path)))
     {
-        return Err(format!("below a path it is {nested:?}"));
+        return Err(format!("under a path prefix the document parses as {nested:?}"));
     }
     let depth = leaves.iter().map(|leaf| leaf.path.depth()).max().unwrap_or(0);
     Ok(Outcome::Accepted(outcome_class("document", &[leaves.len(), depth, leaves[0].kind as usize])))
@@ -198,22 +198,22 @@ fn patched(entry: &Entry, draft: &Draft, round: u64) -> Entry {
 }
 
 fn check_patch(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
-    let path = Path::parse("a.b").expect("a path");
+    let path = Path::parse("a.b").expect("a valid path");
     let _ = probe.decode(|| set(path, input));
     let changes = match probe.decode(|| merge_patch(input)) {
         Ok(changes) => changes,
         Err(error) => return Ok(Outcome::Rejected(error_class(&error))),
     };
-    let before = leaves_from_json(br#"{"a":{"b":1,"c":[2]},"d":"x","e":{}}"#, &Path::ROOT).expect("a document");
+    let before = leaves_from_json(br#"{"a":{"b":1,"c":[2]},"d":"x","e":{}}"#, &Path::ROOT).expect("a valid document");
     for view in [Entry::default(), entry_from_leaves(&before, 1)] {
         let once = patched(&view, &draft(&view, &changes), 2);
         let twice = patched(&once, &draft(&once, &changes), 3);
         let (once, twice) = (render_json(&once)?, render_json(&twice)?);
         if once != twice {
-            return Err(format!("it makes {once:?}, and of that {twice:?}"));
+            return Err(format!("the patch is not idempotent: {once:?}, then {twice:?}"));
         }
         if let Some(text) = once {
-            leaves_from_json(&text, &Path::ROOT).map_err(|error| format!("it makes {text:?}, which is refused: {error}"))?;
+            leaves_from_json(&text, &Path::ROOT).map_err(|error| format!("cannot parse the patched {text:?}: {error}"))?;
         }
     }
     Ok(Outcome::Accepted(outcome_class("patch", &[changes.len()])))
@@ -224,8 +224,10 @@ fn check_path(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let (mut class, mut accepted) = (0, false);
     match probe.decode(|| Path::from_encoded(encoded)) {
         Err(error) => class ^= outcome_class(&error.to_string(), &[]),
-        Ok(path) if path.as_bytes() != input => return Err("it is encoded in another way".into()),
-        Ok(path) if Path::parse(&path.to_text()).as_ref() != Ok(&path) => return Err(format!("{path:?} is read as another path")),
+        Ok(path) if path.as_bytes() != input => return Err("accepted a non-canonical path encoding".into()),
+        Ok(path) if Path::parse(&path.to_text()).as_ref() != Ok(&path) => {
+            return Err(format!("{path:?} does not round-trip through text"));
+        }
         Ok(path) => {
             accepted = true;
             class ^= outcome_class("encoded", &[path.depth()]);
@@ -234,14 +236,16 @@ fn check_path(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     if let Ok(text) = std::str::from_utf8(input) {
         match probe.decode(|| Path::parse(text)) {
             Err(error) => class ^= outcome_class(&format!("text: {error}"), &[]),
-            Ok(path) if path.to_text() != text => return Err(format!("{text:?} has another spelling, {:?}", path.to_text())),
+            Ok(path) if path.to_text() != text => {
+                return Err(format!("accepted {text:?}, a non-canonical form of {:?}", path.to_text()));
+            }
             Ok(path) => {
                 let checked = Path::from_encoded(Bytes::copy_from_slice(path.as_bytes()));
                 if checked.as_ref() != Ok(&path) || Path::from_segments(path.segments()).as_ref() != Ok(&path) {
-                    return Err(format!("{path:?} is not the path of its names"));
+                    return Err(format!("{path:?} does not round-trip through bytes or segments"));
                 }
                 if path.ancestors().any(|ancestor| !ancestor.contains(&path)) {
-                    return Err(format!("{path:?} does not lie below what is above it"));
+                    return Err(format!("{path:?} is not contained in all its ancestors"));
                 }
                 accepted = true;
                 class ^= outcome_class("text", &[path.depth()]);
@@ -279,7 +283,7 @@ fn check_line(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         [format!("{} : {}", quoted(&line.key), line.json), format!("{{\"value\":{},\"key\":{}}}\r\n", line.json, quoted(&line.key))]
     {
         if parse_line(equivalent.as_bytes()) != Ok(Some(line.clone())) {
-            return Err(format!("{equivalent:?} says something else than {line:?}"));
+            return Err(format!("{equivalent:?} does not parse as {line:?}"));
         }
     }
     match leaves_from_json(line.json.as_bytes(), &Path::ROOT) {
@@ -294,7 +298,7 @@ fn check_token(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let Ok(text) = std::str::from_utf8(input) else { return Ok(Outcome::Rejected(outcome_class("no text", &[]))) };
     match probe.decode(|| Sealed::from_text(text)) {
         Err(error) => Ok(Outcome::Rejected(outcome_class(&error.to_string(), &[text.len() % 4]))),
-        Ok(signed) if Sealed::to_text(&signed) != text.trim() => Err(format!("{text:?} has another spelling")),
+        Ok(signed) if Sealed::to_text(&signed) != text.trim() => Err(format!("accepted the non-canonical {text:?}")),
         Ok(signed) => Ok(Outcome::Accepted(outcome_class("token", &[signed.len()]))),
     }
 }

@@ -79,7 +79,7 @@ fn contexts() -> Vec<Vec<u8>> {
 
 fn entries() -> Vec<Vec<u8>> {
     let document = |text: &str| {
-        let leaves = leaves_from_json(text.as_bytes(), &Path::ROOT).expect("a document");
+        let leaves = leaves_from_json(text.as_bytes(), &Path::ROOT).expect("a valid document");
         let version = |(n, leaf): (u64, henge::vclock::Leaf)| {
             leaf.into_version(Dot { actor: Actor(n % 3), counter: (7 + n % 2) << 32 | (n + 1) }, Timestamp(n << 15), n % 4)
         };
@@ -181,7 +181,9 @@ fn check_dot_set(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let mut rest = input;
     match probe.decode(|| decode_seen(&mut rest)) {
         Err(error) => Ok(Outcome::Rejected(outcome_class(&error.to_string(), &[]))),
-        Ok(dots) if encoded(&dots) != input[..input.len() - rest.len()] => Err(format!("{dots:?} has another spelling")),
+        Ok(dots) if encoded(&dots) != input[..input.len() - rest.len()] => {
+            Err(format!("accepted a non-canonical encoding of {dots:?}"))
+        }
         Ok(dots) => Ok(Outcome::Accepted(outcome_class("seen", &[dots.interval_count(), dots.runs().count()]))),
     }
 }
@@ -189,8 +191,10 @@ fn check_dot_set(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
 fn check_context(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     match probe.decode(|| Sealed::open(input, &KEYS, KEY)) {
         Err(error) => Ok(Outcome::Rejected(outcome_class(&error.to_string(), &[]))),
-        Ok(signed) if signed.seal(&KEYS, KEY) != input => Err(format!("{signed:?} has another spelling")),
-        Ok(_) if Sealed::from_text(&Sealed::to_text(input)).as_deref() != Ok(input) => Err("its text is another".into()),
+        Ok(signed) if signed.seal(&KEYS, KEY) != input => Err(format!("accepted a non-canonical encoding of {signed:?}")),
+        Ok(_) if Sealed::from_text(&Sealed::to_text(input)).as_deref() != Ok(input) => {
+            Err("the context does not round-trip through text".into())
+        }
         Ok(signed) => {
             let sizes = [signed.live.interval_count(), signed.context.interval_count()];
             Ok(Outcome::Accepted(outcome_class("context", &sizes)))
@@ -205,10 +209,10 @@ fn same(a: &Entry, b: &Entry) -> bool {
 fn check_entry(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
     let packed = Bytes::copy_from_slice(input);
     let (head, with_context) = probe.decode(|| (plain(&packed), plain_with_context(&packed, |_| {})));
-    let fixed_path = Path::parse("a.b").expect("a path");
+    let fixed_path = Path::parse("a.b").expect("a valid path");
     let entry = match probe.decode(|| unpack(&packed)) {
         Ok(entry) => entry,
-        Err(_) if head.is_some() || with_context.is_some() => return Err("it is no entry, and has the head of one".into()),
+        Err(_) if head.is_some() || with_context.is_some() => return Err("the fast path accepts an invalid entry".into()),
         Err(error) => {
             // `select` may miss corruption outside the selected path, but must still be safe.
             let selected = probe.decode(|| select(&packed, &fixed_path)).is_ok();
@@ -216,19 +220,19 @@ fn check_entry(input: &[u8], probe: &mut Probe) -> Result<Outcome, String> {
         }
     };
     if pack(&entry) != packed {
-        return Err(format!("{entry:?} has another spelling"));
+        return Err(format!("accepted a non-canonical encoding of {entry:?}"));
     }
-    let bare = unpack(&pack_bare(&entry)).map_err(|error| format!("without its values it is none: {error}"))?;
+    let bare = unpack(&pack_bare(&entry)).map_err(|error| format!("cannot decode the entry packed without values: {error}"))?;
     if !bare.dots().eq(entry.dots()) {
-        return Err("without its values it has other dots".into());
+        return Err("packing without values changes the dots".into());
     }
     let middle = entry.versions().get(entry.versions().len() / 2).map_or(&fixed_path, |version| &version.path);
     for path in [&fixed_path, middle] {
-        let selected = probe.decode(|| select(&packed, path)).map_err(|error| format!("{path:?} cannot be selected: {error}"))?;
+        let selected = probe.decode(|| select(&packed, path)).map_err(|error| format!("cannot select {path:?}: {error}"))?;
         let is_wanted = |version: &&Version| path.contains(&version.path) || version.path.contains(path);
         let wanted = entry.versions().iter().filter(is_wanted).cloned().collect::<Vec<_>>();
         if !same(&selected, &Entry::new(wanted, entry.context().clone())) {
-            return Err(format!("{path:?} is {selected:?}"));
+            return Err(format!("selecting {path:?} wrongly returns {selected:?}"));
         }
         // Render as a client read would.
         let _ = render(&entry, path, 1, false);
