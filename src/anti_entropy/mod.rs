@@ -7,28 +7,28 @@
 //! |---|---|
 //! | `pull` | The requesting side of a pull |
 //! | `walk` | The Merkle walk, which finds the keys that differ |
-//! | `serve` | The responding side: context snapshots, and responses waiting for disk reads |
-//! | `rounds` | Pull scheduling and results |
+//! | `responder` | The responding side: context snapshots, and responses waiting for disk reads |
+//! | `scheduler` | Pull scheduling and results |
 //! | `throttle` | Rate limiting under client load |
-//! | `closing` | Clock gap sealing |
-//! | `strangers` | Detection of orphaned actors |
+//! | `clock_gaps` | Clock gap sealing |
+//! | `orphans` | Detection of orphaned actors |
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod closing;
+mod clock_gaps;
 
-pub use closing::{Closing, Gap};
+pub use clock_gaps::{Closing, Gap};
+mod orphans;
 mod pull;
-mod rounds;
-mod serve;
-mod strangers;
+mod responder;
+mod scheduler;
 mod throttle;
 mod walk;
 
+pub use orphans::Strangers;
 pub use pull::{Figures, Next, Pull, Taking};
-pub use rounds::{Ended, Pairing, Rounds};
-pub use serve::Serving;
-pub use strangers::Strangers;
+pub use responder::Serving;
+pub use scheduler::{Ended, Pairing, Rounds};
 pub(crate) use throttle::Throttle;
 
 mod gap_detection;

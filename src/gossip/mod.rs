@@ -12,18 +12,20 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod broadcast;
+mod clock_skew;
+mod config;
 mod health;
-mod news;
-mod offsets;
-mod pace;
-mod probing;
-mod round;
+mod probe;
+mod probe_order;
 mod suspicion;
 mod swim;
+#[cfg(test)]
+mod testing;
 #[cfg(test)]
 mod tests;
 mod view;
 
-pub use pace::Pace;
+pub use config::Pace;
 pub use swim::{Event, Moment, Outcome, Swim};
 pub use view::{Change, MemberState, View};

@@ -1,10 +1,10 @@
 //! The SWIM state machine and its message handlers.
 
+use super::broadcast::NewsQueue;
+use super::clock_skew::Offsets;
+use super::config::Pace;
 use super::health::LocalHealth;
-use super::news::NewsQueue;
-use super::offsets::Offsets;
-use super::pace::Pace;
-use super::probing::Probing;
+use super::probe::Probing;
 use super::suspicion::Suspicion;
 use super::view::{Change, MemberState, View, own_contribution};
 use crate::broken::{Rule, is_broken};
@@ -463,7 +463,7 @@ impl Swim {
     /// suspicions, which may be stale.
     fn notice(&mut self, now: Moment) {
         let late_ms = self.wake_ms.map_or(0, |wake_ms| now.monotonic_ms.saturating_sub(wake_ms));
-        if !self.pace.local_health || late_ms <= super::pace::LATE_MS {
+        if !self.pace.local_health || late_ms <= super::config::LATE_MS {
             return;
         }
         let suspected: Vec<MemberId> = self.view.suspicions().map(|(member, _)| member).collect();

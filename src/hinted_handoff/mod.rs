@@ -6,13 +6,13 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod delivery;
 mod expired;
-mod paying;
 #[cfg(test)]
 mod tests;
 
+pub use delivery::{Handoff, Payment};
 pub use expired::without_expired;
-pub use paying::{Handoff, Payment};
 
 mod delivery_message;
 pub(crate) use delivery_message::delivery_message;

@@ -33,7 +33,7 @@ pub fn element_member(name: &str) -> Bytes {
 mod tests {
     use super::*;
     use crate::vclock::Path;
-    use crate::vclock::sampling::check;
+    use crate::vclock::testing::check;
     use proptest::prelude::*;
 
     #[test]

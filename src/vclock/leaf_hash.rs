@@ -68,7 +68,7 @@ fn fixed(dot: Dot, kind: Kind, expiry_ms: u64, path_bytes: usize, value: &[u8]) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vclock::sampling::{check, entry, version};
+    use crate::vclock::testing::{check, entry, version};
     use crate::vclock::{Path, Seen};
     use proptest::prelude::*;
 

@@ -5,16 +5,16 @@
 mod counter;
 mod document;
 mod dot;
+mod dot_set;
+mod dot_set_codec;
 mod element;
 mod entry;
 mod leaf_hash;
 mod packed;
 mod path;
+mod signed_context;
 #[cfg(test)]
-mod sampling;
-mod sealed;
-mod seen;
-mod seen_codec;
+mod testing;
 #[cfg(test)]
 mod tests;
 mod time;
@@ -28,6 +28,8 @@ pub use document::{
     render, set, strip_bom,
 };
 pub use dot::{Actor, Dot, Dots, Start};
+pub use dot_set::{Interval, Seen};
+pub use dot_set_codec::{decode_seen, encode_seen};
 pub use element::{element_member, element_name};
 pub use entry::{Entry, Kind, Version, Versions, expiry_among, term_of};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};
@@ -36,8 +38,6 @@ pub use packed::{
     PackError, Plain, WithoutContext, pack, pack_bare, pack_plain, plain, plain_with_context, select, unpack, without_context,
 };
 pub use path::{Path, PathError};
-pub use sealed::{SealError, SealKey, SealKeys, Sealed};
-pub use seen::{Interval, Seen};
-pub use seen_codec::{decode_seen, encode_seen};
+pub use signed_context::{SealError, SealKey, SealKeys, Sealed};
 pub use time::{HybridClock, Timestamp};
 pub use typed::{CONTENT_TYPE_BYTES_MAX, Typed, TypedError};

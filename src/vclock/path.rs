@@ -245,7 +245,7 @@ pub(super) fn check_encoded(encoded: &[u8]) -> Result<(), PathError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vclock::sampling::{check, name};
+    use crate::vclock::testing::{check, name};
     use proptest::prelude::*;
 
     fn path(segments: &[&str]) -> Path {

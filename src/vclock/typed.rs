@@ -107,7 +107,7 @@ fn is_token(name: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vclock::sampling::{check, mangled};
+    use crate::vclock::testing::{check, mangled};
     use proptest::prelude::*;
 
     fn content_type() -> impl Strategy<Value = String> {

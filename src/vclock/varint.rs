@@ -117,7 +117,7 @@ pub(super) fn take_array<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], P
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vclock::sampling::check;
+    use crate::vclock::testing::check;
     use proptest::prelude::*;
 
     #[test]

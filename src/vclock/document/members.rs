@@ -63,7 +63,7 @@ fn split(packed: &[u8]) -> Option<(&[u8], &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vclock::sampling::check;
+    use crate::vclock::testing::check;
     use proptest::prelude::*;
 
     #[test]

@@ -14,6 +14,8 @@ mod members;
 mod merge_patch;
 mod render;
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 mod tests;
 
 pub use json::strip_bom;

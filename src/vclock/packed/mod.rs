@@ -1,6 +1,6 @@
 //! The binary encoding of an entry, used both on the wire and in the WAL.
 //!
-//! Integers are varints unless a width in bytes is given; see `seen_codec` for contexts. The encoding is canonical: any input that
+//! Integers are varints unless a width in bytes is given; see `dot_set_codec` for contexts. The encoding is canonical: any input that
 //! decodes re-encodes to the same bytes. The first byte selects one of three forms.
 //!
 //! **A plain entry** (one version at the root path, empty explicit context) has a fixed-layout header, so a put can inspect it
@@ -31,13 +31,13 @@
 //! n and generations are Unix seconds, so a delta across generations would take seven bytes. And each block can be decoded
 //! independently.
 
-mod general;
-mod read;
-mod short;
+mod decode;
+mod encode;
+mod plain;
 #[cfg(test)]
 mod tests;
 
-pub use short::{Plain, WithoutContext, pack_plain, plain, plain_with_context, without_context};
+pub use plain::{Plain, WithoutContext, pack_plain, plain, plain_with_context, without_context};
 
 use super::{Entry, Kind, Path, PathError};
 use bytes::Bytes;
@@ -107,16 +107,16 @@ pub(crate) fn pack_single(version: &super::Version, context: &super::Seen) -> By
 
 fn pack_as(entry: &Entry, bare: bool) -> Bytes {
     match entry.versions() {
-        [version] if version.path.is_root() => short::pack_short(version, entry.context(), bare),
-        _ => general::pack_general(entry, bare),
+        [version] if version.path.is_root() => plain::pack_short(version, entry.context(), bare),
+        _ => encode::pack_general(entry, bare),
     }
 }
 
 /// Decodes an entry. Its values are slices of `packed` and keep it alive; its paths share one allocation.
 pub fn unpack(packed: &Bytes) -> Result<Entry, PackError> {
     match packed.first().ok_or(PackError::Truncated)? & FORM {
-        PLAIN | PLAIN_CONTEXT => short::unpack_short(packed),
-        _ => read::unpack_general(packed),
+        PLAIN | PLAIN_CONTEXT => plain::unpack_short(packed),
+        _ => decode::unpack_general(packed),
     }
 }
 
@@ -124,8 +124,8 @@ pub fn unpack(packed: &Bytes) -> Result<Entry, PackError> {
 /// input must be fully unpacked once.
 pub fn select(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
     match packed.first().ok_or(PackError::Truncated)? & FORM {
-        PLAIN | PLAIN_CONTEXT => short::unpack_short(packed),
-        _ => read::select_general(packed, path),
+        PLAIN | PLAIN_CONTEXT => plain::unpack_short(packed),
+        _ => decode::select_general(packed, path),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limits::DOCUMENT_LEAVES_MAX;
-use crate::vclock::sampling::{check, entry, mangled, path, version};
+use crate::vclock::testing::{check, entry, mangled, path, version};
 use crate::vclock::{Actor, Dot, Interval, Seen, Timestamp, Version, draft, leaves_from_json, render, set};
 use proptest::prelude::*;
 use rand::rngs::ChaCha8Rng;

@@ -1,12 +1,12 @@
-//! Property tests of dots, contexts, clocks and entries, and a small model of the replication protocol built on them.
+//! Property tests of dots, contexts, clocks and entries, and runs of the replication protocol model.
 
+mod dot_set;
 mod history;
-mod laws;
-mod rules;
-mod seen;
-mod world;
+mod mutants;
+mod properties;
 
-use super::{Actor, Dot, Entry, Kind, Path, Seen, Timestamp, Version};
+use super::testing::version_of;
+use super::{Actor, Dot, Entry, Seen, Timestamp, Version};
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
@@ -23,24 +23,6 @@ fn dot(actor: u64, counter: u64) -> Dot {
 /// A version whose content is determined by its dot, as in a correct system.
 fn version(dot: Dot) -> Version {
     version_of(dot, dot.counter as u8 % 3, dot.counter as u32)
-}
-
-/// A version of the given leaf with `number` as its value.
-fn version_of(dot: Dot, leaf: u8, number: u32) -> Version {
-    let (kind, value) = (Kind::Scalar, Bytes::from([&[leaf][..], &number.to_be_bytes()[..]].concat()));
-    Version { dot, path: path_of(leaf), kind, value, time: Timestamp(number.into()), expiry_ms: 0 }
-}
-
-/// The leaf and the number of a version made by `version_of`.
-fn leaf_and_number(version: &Version) -> (u8, u32) {
-    let value = &version.value;
-    (value[0], u32::from_be_bytes([value[1], value[2], value[3], value[4]]))
-}
-
-/// The path of a leaf; leaf 0 is the whole value.
-fn path_of(leaf: u8) -> Path {
-    let encoded = if leaf == 0 { Bytes::new() } else { Bytes::from(vec![b'a' + leaf, 0]) };
-    Path::from_encoded(encoded).expect("a path of at most one segment")
 }
 
 fn few_dots() -> impl Strategy<Value = Vec<Dot>> {

@@ -2,7 +2,7 @@
 
 use super::{EXPIRY, FORM, KIND, PLAIN, PLAIN_CONTEXT, PackError, kind_of};
 use crate::broken::{Rule, is_broken};
-use crate::vclock::seen_codec::{each_interval, spell_seen};
+use crate::vclock::dot_set_codec::{each_interval, spell_seen};
 use crate::vclock::varint::{bytes_of, put, take_bytes, take_count};
 use crate::vclock::{Actor, Dot, Entry, Interval, Kind, Path, Seen, Timestamp, Version, decode_seen};
 use bytes::Bytes;
@@ -45,7 +45,7 @@ pub fn plain(packed: &[u8]) -> Option<Plain> {
     Some(Plain { dot, kind, time: Timestamp(word(packed, 17)?), expiry_ms, value: head..packed.len() })
 }
 
-/// Like [`plain`], but also accepts an explicit context, as sent by a put, and passes its intervals to `each`. Returns `None` if
+/// Like [`plain()`], but also accepts an explicit context, as sent by a put, and passes its intervals to `each`. Returns `None` if
 /// the context is malformed.
 #[inline]
 pub fn plain_with_context(packed: &[u8], mut each: impl FnMut(Interval)) -> Option<Plain> {

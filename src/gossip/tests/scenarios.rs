@@ -1,7 +1,7 @@
 //! Gossip scenarios: failures, pauses, restarts and identity changes.
 
-use super::super::{Event, MemberState};
-use super::{Net, record};
+use crate::gossip::testing::{Net, record};
+use crate::gossip::{Event, MemberState};
 use crate::message::{EndedActor, Gossip, MemberRecord, News};
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Start};

@@ -113,7 +113,7 @@ pub(super) fn each_interval(bytes: &mut &[u8], mut each: impl FnMut(Interval)) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vclock::sampling::{check, mangled, seen};
+    use crate::vclock::testing::{check, mangled, seen};
     use proptest::prelude::*;
     use std::cell::Cell;
 

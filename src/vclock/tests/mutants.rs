@@ -1,6 +1,6 @@
 //! Checks that the protocol model is correct as is, and that each mutant breaks it.
 
-use super::world::{self, Rule, World};
+use crate::vclock::testing::model::{self, Rule, World};
 
 /// Asserts that one of the first `seeds` runs detects the mutant. `seeds` must not exceed `SOUND`, the number of seeds that the
 /// `random_worlds_…` test shows to pass without mutants.
@@ -80,7 +80,7 @@ fn pull_must_compare_every_key_before_merging_clocks() {
 
 #[test]
 fn pull_must_recheck_concurrent_arrivals() {
-    a_directed_run_needs(Rule::LateTakeover, world::late_arrival);
+    a_directed_run_needs(Rule::LateTakeover, model::late_arrival);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn pull_must_not_outlive_either_store() {
 
 #[test]
 fn explicit_contexts_must_be_exchanged_where_the_live_dots_are_equal() {
-    a_directed_run_needs(Rule::SkipContexts, world::delete_before_write);
+    a_directed_run_needs(Rule::SkipContexts, model::delete_before_write);
 }
 
 #[test]
@@ -115,10 +115,10 @@ fn blind_write_must_supersede_siblings_reported_by_replicas() {
 
 #[test]
 fn messages_from_a_fenced_generation_must_be_rejected() {
-    a_directed_run_needs(Rule::NoFence, world::write_of_an_ended_start);
+    a_directed_run_needs(Rule::NoFence, model::write_of_an_ended_start);
 }
 
 #[test]
 fn clock_gap_must_stay_open_while_a_hint_holds_one_of_its_dots() {
-    a_directed_run_needs(Rule::CloseEarly, world::hint_of_an_ended_start);
+    a_directed_run_needs(Rule::CloseEarly, model::hint_of_an_ended_start);
 }

@@ -58,7 +58,7 @@ impl World {
     }
 
     /// Seals all clock gaps and reports any remaining explicit context. A deleted key must use no space.
-    pub(in super::super) fn leftover(&mut self) -> Option<String> {
+    pub(in crate::vclock) fn leftover(&mut self) -> Option<String> {
         self.close_everything();
         for owner in self.owners() {
             for (key, entry) in &self.peers[owner].store.entries {
@@ -71,7 +71,7 @@ impl World {
     }
 
     /// The number of keys that were written or deleted and now have no entry.
-    pub(in super::super) fn absent(&self) -> usize {
+    pub(in crate::vclock) fn absent(&self) -> usize {
         let store = &self.peers[self.owners()[0]].store;
         let written: BTreeSet<u8> = self.writes.iter().map(|write| write.key).collect();
         written.into_iter().filter(|key| !store.entries.contains_key(key)).count()

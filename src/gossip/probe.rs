@@ -1,7 +1,7 @@
 //! SWIM probes: one direct probe per period, indirect probes if it times out, and probes relayed for other peers.
 
-use super::pace::Pace;
-use super::round::{Round, below, shuffle};
+use super::config::Pace;
+use super::probe_order::{Round, below, shuffle};
 use super::swim::{Moment, Outcome, Swim};
 use super::view::MemberState;
 use crate::limits::MEMBERS_MAX;

@@ -1,15 +1,15 @@
 //! A seeded model of one partition with its owners, fallback nodes and faults, built on the real dots, dot sets and entries. Each
 //! protocol rule has a mutant that disables it, so a failing run shows why the rule is needed.
 
-mod change;
-mod directed;
-mod judge;
+mod checker;
+mod faults;
 mod peer;
 mod pull;
 mod request;
+mod scenarios;
 mod store;
 
-pub(super) use directed::{delete_before_write, hint_of_an_ended_start, late_arrival, write_of_an_ended_start};
+pub(in crate::vclock) use scenarios::{delete_before_write, hint_of_an_ended_start, late_arrival, write_of_an_ended_start};
 
 use super::*;
 use peer::Peer;
@@ -22,7 +22,7 @@ const KEYS: u8 = 3;
 
 /// The mutants. Each variant describes the bug it injects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Rule {
+pub(in crate::vclock) enum Rule {
     /// A new dot claims its actor's earlier dots (a context as a plain version vector).
     VvOnly,
     /// Receiving an entry adds the dots of its context to the clock, not only those of its live versions.
@@ -113,7 +113,7 @@ impl Past {
 /// A simulation action.
 type Act = fn(&mut World);
 
-pub(super) struct World {
+pub(in crate::vclock) struct World {
     rng: ChaCha8Rng,
     broken: Option<Rule>,
     peers: Vec<Peer>,
@@ -131,15 +131,15 @@ pub(super) struct World {
     next_store: u64,
     bad: Option<String>,
     leaver: Option<(usize, Vec<usize>)>,
-    closing: Option<change::Closing>,
+    closing: Option<faults::Closing>,
     /// Retired actors, each with an upper bound on its counters.
     ended: Vec<(Actor, u64)>,
     /// Number of disks destroyed or corrupted.
-    pub(super) disasters: usize,
+    pub(in crate::vclock) disasters: usize,
     /// Number of counter ranges sealed.
-    pub(super) closed: usize,
+    pub(in crate::vclock) closed: usize,
     /// A leaf was seen with more than one version.
-    pub(super) had_siblings: bool,
+    pub(in crate::vclock) had_siblings: bool,
 }
 
 impl World {
@@ -171,7 +171,7 @@ impl World {
     }
 
     /// A world of five peers, some of them owners.
-    pub(super) fn new(seed: u64, broken: Option<Rule>) -> World {
+    pub(in crate::vclock) fn new(seed: u64, broken: Option<Rule>) -> World {
         let mut world = World::empty(seed, broken, 5);
         (world.replicas, world.quorum) = world.pick(&[(3, 2), (3, 2), (2, 1), (1, 1)]);
         for peer in &mut world.peers[..world.replicas] {
@@ -218,7 +218,7 @@ impl World {
     }
 
     /// Runs the seed's history, lets the replicas converge, and returns any violation.
-    pub(super) fn run(&mut self) -> Option<String> {
+    pub(in crate::vclock) fn run(&mut self) -> Option<String> {
         const ACTS: [(Act, u32); 10] = [
             (World::write, 30),
             (World::read, 15),

@@ -134,7 +134,7 @@ fn is_worth(old: &News, newer: Rank, is_record: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gossip::tests::record;
+    use crate::gossip::testing::record;
     use crate::vclock::Start;
 
     fn suspect(id: u128, incarnation: u32, from: u128) -> News {

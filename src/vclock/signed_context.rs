@@ -3,11 +3,11 @@
 //! ```text
 //! version: 1 = 1 | signing key number: 1 | context | live dots | MAC: 16
 //! ```
-//! Both dot sets use the `seen_codec` encoding. The MAC is SipHash-2-4-128 over the version, the signing key number, the data key's
+//! Both dot sets use the `dot_set_codec` encoding. The MAC is SipHash-2-4-128 over the version, the signing key number, the data key's
 //! length (4 bytes, little-endian), the data key and both sets. With a forged context, a client could supersede versions it never
 //! read, or inject dots that were never issued.
 
-use super::seen_codec::spell_seen;
+use super::dot_set_codec::spell_seen;
 use super::{PackError, Seen, decode_seen};
 use crate::limits::CONTEXT_BYTES_MAX;
 use bytes::Bytes;
@@ -182,7 +182,7 @@ fn is_same(a: &[u8; MAC_BYTES], b: &[u8; MAC_BYTES]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vclock::sampling::{check, mangled, seen};
+    use crate::vclock::testing::{check, mangled, seen};
     use crate::vclock::{Actor, Dot};
     use proptest::prelude::*;
 

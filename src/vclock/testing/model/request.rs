@@ -149,7 +149,7 @@ impl World {
         asked.iter().for_each(|at| self.peers[*at].save());
         let mut entry = self.peers[asked[0]].view(key);
         asked[1..].iter().for_each(|at| entry.merge(self.peers[*at].view(key)));
-        self.had_siblings |= judge::has_siblings(&entry);
+        self.had_siblings |= checker::has_siblings(&entry);
         let numbers = entry.versions().iter().map(|version| leaf_and_number(version).1).collect();
         let session = Session { numbers, context: entry.context().clone(), live: entry.dots().collect() };
         let client = self.rng.random_range(0..3);

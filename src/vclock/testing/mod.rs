@@ -1,4 +1,6 @@
-//! Deterministic generators for this module's property tests.
+//! Deterministic generators for this module's property tests, and a model of the replication protocol.
+
+pub(super) mod model;
 
 use super::{Actor, Dot, Entry, Interval, Kind, Path, Seen, Timestamp, Version};
 use bytes::Bytes;
@@ -126,4 +128,22 @@ pub(super) fn mangled(valid: impl Strategy<Value = Bytes>) -> impl Strategy<Valu
         bytes
     });
     prop_oneof![4 => harmed, 1 => prop::collection::vec(any::<u8>(), 0..80)]
+}
+
+/// A version of the given leaf with `number` as its value.
+pub(super) fn version_of(dot: Dot, leaf: u8, number: u32) -> Version {
+    let (kind, value) = (Kind::Scalar, Bytes::from([&[leaf][..], &number.to_be_bytes()[..]].concat()));
+    Version { dot, path: path_of(leaf), kind, value, time: Timestamp(number.into()), expiry_ms: 0 }
+}
+
+/// The leaf and the number of a version made by `version_of`.
+fn leaf_and_number(version: &Version) -> (u8, u32) {
+    let value = &version.value;
+    (value[0], u32::from_be_bytes([value[1], value[2], value[3], value[4]]))
+}
+
+/// The path of a leaf; leaf 0 is the whole value.
+fn path_of(leaf: u8) -> Path {
+    let encoded = if leaf == 0 { Bytes::new() } else { Bytes::from(vec![b'a' + leaf, 0]) };
+    Path::from_encoded(encoded).expect("a path of at most one segment")
 }

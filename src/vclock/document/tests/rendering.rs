@@ -139,7 +139,7 @@ fn expired_versions_are_hidden_by_the_readers_clock() {
 #[test]
 fn render_accounts_for_every_live_version() {
     let conflicts = Cell::new(0);
-    check("readings", 4_000, (crate::vclock::sampling::entry(), path()), |(entry, at)| {
+    check("readings", 4_000, (crate::vclock::testing::entry(), path()), |(entry, at)| {
         let live = |v: &&Version| at.contains(&v.path) && (entry.expiry_of(v) == 0 || entry.expiry_of(v) > 50);
         let dots: Vec<Dot> = entry.versions().iter().filter(live).map(|v| v.dot).collect();
         for last_writer_wins in [false, true] {

@@ -110,7 +110,7 @@ fn invalid_json_is_rejected_with_line_and_column() {
 #[test]
 fn parser_accepts_the_same_inputs_as_serde_json() {
     let accepted = Cell::new(0u32);
-    let texts = crate::vclock::sampling::mangled(doc().prop_map(|doc| doc.sloppy_text().into()));
+    let texts = crate::vclock::testing::mangled(doc().prop_map(|doc| doc.sloppy_text().into()));
     let pieces = prop::sample::select(vec![
         "{",
         "}",

@@ -1,7 +1,7 @@
 //! Property tests: merging into a view is order-independent, idempotent and monotonic.
 
-use super::super::{MemberState, View};
-use super::record;
+use crate::gossip::testing::record;
+use crate::gossip::{MemberState, View};
 use crate::message::{EndedActor, MemberRecord, Rank};
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Start};

@@ -1,7 +1,7 @@
 //! Scripted races that random runs rarely hit. The first two matter because an owner may drop its replica after the pull, and with
 //! it the only record of the delete.
 
-use super::change::Closing;
+use super::faults::Closing;
 use super::store::range;
 use super::*;
 
@@ -21,7 +21,7 @@ fn delete(entry: &Entry) -> Entry {
 }
 
 /// During a pull from 0, peer 1 receives a late duplicate of a write that 0 has deleted.
-pub(in super::super) fn late_arrival(broken: Option<Rule>) -> Option<String> {
+pub(in crate::vclock) fn late_arrival(broken: Option<Rule>) -> Option<String> {
     let (mut world, entry) = owners_and_write(broken);
     world.peers[0].take(KEY, &entry, &NOBODY);
     world.peers[0].take(KEY, &delete(&entry), &NOBODY);
@@ -33,7 +33,7 @@ pub(in super::super) fn late_arrival(broken: Option<Rule>) -> Option<String> {
 }
 
 /// Peer 0 deletes a write that exists only as a hint. Peer 1 pulls from 0, then receives the hint.
-pub(in super::super) fn delete_before_write(broken: Option<Rule>) -> Option<String> {
+pub(in crate::vclock) fn delete_before_write(broken: Option<Rule>) -> Option<String> {
     let (mut world, entry) = owners_and_write(broken);
     world.peers[2].take(KEY, &entry, &NOBODY);
     world.peers[0].take(KEY, &delete(&entry), &NOBODY);
@@ -45,7 +45,7 @@ pub(in super::super) fn delete_before_write(broken: Option<Rule>) -> Option<Stri
 
 /// Peer 0 overwrites a fully replicated value and loses power before syncing. Peer 2 seals that generation; then the write reaches
 /// 1.
-pub(in super::super) fn write_of_an_ended_start(broken: Option<Rule>) -> Option<String> {
+pub(in crate::vclock) fn write_of_an_ended_start(broken: Option<Rule>) -> Option<String> {
     let (mut world, entry) = owners_and_write(broken);
     (world.peers[2].owner, world.peers[2].complete) = (true, true);
     for peer in &mut world.peers {
@@ -66,7 +66,7 @@ pub(in super::super) fn write_of_an_ended_start(broken: Option<Rule>) -> Option<
 }
 
 /// Peer 2 coordinates a write as a fallback node and keeps the hint across a restart. Peer 0 tries to seal that generation.
-pub(in super::super) fn hint_of_an_ended_start(broken: Option<Rule>) -> Option<String> {
+pub(in crate::vclock) fn hint_of_an_ended_start(broken: Option<Rule>) -> Option<String> {
     let (mut world, entry) = owners_and_write(broken);
     world.peers[2].take(KEY, &entry, &[0, 1].into());
     world.peers[2].begin(true, 1_000);
