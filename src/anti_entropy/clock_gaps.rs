@@ -9,7 +9,7 @@
 //! 2. The owner pulls from every other owner.
 //! 3. Dots that are still missing exist nowhere, and are marked as seen. Anti-entropy propagates the result.
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::coordinator::Effects;
 use crate::message::{FenceAsk, FencePromise, Message, OperationId};
 use crate::ring::{MemberId, PartitionId};
@@ -180,11 +180,13 @@ impl Closing {
             && asking.missing.remove(&from)
         {
             round.end_ms = now_ms + STALLED_MS;
-            if !is_broken(Rule::CloseEarly) {
-                promise.hinted.iter().for_each(|partition| _ = asking.partitions.remove(&PartitionId(*partition)));
-            }
+            let mut hinted = &promise.hinted[..];
+            mutant!(CloseEarly, hinted = &[]);
+            hinted.iter().for_each(|partition| _ = asking.partitions.remove(&PartitionId(*partition)));
         }
-        if !round.gaps.values().all(|asking| asking.missing.len() <= usize::from(is_broken(Rule::PromiseMissing))) {
+        let mut is_fenced = round.gaps.values().all(|asking| asking.missing.is_empty());
+        mutant!(PromiseMissing, is_fenced = round.gaps.values().all(|asking| asking.missing.len() <= 1));
+        if !is_fenced {
             return Vec::new();
         }
         let partitions: BTreeSet<PartitionId> = round.gaps.values().flat_map(|asking| asking.partitions.iter().copied()).collect();

@@ -14,7 +14,7 @@
 //! One request is in flight at a time and is resent on timeout. Responses to any other request are ignored.
 
 use super::walk::{self, Found};
-use crate::broken::{Rule, is_broken, mutant};
+use crate::broken::mutant;
 use crate::limits::{FETCH_KEYS_MAX, PULL_ANSWER_MS, PULL_TRIES_MAX, WALK_PREFIXES_MAX, WALK_PREFIXES_OPEN_MAX};
 use crate::message::{Compare, Compared, Comparing, Entries, FetchEntries, KeyContext, OperationId, Position, Walk, Walked};
 use crate::ring::{MemberId, PartitionId};
@@ -207,8 +207,9 @@ impl Pull {
         }
         // Skip the tracked keys after a failure: a key that cannot be read or applied would be refetched forever.
         if self.fetch.is_empty() && self.open.is_empty() && self.failed.is_none() {
-            match store.late(self.id.0) {
-                Some(_) if is_broken(Rule::LateTakeover) => {}
+            let mut late = store.late(self.id.0);
+            mutant!(LateTakeover, late = None);
+            match late {
                 Some(Late::TooMany) => {
                     store.settle_all_late(self.id.0);
                     self.open.push(Nibbles::default());
@@ -296,7 +297,8 @@ impl Pull {
         self.page = (snapshot != 0).then_some((snapshot, page + 1));
         if page == 0 {
             let root = store.root(self.partition);
-            let is_equal = root.count == count && (root.sum == sum || is_broken(Rule::CountsAlone));
+            let mut is_equal = root.count == count && root.sum == sum;
+            mutant!(CountsAlone, is_equal = root.count == count);
             let was_equal = is_equal && clock_digest(store.clock(self.partition)) == digest;
             if let Some(clock) = &clock {
                 store.watch(self.id.0, self.partition, clock);
@@ -319,7 +321,8 @@ impl Pull {
             self.fetch.insert(key);
             return None;
         }
-        if is_broken(Rule::SkipContexts) || store.has_seen_of(self.partition, &key, &context) {
+        mutant!(SkipContexts, return None);
+        if store.has_seen_of(self.partition, &key, &context) {
             return None;
         }
         Some(Taking::Context { key, hash, context })
@@ -359,9 +362,8 @@ impl Pull {
         for (place, packed) in entries {
             let Some(key) = keys.get(usize::from(place)) else { return Err("received an unrequested entry".into()) };
             let mut entry = unpack(&packed).map_err(|error| format!("cannot decode a received entry: {error}"))?;
-            if !is_broken(Rule::EntriesUnfilled) {
-                entry.fill(clock);
-            }
+            entry.fill(clock);
+            mutant!(EntriesUnfilled, entry = unpack(&packed).expect("decoded above"));
             if missing.remove(key) {
                 takings.push(Taking::Entry { key: key.clone(), packed: pack(&entry) });
             }

@@ -3,7 +3,7 @@
 //! Both tries may change during the walk. Each key is compared with a remote state no older than the start of the pull, which is
 //! all that a pull requires.
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{KEY_BYTES_MAX, WALK_ALONE_KEYS_MAX, WALK_ANSWER_BYTES, WALK_LIST_KEYS_MAX, WALK_PREFIXES_MAX};
 use crate::message::{Prefix, Step};
 use crate::ring::PartitionId;
@@ -160,15 +160,16 @@ fn compare_keys(
         }
         there.insert(key, *hash);
     }
-    let looked_at = there.len() - usize::from(is_broken(Rule::WalkSkips) && there.len() > 1);
-    for (key, hash) in there.iter().take(looked_at) {
+    let mut listed = there.iter();
+    mutant!(WalkSkips, _ = (there.len() > 1).then(|| listed.next_back()));
+    for (key, hash) in listed {
         if store.state_hash(partition, key) != *hash {
             found.keys.insert(key.clone().into());
         }
     }
     match store.list_below(partition, prefix, WALK_ALONE_KEYS_MAX + theirs.len()) {
-        Some(_) if is_broken(Rule::WalkOneWay) => {}
         Some(mine) => {
+            mutant!(WalkOneWay, return Ok(()));
             let lacking = mine.into_iter().filter(|(key, _)| !there.contains_key(key));
             found.keys.extend(lacking.map(|(key, _)| Bytes::from(key)));
         }

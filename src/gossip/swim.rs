@@ -7,7 +7,7 @@ use super::health::LocalHealth;
 use super::probe::Probing;
 use super::suspicion::Suspicion;
 use super::view::{Change, MemberState, View, own_contribution};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{CATCH_UP_BYTES_MAX, CLOCK_AHEAD_MS_MAX, ENDED_ACTORS_MAX, NEWS_BYTES_MAX};
 use crate::message::{EndedActor, Gossip, MemberRecord, News, Rank, Standing};
 use crate::ring::MemberId;
@@ -349,7 +349,8 @@ impl Swim {
 
     /// Broadcasts this member's record with an incarnation higher than `above`.
     fn announce(&mut self, above: u32) {
-        self.me.incarnation = above.saturating_add(u32::from(!is_broken(Rule::Unrefuted)));
+        self.me.incarnation = above.saturating_add(1);
+        mutant!(Unrefuted, self.me.incarnation = above);
         self.news.push(News::Record(Box::new(self.me.clone())));
     }
 

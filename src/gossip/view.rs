@@ -1,7 +1,7 @@
 //! The local view of all other members. Merging is monotonic and order-independent.
 
 use super::suspicion::Suspicion;
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::{MemberRecord, Rank, Standing};
 use crate::ring::MemberId;
 use crate::vclock::{Actor, Start};
@@ -47,8 +47,10 @@ impl Belief {
         (self.state, self.rank, self.suspicion) = (state, rank, None);
         match (before, state) {
             (MemberState::Dead, MemberState::Dead) => Change::Same,
-            (MemberState::Dead, _) if is_broken(Rule::ReturnUnnoticed) => Change::Same,
-            (MemberState::Dead, _) => Change::Returned,
+            (MemberState::Dead, _) => {
+                mutant!(ReturnUnnoticed, return Change::Same);
+                Change::Returned
+            }
             (_, MemberState::Dead) => Change::Died,
             _ => Change::Same,
         }
@@ -86,8 +88,9 @@ impl View {
     /// Merges a member's record. Returns `None` if the record is not newer or the member is unknown.
     pub fn merge_record(&mut self, record: &MemberRecord, now_ms: u64) -> Option<Change> {
         let belief = self.beliefs.get_mut(&record.member)?;
-        let is_news = |known: &MemberRecord| record.supersedes(known) || (is_broken(Rule::OlderRecord) && record != known);
-        if belief.record.as_ref().is_some_and(|known| !is_news(known)) {
+        let mut is_newer = belief.record.as_ref().is_none_or(|known| record.supersedes(known));
+        mutant!(OlderRecord, is_newer |= belief.record.as_ref() != Some(record));
+        if !is_newer {
             return None;
         }
         self.digest = self.digest.wrapping_sub(contribution(record.member, belief));

@@ -3,7 +3,7 @@
 //! The window grows by one with each ack. A rejection or timeout halves it and starts a backoff (additive increase, multiplicative
 //! decrease). A failed hint does not block later ones; it is retried in the next round.
 
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::{HINT_ANSWER_MS, HINT_BYTES_IN_FLIGHT_MAX, HINT_REST_MS_MAX, HINT_REST_MS_MIN, HINTS_IN_FLIGHT_MAX};
 use crate::message::{OperationId, Position};
 use crate::ring::{MemberId, PartitionId};
@@ -77,11 +77,10 @@ impl Handoff {
         if let Some(debtor) = self.debtors.get_mut(&member)
             && debtor.in_flight == 0
         {
-            if !is_broken(Rule::PaysOnce) {
-                debtor.cursor = Position(0);
-            }
             debtor.rests_until = debtor.rests_until.max(now_ms + debtor.rest_ms);
             debtor.waits = true;
+            mutant!(PaysOnce, return);
+            debtor.cursor = Position(0);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Dot sets stored as intervals, used for partition clocks and causal contexts.
 
 use super::dot::{Actor, Dot};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use smallvec::SmallVec;
 
 /// A dot set: disjoint, non-adjacent counter intervals, sorted by actor and counter.
@@ -193,9 +193,9 @@ impl Seen {
     /// True if every dot of an interval is in the set.
     #[inline]
     pub fn covers(&self, interval: &Interval) -> bool {
-        let here = self.last_from(Dot { actor: interval.actor, counter: interval.first });
-        let last = if is_broken(Rule::SubsetByLast) { self.intervals(interval.actor).last() } else { here };
-        here.is_some() && last.is_some_and(|last| interval.last <= last.last)
+        let mut candidate = self.last_from(Dot { actor: interval.actor, counter: interval.first });
+        mutant!(SubsetByLast, candidate = candidate.and(self.intervals(interval.actor).last()));
+        candidate.is_some_and(|candidate| interval.last <= candidate.last)
     }
 }
 
@@ -220,8 +220,8 @@ impl FromIterator<Dot> for Seen {
 /// True if `one` ends before `next` with a gap in between. Both must have the same actor.
 #[inline]
 fn is_apart(one: &Interval, next: &Interval) -> bool {
-    let gap = if is_broken(Rule::SeenTouches) { 2 } else { 1 };
-    one.last < next.first && next.first - one.last > gap
+    mutant!(SeenTouches, return next.first.saturating_sub(one.last) > 2);
+    one.last < next.first && next.first - one.last > 1
 }
 
 /// Sorts intervals and coalesces overlapping or adjacent ones.

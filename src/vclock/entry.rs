@@ -1,7 +1,7 @@
 //! Entries: the replicated state of a key, and its merge function.
 
 use super::{Dot, Path, Seen, Timestamp};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -115,19 +115,17 @@ impl Entry {
     /// it.
     pub fn merge(&mut self, mut other: Entry) {
         drop_gone(&mut self.versions, &other.context, &other.versions);
+        mutant!(MergeKeeps, self.versions.extend(other.versions.iter().cloned()));
         // The versions just dropped are not in `other`, so dropping them first does not affect this step.
-        if !is_broken(Rule::MergeKeeps) {
-            drop_gone(&mut other.versions, &self.context, &self.versions);
-        }
+        drop_gone(&mut other.versions, &self.context, &self.versions);
         if self.versions.is_empty() {
             self.versions = other.versions;
         } else if !other.versions.is_empty() {
             self.versions.append(&mut other.versions);
             normalize(&mut self.versions);
         }
-        if !is_broken(Rule::ContextUnmerged) {
-            self.context.union_with(&other.context);
-        }
+        mutant!(ContextUnmerged, return);
+        self.context.union_with(&other.context);
     }
 
     /// Like `merge`, but borrows `other`. Avoids cloning it in the common case that both sides have the same dots.
@@ -141,9 +139,8 @@ impl Entry {
                 *mine = theirs.clone();
             }
         }
-        if !is_broken(Rule::ContextUnmerged) {
-            self.context.union_with(&other.context);
-        }
+        mutant!(ContextUnmerged, return);
+        self.context.union_with(&other.context);
     }
 
     /// Removes from the context the dots that the partition clock already contains.

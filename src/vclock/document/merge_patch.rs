@@ -2,7 +2,7 @@
 
 use super::json::{self, Json};
 use super::{DocumentError, Growing, Leaf, leaves_from_json};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::vclock::{Dot, Entry, Kind, Path, PathError, Version, element_name};
 use bytes::Bytes;
@@ -219,7 +219,7 @@ impl<'a> Sketch<'a> {
         let mut found = false;
         for index in self.from(path)..self.versions.len() {
             if !path.contains(&self.versions[index].path) {
-                self.covered[index] |= is_broken(Rule::PatchBeside);
+                mutant!(PatchBeside, self.covered[index] = true);
                 break;
             }
             found |= !std::mem::replace(&mut self.covered[index], true);

@@ -1,7 +1,7 @@
 //! The encoding of plain entries: a single version at the root path.
 
 use super::{EXPIRY, FORM, KIND, PLAIN, PLAIN_CONTEXT, PackError, kind_of};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::vclock::dot_set_codec::{each_interval, spell_seen};
 use crate::vclock::varint::{bytes_of, put, take_bytes, take_count};
 use crate::vclock::{Actor, Dot, Entry, Interval, Kind, Path, Seen, Timestamp, Version, decode_seen};
@@ -122,8 +122,9 @@ fn spell((dot, time): (Dot, Timestamp), (kind, expiry_ms): (Kind, u64), value: &
         spell_seen(context, |piece| coded.extend_from_slice(piece));
     }
     let form = if context.is_empty() { PLAIN } else { PLAIN_CONTEXT };
-    let loses_expiry = is_broken(Rule::ExpiryUnpacked) && !context.is_empty();
-    let (expiry, head_bytes) = if expiry_ms == 0 || loses_expiry { (0, HEAD_BYTES) } else { (EXPIRY, HEAD_EXPIRY_BYTES) };
+    let mut has_expiry = expiry_ms != 0;
+    mutant!(ExpiryUnpacked, has_expiry &= context.is_empty());
+    let (expiry, head_bytes) = if has_expiry { (EXPIRY, HEAD_EXPIRY_BYTES) } else { (0, HEAD_BYTES) };
     let mut head = [0; HEAD_EXPIRY_BYTES];
     head[0] = form | expiry | kind as u8;
     for (at, word) in [(1, dot.actor.0), (9, dot.counter), (17, time.0), (HEAD_BYTES, expiry_ms)] {
