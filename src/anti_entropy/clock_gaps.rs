@@ -282,13 +282,13 @@ mod tests {
     fn gap_is_open_while_its_range_is_partly_seen() {
         let (third, fourth) = (Start(3).base(), Start(4).base());
         let is_open = |ranges: &[(u64, u64)]| gap(4).is_open(&seen(ranges), []);
-        assert!(!is_open(&[]), "an actor of which nothing is known has no gap");
-        assert!(!is_open(&[(fourth + 1, fourth + 9)]), "what it does now needs no closing");
+        assert!(!is_open(&[]), "an unknown actor has no gap");
+        assert!(!is_open(&[(fourth + 1, fourth + 9)]), "the current generation needs no sealing");
         assert!(is_open(&[(third + 1, third + 9)]));
         assert!(is_open(&[(1, third + 9), (fourth + 1, fourth + 2)]));
         assert!(!is_open(&[(1, fourth)]) && !is_open(&[(1, fourth + 7)]));
         let context: Seen = [Dot { actor: ANN, counter: third + 3 }].into_iter().collect();
-        assert!(gap(4).is_open(&Seen::new(), [&context]), "a context still has to tell what no clock does");
+        assert!(gap(4).is_open(&Seen::new(), [&context]), "a dot in an explicit context keeps the gap open");
         assert!(!gap(3).is_open(&Seen::new(), [&context]));
     }
 
@@ -299,7 +299,7 @@ mod tests {
         closing.ask(0, &mut effects);
         assert_eq!(effects.sends.len(), 3, "this peer is a member, too");
         assert!(closing.on_promise(1, ME, &promise(&[])).is_empty());
-        assert!(closing.on_promise(1, ME, &promise(&[])).is_empty(), "a promise counts once");
+        assert!(closing.on_promise(1, ME, &promise(&[])).is_empty(), "a duplicate ack is ignored");
         assert!(closing.on_promise(1, OTHER, &promise(&[])).is_empty());
         assert!(closing.take_closed(2, &|_, _| u64::MAX).is_empty());
         assert_eq!(closing.on_promise(3, THIRD, &promise(&[])), [PartitionId(4), PartitionId(9)]);
@@ -308,7 +308,7 @@ mod tests {
         let finished = |partition: PartitionId, from: MemberId| u64::from(partition.0 == 4) * (2 - u64::from(from == THIRD));
         assert!(closing.take_closed(4, &|_, _| 0).is_empty());
         assert_eq!(closing.take_closed(4, &finished), [(PartitionId(4), seen(&[(1, Start(4).base())]))]);
-        assert!(closing.take_closed(4, &finished).is_empty(), "once");
+        assert!(closing.take_closed(4, &finished).is_empty(), "a partition is sealed only once");
         assert_eq!(closing.take_closed(5, &|_, _| 8).len(), 1);
         assert_eq!(closing.closed(), 2);
         assert!(closing.next_wake() <= 5 + PRECEDENCE_MS);
@@ -336,9 +336,9 @@ mod tests {
         closing.ask(1, &mut effects);
         assert!(effects.sends.is_empty());
         closing.ask(ASK_AGAIN_MS, &mut effects);
-        assert_eq!(effects.sends.len(), 1, "only who has not answered");
+        assert_eq!(effects.sends.len(), 1, "resent only to the member that has not acked");
         closing.on_member_down(5, THIRD);
-        assert!(closing.round.is_some(), "it has promised");
+        assert!(closing.round.is_some(), "the member has already acked");
         closing.on_member_down(5, OTHER);
         assert!(closing.round.is_none());
         assert!(closing.is_due(5 + SETTLE_MS) && !closing.is_due(6 + SETTLE_MS));

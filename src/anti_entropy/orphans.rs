@@ -52,11 +52,11 @@ mod tests {
         let strange = BTreeSet::from([Actor(7), Actor(8)]);
         assert_eq!(strangers.look_into(&strange, &members(1..4)).len(), 6);
         assert!(!strangers.on_denial(MemberId(1), Actor(7)) && !strangers.on_denial(MemberId(2), Actor(7)));
-        assert!(!strangers.on_denial(MemberId(2), Actor(7)), "the same one twice");
-        assert!(!strangers.on_denial(MemberId(9), Actor(7)), "who is no member counts for nothing");
+        assert!(!strangers.on_denial(MemberId(2), Actor(7)), "a duplicate denial is ignored");
+        assert!(!strangers.on_denial(MemberId(9), Actor(7)), "a non-member's denial is ignored");
         assert_eq!(strangers.denied_by_all().count(), 0);
         let again = strangers.look_into(&strange, &members(1..4));
-        assert!(again.contains(&(MemberId(3), Actor(7))) && again.len() == 4, "only who has not answered: {again:?}");
+        assert!(again.contains(&(MemberId(3), Actor(7))) && again.len() == 4, "only unanswered queries repeat: {again:?}");
         assert!(strangers.on_denial(MemberId(3), Actor(7)));
         assert_eq!(strangers.denied_by_all().collect::<Vec<_>>(), [Actor(7)]);
     }
@@ -67,7 +67,7 @@ mod tests {
         strangers.look_into(&BTreeSet::from([Actor(7)]), &members(1..3));
         assert!(!strangers.on_denial(MemberId(1), Actor(7)) && !strangers.on_denial(MemberId(1), Actor(6)));
         strangers.look_into(&BTreeSet::new(), &members(1..3));
-        assert!(!strangers.on_denial(MemberId(2), Actor(7)), "somebody has told of it meanwhile");
+        assert!(!strangers.on_denial(MemberId(2), Actor(7)), "the actor is no longer tracked");
         assert_eq!(strangers.denied_by_all().count(), 0);
     }
 
@@ -77,7 +77,7 @@ mod tests {
         let strange: BTreeSet<Actor> = (1..=STRANGERS_MAX as u64 + 1).map(Actor).collect();
         assert_eq!(strangers.look_into(&strange, &members(1..2)).len(), STRANGERS_MAX);
         let last = Actor(STRANGERS_MAX as u64 + 1);
-        assert!(!strangers.on_denial(MemberId(1), last), "it was not asked about");
+        assert!(!strangers.on_denial(MemberId(1), last), "the actor over the limit is not tracked");
         // Resolved actors free their slots.
         assert!(strangers.look_into(&BTreeSet::from([Actor(2), last]), &members(1..2)).contains(&(MemberId(1), last)));
     }

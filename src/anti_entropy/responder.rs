@@ -183,7 +183,7 @@ fn pages(contexts: &BTreeMap<Bytes, Seen>) -> Vec<Vec<KeyContext>> {
             bytes = 0;
         }
         bytes += size;
-        pages.last_mut().expect("a page was begun").push(context);
+        pages.last_mut().expect("the first context starts a page").push(context);
     }
     pages
 }

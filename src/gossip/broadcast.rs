@@ -165,7 +165,7 @@ mod tests {
             assert!(taken.iter().map(News::bytes).sum::<usize>() <= 540);
             heard.extend(taken.iter().map(News::member));
         }
-        assert_eq!(heard.len(), 100, "each had its turn before any had a second one");
+        assert_eq!(heard.len(), 100, "every update is sent before any is repeated");
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
         queue.push(News::Record(Box::new(record(1, 1, 1))));
         assert_eq!(queue.take(10_000, 4), [News::Record(Box::new(record(1, 1, 1)))]);
         queue.push(suspect(1, 1, 8));
-        assert_eq!(queue.take(10_000, 4).len(), 2, "a word against the very record leaves it");
+        assert_eq!(queue.take(10_000, 4).len(), 2, "a suspicion at the same rank keeps the record queued");
         queue.take_back_suspicions_of(MemberId(8));
         assert_eq!(queue.take(10_000, 4).len(), 1);
     }

@@ -66,11 +66,11 @@ mod tests {
         let mut offsets = Offsets::default();
         let now = Moment { monotonic_ms: 10_000, wall_ms: 1_000_000 };
         offsets.note(MemberId(1), now, 9_000, 1_000_000);
-        assert_eq!(offsets.of(MemberId(1), now), Some(500), "it said so half a second ago");
+        assert_eq!(offsets.of(MemberId(1), now), Some(500), "the sample is half a round trip old");
         offsets.note(MemberId(1), now, 1_000, 5);
         assert_eq!(offsets.of(MemberId(1), now), Some(500));
         let jumped = Moment { monotonic_ms: 10_001, wall_ms: 1_100_001 };
-        assert_eq!(offsets.of(MemberId(1), jumped), Some(-99_500), "a jump of our own shows at once");
+        assert_eq!(offsets.of(MemberId(1), jumped), Some(-99_500), "a local clock jump shows immediately");
     }
 
     #[test]
@@ -82,11 +82,11 @@ mod tests {
             offsets.trouble(now, |_| true)
         };
         assert_eq!(with(&[]), None);
-        assert_eq!(with(&[10_060_000]), None, "a minute");
+        assert_eq!(with(&[10_060_000]), None, "exactly one minute is tolerated");
         assert!(with(&[10_060_001]).is_some_and(|trouble| trouble.contains("is 60 s behind")));
         assert!(with(&[9_000_000, 9_000_000, 10_000_000]).is_some_and(|trouble| trouble.contains("is 1000 s ahead of")));
-        assert_eq!(with(&[0, 10_000_000, 10_000_000]), None, "one of three is off, and it is another's trouble");
-        assert_eq!(with(&[u64::MAX, 10_000_000]), None, "the nearer one of two");
+        assert_eq!(with(&[0, 10_000_000, 10_000_000]), None, "one remote outlier causes no warning");
+        assert_eq!(with(&[u64::MAX, 10_000_000]), None, "the smaller of two offsets is used");
         assert!(with(&[u64::MAX]).is_some());
     }
 }

@@ -51,14 +51,14 @@ mod tests {
         let witness = |id| MemberId(id);
         let mut suspicion = Suspicion::new(1_000, witness(1), (3_000, 18_000), 3);
         assert_eq!(suspicion.expires_ms(), 19_000);
-        assert!(!suspicion.confirm(witness(1)), "it has said so already");
+        assert!(!suspicion.confirm(witness(1)), "a duplicate confirmation is ignored");
         let mut times = Vec::new();
         for id in 2..6 {
             suspicion.confirm(witness(id));
             times.push(suspicion.expires_ms());
         }
         assert_eq!(times, [11_500, 7_120, 4_000, 4_000]);
-        assert!(!suspicion.confirm(witness(9)), "nobody needs to hear of one more");
+        assert!(!suspicion.confirm(witness(9)), "surplus confirmations are not rebroadcast");
         suspicion.delay(500);
         assert_eq!(suspicion.expires_ms(), 4_500);
     }

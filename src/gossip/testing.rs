@@ -100,7 +100,7 @@ impl Net {
             match (timer, mail) {
                 (timer, Some((at_ms, place))) if timer.is_none_or(|(timer_ms, _)| at_ms <= timer_ms) && at_ms <= end_ms => {
                     self.now_ms = at_ms.max(self.now_ms);
-                    let (from, to, message) = self.mail.remove(&place).expect("it was found");
+                    let (from, to, message) = self.mail.remove(&place).expect("the message is queued");
                     self.tell(to, |swim, now, out| swim.on_message(now, MemberId(from), message, out));
                 }
                 (Some((at_ms, id)), _) if at_ms <= end_ms => {

@@ -41,7 +41,7 @@ impl Story {
     }
 
     fn paid(&mut self, id: OperationId) {
-        let payment = self.handoff.on_paid(id, ADA).expect("it was under way");
+        let payment = self.handoff.on_paid(id, ADA).expect("the delivery is in flight");
         self.owed.remove(&payment.position.0);
     }
 }
@@ -76,17 +76,17 @@ fn rejected_hint_backs_off_without_blocking_later_hints() {
     let mut story = Story::new(6);
     let sent = story.send();
     assert!(story.handoff.on_refused(story.now, sent[0].0, ADA));
-    assert_eq!(story.send(), [], "the debtor is left in peace");
+    assert_eq!(story.send(), [], "nothing is sent during the backoff");
     sent[1..].iter().for_each(|(id, _)| story.paid(*id));
     story.now += HINT_REST_MS_MIN;
     assert_eq!(story.handoff.next_wake(), Some(story.now));
     let next: Vec<u64> = story.send().iter().map(|(_, position)| *position).collect();
-    assert_eq!(next, [5, 6], "those that had not been sent yet");
+    assert_eq!(next, [5, 6], "unsent hints go first");
     story.paid(OperationId(5));
     story.paid(OperationId(6));
     assert_eq!(story.send(), []);
     story.now = story.handoff.next_wake().expect("another round");
-    assert_eq!(story.send()[0].1, 1, "and then the first again");
+    assert_eq!(story.send()[0].1, 1, "the rejected hint is retried");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn elapsed_backoff_without_pending_hints_leaves_no_timer() {
     let mut story = Story::new(1);
     let (id, _) = story.send()[0];
     story.handoff.on_refused(story.now, id, ADA);
-    story.now = story.handoff.next_wake().expect("the end of the rest");
+    story.now = story.handoff.next_wake().expect("the backoff timer is set");
     // The hint is no longer pending, for example because another peer delivered a newer write.
     story.owed.clear();
     story.handoff.on_wake(story.now);
@@ -111,7 +111,7 @@ fn unacknowledged_hints_time_out_and_are_resent() {
     assert_eq!(story.handoff.progress(ADA), (0, 0));
     for _ in 0..3 {
         story.send();
-        story.now = story.handoff.next_wake().expect("another try");
+        story.now = story.handoff.next_wake().expect("a retry is scheduled");
     }
     assert!(story.operations > 2, "they are sent again");
 }
@@ -121,7 +121,7 @@ fn delivery_starts_over_after_the_target_goes_down() {
     let mut story = Story::new(3);
     let (id, _) = story.send()[0];
     story.handoff.forget(ADA);
-    assert_eq!(story.handoff.on_paid(id, ADA), None, "an answer of before");
+    assert_eq!(story.handoff.on_paid(id, ADA), None, "a stale ack is ignored");
     assert_eq!(story.handoff.next_wake(), None);
     assert_eq!(story.send().iter().map(|(_, position)| *position).collect::<Vec<_>>(), [1, 2, 3]);
 }
@@ -142,9 +142,9 @@ fn expired_version_is_delivered_as_its_dot_only() {
         Entry::new(versions, gone.iter().map(|counter| dot(*counter)).collect::<Seen>())
     };
     let packed = pack(&entry(&[(1, 0), (2, 1_000), (3, 100_000)], &[9]));
-    assert_eq!(without_expired(&packed, 60_999), None, "not by a minute yet");
-    let left = without_expired(&packed, 61_000).expect("one is over");
+    assert_eq!(without_expired(&packed, 60_999), None, "still within the grace period");
+    let left = without_expired(&packed, 61_000).expect("one version has expired");
     assert_eq!(unpack(&left).expect("an entry"), entry(&[(1, 0), (3, 100_000)], &[2, 9]));
-    let nothing = without_expired(&pack(&entry(&[(2, 1_000)], &[])), 61_000).expect("it is over");
+    let nothing = without_expired(&pack(&entry(&[(2, 1_000)], &[])), 61_000).expect("the version has expired");
     assert_eq!(unpack(&nothing).expect("an entry"), entry(&[], &[2]));
 }

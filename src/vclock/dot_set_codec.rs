@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn dot_set_round_trips_and_leaves_trailing_bytes() {
-        check("sets of dots", 4_000, seen(), |seen| {
+        check("dot sets", 4_000, seen(), |seen| {
             let mut bytes = encoded(&seen);
             bytes.push(77);
             let mut rest = bytes.as_slice();
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn only_canonical_encodings_are_accepted() {
         let accepted = Cell::new(0u32);
-        check("mangled sets of dots", 20_000, mangled(seen().prop_map(|seen| encoded(&seen).into())), |bytes| {
+        check("mangled dot sets", 20_000, mangled(seen().prop_map(|seen| encoded(&seen).into())), |bytes| {
             let mut rest = bytes.as_slice();
             if let Ok(seen) = decode_seen(&mut rest) {
                 accepted.set(accepted.get() + 1);

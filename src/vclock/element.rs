@@ -45,8 +45,8 @@ mod tests {
         assert_eq!(element_name("größe".as_bytes()), "größe");
         let bytes = || prop_oneof![any::<Vec<u8>>(), any::<String>().prop_map(String::into_bytes)];
         check("members", 2_000, (bytes(), bytes()), |(a, b)| {
-            let path = Path::ROOT.push(&element_name(&a)).expect("it is short");
-            let name = path.segments().next().expect("it has a name").into_owned();
+            let path = Path::ROOT.push(&element_name(&a)).expect("within the path limit");
+            let name = path.segments().next().expect("the path has one segment").into_owned();
             prop_assert_eq!(element_member(&name), &a[..]);
             prop_assert_eq!(Path::parse(&path.to_text()).expect("a path"), path);
             prop_assert_eq!(a == b, element_name(&a) == element_name(&b));

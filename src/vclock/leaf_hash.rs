@@ -128,7 +128,7 @@ mod tests {
             }
         }
         let mean = f64::from(turned) / f64::from(cases);
-        println!("of 64 bits {mean:.2} turn in {cases} cases");
+        println!("{mean:.2} of 64 bits flip on average over {cases} cases");
         assert!((31.5..32.5).contains(&mean));
     }
 }

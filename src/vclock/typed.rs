@@ -118,7 +118,7 @@ mod tests {
     fn typed_value_round_trips() {
         check("typed bytes", 1_000, (content_type(), any::<Vec<u8>>()), |(content_type, bytes)| {
             let typed = Typed::new(&content_type, &bytes).expect("a content type");
-            let again = Typed::from_packed(typed.as_packed().clone()).expect("what was packed here");
+            let again = Typed::from_packed(typed.as_packed().clone()).expect("a valid encoding");
             prop_assert_eq!((again.content_type(), &again.bytes()[..]), (content_type.as_str(), &bytes[..]));
             prop_assert_eq!(again.as_packed().len(), 1 + content_type.len() + bytes.len());
             prop_assert_eq!(again, typed.clone());

@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn only_minimal_encodings_are_accepted() {
         let bytes = prop::collection::vec(prop_oneof![Just(0u8), Just(0x80), Just(0xff), any::<u8>()], 0..12);
-        check("spellings of numbers", 8_000, bytes, |bytes| {
+        check("varint encodings", 8_000, bytes, |bytes| {
             let mut rest = bytes.as_slice();
             if let Ok(number) = take(&mut rest) {
                 let mut out = Vec::new();

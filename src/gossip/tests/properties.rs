@@ -56,7 +56,7 @@ fn seen(view: &View) -> Seen {
 fn run<S: Strategy>(strategy: &S, law: impl Fn(S::Value) -> Result<(), TestCaseError>) {
     let config = Config { cases: 400, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
-    runner.run(strategy, law).expect("the law holds");
+    runner.run(strategy, law).expect("the property holds");
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn merging_is_monotonic_and_idempotent() {
                 hear(&mut view, heard);
                 seen(&view)
             };
-            prop_assert_eq!(again, after, "the second time it is no news");
+            prop_assert_eq!(again, after, "merging is idempotent");
         }
         Ok(())
     });

@@ -18,7 +18,7 @@ fn healthy_cluster_converges_without_false_positives() {
     net.run(100 * SECOND);
     assert!(net.events.is_empty(), "{:?}", net.events);
     // One probe and one ack per peer per second.
-    assert!((990..=1_010).contains(&net.sent), "{} messages in quiet", net.sent);
+    assert!((990..=1_010).contains(&net.sent), "{} messages while idle", net.sent);
     assert!((1..=5).all(|id| net.swim(id).wall_offset_ms(MemberId(id % 5 + 1), net.moment()).is_some_and(|ms| ms.abs() <= 1)));
 }
 
@@ -57,7 +57,7 @@ fn indirect_probes_mask_a_single_broken_link() {
     net.unlink(1, 2);
     net.run(60 * SECOND);
     assert!(net.events.is_empty(), "{:?}", net.events);
-    assert_eq!(net.swim(1).local_health(), 0, "a link that is down says nothing of one's own health");
+    assert_eq!(net.swim(1).local_health(), 0, "a missing link does not affect local health");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn paused_peer_drops_its_suspicions() {
         net.cut.clear();
         net.events.clear();
         net.run(SECOND + 500);
-        assert!(net.swim(1).local_health() > 0, "it knows that it was slow");
+        assert!(net.swim(1).local_health() > 0, "the pause worsens local health");
         net.run(20 * SECOND);
         let said_by_1: Vec<_> = net.events.iter().filter(|event| event.1 == 1 && matches!(event.2, Event::Died(_))).collect();
         assert!(said_by_1.is_empty(), "{said_by_1:?}");
@@ -132,10 +132,10 @@ fn restarted_peer_is_alive_immediately_and_its_new_address_propagates() {
     net.run(3 * SECOND);
     for at in [1, 2, 3, 5] {
         assert!(!net.is_dead_to(4, at));
-        let record = net.swim(at).view().record(MemberId(4)).expect("it has come round");
+        let record = net.swim(at).view().record(MemberId(4)).expect("the record has propagated");
         assert_eq!((record.start, &record.address), (moved.start, &moved.address));
     }
-    assert_eq!(net.swim(4).view().record(MemberId(5)), Some(&record(5, 1, 0)), "from the only one that it has a link to");
+    assert_eq!(net.swim(4).view().record(MemberId(5)), Some(&record(5, 1, 0)), "received over the only link");
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn stale_or_duplicate_data_directory_is_detected() {
         net.link(4, 1);
         net.run(5 * SECOND);
         let copies: Vec<_> = net.events.iter().filter_map(copy).collect();
-        let (id, reason) = copies.first().expect("it is told");
+        let (id, reason) = copies.first().expect("the copy is detected");
         assert_eq!(*id, 4);
         assert!(reason.contains(word) && reason.contains("10.0.0.4:7400"), "{reason}");
     }
@@ -191,7 +191,7 @@ fn new_actor_supersedes_the_old_one_regardless_of_generation() {
         net.run(5 * SECOND);
         let ended = vec![EndedActor { actor: Actor(1_004), last: Start(9) }];
         for at in [1, 2, 3, 5] {
-            let record = net.swim(at).view().record(MemberId(4)).expect("known");
+            let record = net.swim(at).view().record(MemberId(4)).expect("the record has propagated");
             assert_eq!((record.actor, record.start, &record.ended), (Actor(7), Start(start), &ended));
         }
         net.events.clear();
@@ -217,7 +217,7 @@ fn fifty_peers_converge_without_false_positives() {
     let others = || (1..=50).filter(|id| *id != 17);
     assert!(others().all(|at| net.is_dead_to(17, at)));
     assert!(net.agree(others()));
-    assert_eq!(net.events.iter().filter(|event| event.1 != 17).count(), 49, "nobody else has died");
+    assert_eq!(net.events.iter().filter(|event| event.1 != 17).count(), 49, "no other peer is declared dead");
     assert_eq!(net.deaths() - net.events.iter().filter(|event| event.1 == 17).count(), 49);
 }
 

@@ -304,5 +304,5 @@ fn last_of_each_name<T>(mut members: Vec<(String, T)>) -> Vec<(String, T)> {
 
 /// Appends a string as JSON text.
 pub(super) fn write_string(string: &str, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, string).expect("a string is written to memory");
+    serde_json::to_writer(out, string).expect("writing to a Vec cannot fail");
 }

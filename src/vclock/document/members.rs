@@ -70,7 +70,7 @@ mod tests {
     fn members_round_trip_and_truncated_input_is_rejected() {
         check("members of a set", 1_000, any::<Vec<Vec<u8>>>(), |members| {
             let packed = Members::of(&members).as_packed().clone();
-            let again = Members::from_packed(packed.clone()).expect("what was packed here");
+            let again = Members::from_packed(packed.clone()).expect("a valid encoding");
             prop_assert_eq!(again.len(), members.len());
             prop_assert_eq!(again.is_empty(), members.is_empty());
             prop_assert!(again.iter().eq(members.iter().map(|member| Bytes::copy_from_slice(member))));

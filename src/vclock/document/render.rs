@@ -122,11 +122,11 @@ enum Shape {
 
 impl Contender<'_> {
     fn newest(&self) -> (Timestamp, Dot) {
-        self.versions.iter().map(|version| (version.time, version.dot)).max().expect("a contender has a version")
+        self.versions.iter().map(|version| (version.time, version.dot)).max().expect("a candidate has a version")
     }
 
     fn first_dot(&self) -> Dot {
-        self.versions.iter().map(|version| version.dot).min().expect("a contender has a version")
+        self.versions.iter().map(|version| version.dot).min().expect("a candidate has a version")
     }
 }
 
@@ -291,7 +291,7 @@ impl Painter<'_> {
 /// The path segment at byte offset `depth`, including its terminator. Panics if there is none.
 fn segment(version: &Version, depth: usize) -> &[u8] {
     let below = &version.path.as_bytes()[depth..];
-    let end = below.iter().position(|byte| *byte == 0).expect("a segment has an end");
+    let end = below.iter().position(|byte| *byte == 0).expect("a segment has a terminator");
     &below[..=end]
 }
 

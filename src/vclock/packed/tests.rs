@@ -60,7 +60,7 @@ fn only_canonical_encodings_are_accepted() {
         prop::sample::select(vec![PLAIN, PLAIN_CONTEXT, LEAVES]),
         prop::collection::vec(prop_oneof![3 => 0u8..4, 1 => any::<u8>()], 0..60),
     );
-    check("made-up packed entries", 20_000, (beginnings, path()), |((tag, rest), path)| {
+    check("random packed entries", 20_000, (beginnings, path()), |((tag, rest), path)| {
         law([&[tag][..], &rest].concat().into(), path)
     });
     println!("  {} of them were accepted", accepted.get());
@@ -72,7 +72,7 @@ fn truncation_or_bit_flip_never_decodes_to_the_same_entry() {
     let entry = document(40, 3);
     let packed = pack(&entry);
     for end in 0..packed.len() {
-        assert!(unpack(&packed.slice(..end)).is_err(), "cut at {end}");
+        assert!(unpack(&packed.slice(..end)).is_err(), "truncated at {end}");
     }
     let mut refused = 0;
     for bit in 0..packed.len() * 8 {
@@ -83,7 +83,7 @@ fn truncation_or_bit_flip_never_decodes_to_the_same_entry() {
             Err(_) => refused += 1,
         }
     }
-    println!("{} cuts, {} flips, {refused} of these refused", packed.len(), packed.len() * 8);
+    println!("{} truncations, {} bit flips, {refused} flips rejected", packed.len(), packed.len() * 8);
 }
 
 #[test]
@@ -269,7 +269,8 @@ fn version_data_stays_below_twelve_bytes_a_leaf_after_a_thousand_updates() {
             worst = worst.max(per_leaf);
             if update == 1_000 {
                 println!(
-                    "{leaves} leaves, 3 actors, {starts} starts, 1,000 updates: {per_leaf:.2} bytes a leaf (worst on the way {worst:.2}); {} bytes in all",
+                    "{leaves} leaves, 3 actors, {starts} generations, 1,000 updates: \
+                     {per_leaf:.2} bytes per leaf (peak {worst:.2}); {} bytes in total",
                     packed.len()
                 );
                 break;

@@ -122,5 +122,5 @@ fn replicas_hold_exactly_the_causally_maximal_writes() {
         "{seeds} histories, {} states compared, {share} % of them with siblings, {} late or repeated messages",
         tally.steps, tally.late
     );
-    assert!(share >= 10 && tally.late > 1_000, "the histories are too tame to show anything");
+    assert!(share >= 10 && tally.late > 1_000, "too few siblings or late messages were generated");
 }

@@ -7,15 +7,15 @@ use crate::vclock::testing::model::{self, Rule, World};
 fn random_runs_need(rule: Rule, seeds: u64) {
     assert!(seeds <= SOUND);
     let found = (0..seeds).find_map(|seed| World::new(seed, Some(rule)).run().map(|bad| (seed, bad)));
-    let (seed, bad) = found.unwrap_or_else(|| panic!("{seeds} seeds did not notice that {rule:?} is broken"));
-    println!("{rule:?} broken: seed {seed}: {bad}");
+    let (seed, bad) = found.unwrap_or_else(|| panic!("mutant {rule:?} survived {seeds} seeds"));
+    println!("mutant {rule:?}: seed {seed}: {bad}");
 }
 
 /// Asserts that a scripted scenario detects the mutant, for races that random runs rarely hit.
 fn a_directed_run_needs(rule: Rule, run: fn(Option<Rule>) -> Option<String>) {
     assert_eq!(run(None), None);
-    let bad = run(Some(rule)).unwrap_or_else(|| panic!("the directed run did not notice that {rule:?} is broken"));
-    println!("{rule:?} broken: {bad}");
+    let bad = run(Some(rule)).unwrap_or_else(|| panic!("mutant {rule:?} survived the scenario"));
+    println!("mutant {rule:?}: {bad}");
 }
 
 const SOUND: u64 = 2_500;
@@ -32,10 +32,8 @@ fn random_worlds_have_no_lost_writes_resurrections_or_tombstones() {
         absent += world.absent();
     }
     let share = siblings * 100 / SOUND;
-    println!(
-        "{SOUND} worlds, {share} % had siblings; {absent} keys deleted for good, {closed} ranges closed, {disasters} disasters"
-    );
-    assert!(share >= 50 && absent >= 500 && closed >= 100 && disasters >= 300, "these worlds are too tame to show anything");
+    println!("{SOUND} runs, {share} % had siblings; {absent} keys deleted, {closed} gaps sealed, {disasters} disk faults");
+    assert!(share >= 50 && absent >= 500 && closed >= 100 && disasters >= 300, "the runs have too little coverage");
 }
 
 #[test]

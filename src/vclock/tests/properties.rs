@@ -160,7 +160,7 @@ proptest! {
             } else {
                 let next = clock.issue(wall);
                 prop_assert!(next > issued && next > followed && next >= Timestamp::from_wall_ms(wall));
-                prop_assert!(next.wall_ms() <= most + ahead_max + 1, "it runs no further ahead than it was led");
+                prop_assert!(next.wall_ms() <= most + ahead_max + 1, "drift from the wall clock is bounded");
                 issued = next;
             }
         }

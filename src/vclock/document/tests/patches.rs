@@ -13,7 +13,7 @@ fn merge_patch_matches_rfc_7396() {
             model = Doc::merge_patch(Some(model), &patch);
             let draft = key.change(&merge_patch(patch.sloppy_text().as_bytes()).unwrap());
             prop_assert_eq!(key.text(&Path::ROOT), Some(model.text()), "{} patched with {}", before.text(), patch.text());
-            prop_assert_eq!(key.entry.versions().len(), model.leaf_count(), "no leaf too many");
+            prop_assert_eq!(key.entry.versions().len(), model.leaf_count(), "no surplus leaves");
             prop_assert!(draft.leaves.is_sorted_by(|a, b| a.path < b.path));
             changed.set(changed.get() + u32::from(before != model));
         }
@@ -27,7 +27,7 @@ fn set_and_delete_match_the_tree_model() {
     let (removed, emptied) = (Cell::new(0u32), Cell::new(0u32));
     let names = || prop::collection::vec(prop::sample::select(vec!["a", "b", "c", ""]).prop_map(str::to_owned), 1..4);
     let step = (names(), prop_oneof![1 => doc().prop_map(Some), 2 => scalar().prop_map(Some), 4 => Just(None)]);
-    check("sets and removals", 4_000, prop::collection::vec(step, 1..12), |steps| {
+    check("sets and deletes", 4_000, prop::collection::vec(step, 1..12), |steps| {
         let (mut key, mut model) = (Key::with("{}"), Object(BTreeMap::new()));
         for (names, value) in steps {
             let path = Path::from_segments(&names).unwrap();
@@ -45,11 +45,11 @@ fn set_and_delete_match_the_tree_model() {
             removed.set(removed.get() + u32::from(!draft.removed.is_empty() && !draft.covers.is_empty()));
             emptied.set(emptied.get() + u32::from(!draft.removed.is_empty() && !draft.leaves.is_empty()));
             prop_assert_eq!(key.text(&Path::ROOT), Some(model.text()));
-            prop_assert_eq!(key.entry.versions().len(), model.leaf_count(), "no leaf too many");
+            prop_assert_eq!(key.entry.versions().len(), model.leaf_count(), "no surplus leaves");
         }
         Ok(())
     });
-    println!("  {} removals removed something, {} left an empty map", removed.get(), emptied.get());
+    println!("  {} deletes took effect, {} left an empty map", removed.get(), emptied.get());
     assert!(emptied.get() > 100);
 }
 
@@ -99,7 +99,7 @@ fn draft_lists_written_leaves_and_superseded_dots() {
     assert_eq!((of_an_object.covers, of_an_object.leaves, of_an_object.removed), (dots[..2].to_vec(), vec![], vec![path("a")]));
 
     let of_nothing = draft(&key.entry, &remove(path("b.c.d")));
-    assert_eq!((of_nothing.covers, of_nothing.leaves), (vec![], vec![]), "a removal covers nothing above");
+    assert_eq!((of_nothing.covers, of_nothing.leaves), (vec![], vec![]), "a delete supersedes no ancestor");
 
     let of_all = draft(&key.entry, &remove(Path::ROOT));
     assert_eq!((of_all.covers, of_all.leaves), (dots.clone(), vec![]), "a key that is removed leaves no empty map");

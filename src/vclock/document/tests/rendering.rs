@@ -31,7 +31,7 @@ fn a_scalar_over_an_object_is_a_conflict_if_concurrent_and_replaces_it_if_not() 
     let mut key = Key::with(r#"{"a":{"x":1,"y":2},"b":3}"#);
     key.change(&set(Path::parse("a").unwrap(), b"[5]").unwrap());
     assert_eq!(key.text(&Path::ROOT).as_deref(), Some(r#"{"a":[5],"b":3}"#));
-    assert_eq!(key.read("a.x", false), None, "below an array there is nothing");
+    assert_eq!(key.read("a.x", false), None, "an array has no named members");
     key.change(&set(Path::parse("a.x").unwrap(), b"1").unwrap());
     assert_eq!(key.text(&Path::ROOT).as_deref(), Some(r#"{"a":{"x":1},"b":3}"#));
 
@@ -41,7 +41,7 @@ fn a_scalar_over_an_object_is_a_conflict_if_concurrent_and_replaces_it_if_not() 
     let of_a = ("a".into(), vec!["{}".into(), "7".into()]);
     let inside = ("a.x".into(), vec!["1".into(), "2".into()]);
     assert_eq!((value.as_deref(), conflicts), (Some(r#"{"b":3}"#), vec![of_a, inside]));
-    assert_eq!(key.read("", false).unwrap().hidden, 0, "what the context covers is seen");
+    assert_eq!(key.read("", false).unwrap().hidden, 0, "no version in the context is hidden");
     let newest = key.read("", true).unwrap();
     assert_eq!((newest.value.map(text_of), newest.hidden), (Some(r#"{"a":{"x":2},"b":3}"#.into()), 2), "the newest leaf decides");
     assert_eq!(key.shown("a.x").1, vec![("a.x".into(), vec!["1".into(), "2".into()])]);
@@ -139,7 +139,7 @@ fn expired_versions_are_hidden_by_the_readers_clock() {
 #[test]
 fn render_accounts_for_every_live_version() {
     let conflicts = Cell::new(0);
-    check("readings", 4_000, (crate::vclock::testing::entry(), path()), |(entry, at)| {
+    check("rendered entries", 4_000, (crate::vclock::testing::entry(), path()), |(entry, at)| {
         let live = |v: &&Version| at.contains(&v.path) && (entry.expiry_of(v) == 0 || entry.expiry_of(v) > 50);
         let dots: Vec<Dot> = entry.versions().iter().filter(live).map(|v| v.dot).collect();
         for last_writer_wins in [false, true] {

@@ -14,7 +14,7 @@ impl World {
         let first = &self.peers[owners[0]].store;
         for (owner, key) in owners[1..].iter().flat_map(|owner| (0..KEYS).map(move |key| (*owner, key))) {
             if self.peers[owner].store.explicit(key).versions() != first.explicit(key).versions() {
-                return Some(format!("owners {} and {owner} differ in key {key} after healing", owners[0]));
+                return Some(format!("owners {} and {owner} differ in key {key} after repair", owners[0]));
             }
         }
         let mut siblings = false;
@@ -46,7 +46,7 @@ impl World {
                 return Some(format!("LOST acked write {number} of {key}.{leaf}, left {left:?}"));
             }
             if write.delete && left.iter().any(|other| write.past.contains(*other)) {
-                return Some(format!("RESURRECTED something of {key}.{leaf}, deleted by {number}, left {left:?}"));
+                return Some(format!("RESURRECTED a version of {key}.{leaf}, deleted by {number}, left {left:?}"));
             }
         }
         if let Some(older) = left.iter().find(|older| left.iter().any(|newer| past(*newer).contains(**older)))
@@ -63,7 +63,7 @@ impl World {
         for owner in self.owners() {
             for (key, entry) in &self.peers[owner].store.entries {
                 if !entry.context().is_empty() || entry.versions().is_empty() {
-                    return Some(format!("owner {owner} keeps {:?} beside key {key}", entry.context()));
+                    return Some(format!("owner {owner} retains context {:?} for key {key}", entry.context()));
                 }
             }
         }

@@ -241,7 +241,7 @@ impl World {
                 drawn = drawn.saturating_sub(*weight);
                 here
             });
-            ACTS[at.expect("what was drawn is below the sum")].0(self);
+            ACTS[at.expect("the draw is below the total weight")].0(self);
             if self.bad.is_some() {
                 return self.bad.take();
             }

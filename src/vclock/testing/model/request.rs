@@ -83,7 +83,7 @@ impl World {
             took.iter().for_each(|at| self.peers[*at].save()); // An ack waits for the disk.
             (first as usize..self.writes.len()).for_each(|at| self.writes[at].acks = took.len());
             if session.is_none() && !self.not_covered(&took, key, leaves, &made).is_empty() {
-                self.bad = Some(format!("a write of key {key} without a context left something"));
+                self.bad = Some(format!("a write of key {key} without a context left a sibling"));
             }
         }
     }

@@ -40,7 +40,7 @@ pub(in crate::vclock) fn delete_before_write(broken: Option<Rule>) -> Option<Str
     world.new_pull(1, 0).whole(&mut world);
     let hint = world.peers[2].view(KEY);
     world.peers[1].take(KEY, &hint, &NOBODY);
-    (!world.peers[1].store.live(KEY).is_empty()).then(|| "RESURRECTED by a hint, though an owner had told of the delete".into())
+    (!world.peers[1].store.live(KEY).is_empty()).then(|| "RESURRECTED by a hint after the delete was pulled".into())
 }
 
 /// Peer 0 overwrites a fully replicated value and loses power before syncing. Peer 2 seals that generation; then the write reaches
@@ -62,7 +62,7 @@ pub(in crate::vclock) fn write_of_an_ended_start(broken: Option<Rule>) -> Option
     assert_eq!(world.closed, 1);
     world.new_pull(1, 2).whole(&mut world);
     world.arrive(&Message { to: 1, key: KEY, entry: over, as_owner: true, owed: NOBODY, origin: (actor, 0) });
-    world.peers[1].store.live(KEY).is_empty().then(|| "LOST an acked write under a late one of an ended start".into())
+    world.peers[1].store.live(KEY).is_empty().then(|| "LOST an acked write to a late write from a fenced generation".into())
 }
 
 /// Peer 2 coordinates a write as a fallback node and keeps the hint across a restart. Peer 0 tries to seal that generation.
@@ -75,7 +75,7 @@ pub(in crate::vclock) fn hint_of_an_ended_start(broken: Option<Rule>) -> Option<
     let hint = world.peers[2].view(KEY);
     world.peers[0].take(KEY, &hint, &NOBODY);
     world.new_pull(1, 0).whole(&mut world);
-    world.peers[1].store.live(KEY).is_empty().then(|| "LOST an acked write that a stand-in held".into())
+    world.peers[1].store.live(KEY).is_empty().then(|| "LOST an acked write that a fallback node held".into())
 }
 
 /// Runs a sealing attempt and its pulls to completion.
