@@ -16,8 +16,7 @@
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod clock_gaps;
-
-pub use clock_gaps::{Closing, Gap};
+mod compat;
 mod orphans;
 mod pull;
 mod responder;
@@ -25,10 +24,12 @@ mod scheduler;
 mod throttle;
 mod walk;
 
-pub use orphans::Strangers;
-pub use pull::{Figures, Next, Pull, Taking};
-pub use responder::Serving;
-pub use scheduler::{Ended, Pairing, Rounds};
+pub use clock_gaps::{ClockGap, GapSealer};
+pub use compat::*;
+pub use orphans::OrphanDetector;
+pub use pull::{Pull, PullAction, PullMetrics, PulledItem};
+pub use responder::PullResponder;
+pub use scheduler::{PartnerStatus, PullResult, PullScheduler};
 pub(crate) use throttle::Throttle;
 
 mod gap_detection;

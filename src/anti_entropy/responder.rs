@@ -6,23 +6,23 @@ use crate::limits::{ANSWERS_MAX, CONTEXT_PAGE_BYTES, FETCH_ANSWER_BYTES, FETCH_K
 use crate::message::{Compare, Compared, Comparing, Declined, Entries, FetchEntries, KeyContext, OperationId, Walk, Walked};
 use crate::ring::{MemberId, PartitionId};
 use crate::storage::{Store, clock_digest};
-use crate::vclock::{Entry, Seen, pack};
+use crate::vclock::{DotSet, Entry, pack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// State held for peers that are pulling from this one.
 #[derive(Default, Debug)]
-pub struct Serving {
+pub struct PullResponder {
     snapshots: BTreeMap<u64, Snapshot>,
-    snapshots_made: u64,
-    answers: BTreeMap<u64, Answer>,
-    answers_made: u64,
+    last_snapshot_id: u64,
+    responses: BTreeMap<u64, PendingResponse>,
+    last_response_id: u64,
 }
 
 /// A point-in-time copy of a partition's explicit contexts.
 #[derive(Debug)]
 struct Snapshot {
-    owner: MemberId,
+    requester: MemberId,
     first: Compared,
     pages: Vec<Vec<KeyContext>>,
     used_ms: u64,
@@ -30,40 +30,40 @@ struct Snapshot {
 
 /// An `Entries` response that is being assembled.
 #[derive(Debug)]
-struct Answer {
+struct PendingResponse {
     to: MemberId,
     pull: OperationId,
-    ask: u32,
-    clock: Seen,
+    request_id: u32,
+    clock: DotSet,
     digest: u64,
-    is_known: bool,
+    omit_clock: bool,
     entries: Vec<(u16, Bytes)>,
     bytes: usize,
     unreadable: Vec<u16>,
-    waiting: usize,
+    pending_reads: usize,
 }
 
-impl Serving {
+impl PullResponder {
     /// Responds with a partition's root, clock and contexts, read atomically, or with a further page of those contexts. `complete`
     /// is true if this store has lost no data in the partition.
-    pub fn compare(&mut self, now_ms: u64, from: MemberId, ask: &Compare, complete: bool, store: &mut Store) -> Comparing {
+    pub fn compare(&mut self, now_ms: u64, from: MemberId, request: &Compare, complete: bool, store: &mut Store) -> Comparing {
         self.snapshots.retain(|_, snapshot| snapshot.used_ms + SNAPSHOT_KEPT_MS > now_ms);
-        let declined = |reason: &str| Comparing::Declined(Declined { pull: ask.pull, reason: reason.into() });
-        if ask.snapshot != 0 {
-            let Some(snapshot) = self.snapshots.get_mut(&ask.snapshot).filter(|snapshot| snapshot.owner == from) else {
+        let declined = |reason: &str| Comparing::Declined(Declined { pull: request.pull, reason: reason.into() });
+        if request.snapshot != 0 {
+            let Some(snapshot) = self.snapshots.get_mut(&request.snapshot).filter(|snapshot| snapshot.requester == from) else {
                 return declined("the contexts of this exchange are no longer available");
             };
-            let page = ask.page as usize;
+            let page = request.page as usize;
             let Some(contexts) = page.checked_sub(1).and_then(|at| snapshot.pages.get(at)).cloned() else {
                 return declined("there is no such page of contexts");
             };
             snapshot.used_ms = now_ms;
             // Keep the snapshot after its last page, because the response may be lost.
-            let next = if page == snapshot.pages.len() { 0 } else { ask.snapshot };
+            let next = if page == snapshot.pages.len() { 0 } else { request.snapshot };
             let first = &snapshot.first;
-            return Comparing::Compared(Compared { page: ask.page, contexts, snapshot: next, ..first.clone() });
+            return Comparing::Compared(Compared { page: request.page, contexts, snapshot: next, ..first.clone() });
         }
-        let partition = PartitionId(ask.partition);
+        let partition = PartitionId(request.partition);
         let mut pages = pages(store.explicit_contexts(partition));
         for context in pages.iter_mut().flatten() {
             context.hash = store.state_hash(partition, &context.key);
@@ -71,7 +71,7 @@ impl Serving {
         let (root, clock) = (store.root(partition), store.clock(partition).clone());
         let digest = clock_digest(&clock);
         let mut first = Compared {
-            pull: ask.pull,
+            pull: request.pull,
             page: 0,
             count: root.count,
             sum: root.sum,
@@ -86,93 +86,94 @@ impl Serving {
             if self.snapshots.len() >= SNAPSHOTS_MAX {
                 return declined("too many exchanges with large context lists are in progress");
             }
-            self.snapshots_made += 1;
+            self.last_snapshot_id += 1;
             rest.iter_mut().for_each(Vec::shrink_to_fit);
-            let kept = Snapshot { owner: from, first: first.clone(), pages: rest, used_ms: now_ms };
-            self.snapshots.insert(self.snapshots_made, kept);
-            first.snapshot = self.snapshots_made;
+            let snapshot = Snapshot { requester: from, first: first.clone(), pages: rest, used_ms: now_ms };
+            self.snapshots.insert(self.last_snapshot_id, snapshot);
+            first.snapshot = self.last_snapshot_id;
         }
         first.contexts = pages.pop().unwrap_or_default();
-        first.clock = (digest != ask.known).then_some(clock);
+        first.clock = (digest != request.known).then_some(clock);
         Comparing::Compared(first)
     }
 
     /// Responds with the hashes or keys under the requested prefixes.
-    pub fn walk(ask: &Walk, store: &Store) -> Comparing {
-        match walk::answer(store, PartitionId(ask.partition), &ask.prefixes) {
-            Some(steps) => Comparing::Walked(Walked { pull: ask.pull, ask: ask.ask, steps }),
-            None => Comparing::Declined(Declined { pull: ask.pull, reason: "invalid prefix".into() }),
+    pub fn walk(request: &Walk, store: &Store) -> Comparing {
+        match walk::respond(store, PartitionId(request.partition), &request.prefixes) {
+            Some(steps) => Comparing::Walked(Walked { pull: request.pull, ask: request.ask, steps }),
+            None => Comparing::Declined(Declined { pull: request.pull, reason: "invalid prefix".into() }),
         }
     }
 
     /// Starts assembling an `Entries` response. Returns its id and the keys to read, or an error message if too many are pending.
-    pub fn begin_entries(&mut self, from: MemberId, ask: FetchEntries, store: &Store) -> Result<(u64, Vec<Bytes>), String> {
-        if self.answers.len() >= ANSWERS_MAX {
+    pub fn begin_entries(&mut self, from: MemberId, request: FetchEntries, store: &Store) -> Result<(u64, Vec<Bytes>), String> {
+        if self.responses.len() >= ANSWERS_MAX {
             return Err("too many exchanges are waiting for disk I/O".into());
         }
-        let clock = store.clock(PartitionId(ask.partition)).clone();
+        let clock = store.clock(PartitionId(request.partition)).clone();
         let digest = clock_digest(&clock);
-        let mut keys = ask.keys;
+        let mut keys = request.keys;
         keys.truncate(FETCH_KEYS_MAX);
-        self.answers_made += 1;
-        let answer = Answer {
+        self.last_response_id += 1;
+        let response = PendingResponse {
             to: from,
-            pull: ask.pull,
-            ask: ask.ask,
+            pull: request.pull,
+            request_id: request.ask,
             clock,
             digest,
-            is_known: digest == ask.known,
+            omit_clock: digest == request.known,
             entries: Vec::new(),
             bytes: 0,
             unreadable: Vec::new(),
-            waiting: keys.len(),
+            pending_reads: keys.len(),
         };
-        self.answers.insert(self.answers_made, answer);
-        Ok((self.answers_made, keys))
+        self.responses.insert(self.last_response_id, response);
+        Ok((self.last_response_id, keys))
     }
 
     /// The clock from which the requester will fill the contexts in this response.
-    pub fn clock_of(&self, answer: u64) -> Option<&Seen> {
-        self.answers.get(&answer).map(|answer| &answer.clock)
+    pub fn clock_of(&self, id: u64) -> Option<&DotSet> {
+        self.responses.get(&id).map(|response| &response.clock)
     }
 
     /// Adds an entry to a response. `None` marks it as unreadable.
-    pub fn add_entry(&mut self, answer: u64, place: u16, entry: Option<&Entry>) {
-        let Some(answer) = self.answers.get_mut(&answer) else { return };
-        answer.waiting = answer.waiting.saturating_sub(1);
+    pub fn add_entry(&mut self, id: u64, index: u16, entry: Option<&Entry>) {
+        let Some(response) = self.responses.get_mut(&id) else { return };
+        response.pending_reads = response.pending_reads.saturating_sub(1);
         let Some(entry) = entry else {
-            answer.unreadable.push(place);
+            response.unreadable.push(index);
             return;
         };
         // Entries that do not fit are requested again. The first is always included.
-        if answer.bytes < FETCH_ANSWER_BYTES {
+        if response.bytes < FETCH_ANSWER_BYTES {
             let packed = pack(entry);
-            if answer.entries.is_empty() || answer.bytes + packed.len() <= FETCH_ANSWER_BYTES {
-                answer.bytes += packed.len();
-                answer.entries.push((place, packed));
+            if response.entries.is_empty() || response.bytes + packed.len() <= FETCH_ANSWER_BYTES {
+                response.bytes += packed.len();
+                response.entries.push((index, packed));
             }
         }
     }
 
     /// Returns the recipient and the response once all entries have been read.
-    pub fn take_entries(&mut self, answer: u64) -> Option<(MemberId, Comparing)> {
-        if self.answers.get(&answer)?.waiting > 0 {
+    pub fn take_entries(&mut self, id: u64) -> Option<(MemberId, Comparing)> {
+        if self.responses.get(&id)?.pending_reads > 0 {
             return None;
         }
-        let Answer { to, pull, ask, clock, digest, is_known, mut entries, unreadable, .. } = self.answers.remove(&answer)?;
+        let PendingResponse { to, pull, request_id, clock, digest, omit_clock, mut entries, unreadable, .. } =
+            self.responses.remove(&id)?;
         entries.sort_by_key(|entry| entry.0);
-        let clock = (!is_known).then_some(clock);
-        Some((to, Comparing::Entries(Entries { pull, ask, digest, clock, entries, unreadable })))
+        let clock = (!omit_clock).then_some(clock);
+        Some((to, Comparing::Entries(Entries { pull, ask: request_id, digest, clock, entries, unreadable })))
     }
 
     /// Drops the snapshots of a member that went down.
     pub fn forget(&mut self, member: MemberId) {
-        self.snapshots.retain(|_, snapshot| snapshot.owner != member);
+        self.snapshots.retain(|_, snapshot| snapshot.requester != member);
     }
 }
 
 /// Splits contexts into pages of one response each. The caller fills in the hashes.
-fn pages(contexts: &BTreeMap<Bytes, Seen>) -> Vec<Vec<KeyContext>> {
+fn pages(contexts: &BTreeMap<Bytes, DotSet>) -> Vec<Vec<KeyContext>> {
     let mut pages: Vec<Vec<KeyContext>> = Vec::new();
     let mut bytes = usize::MAX;
     for (key, context) in contexts {

@@ -1,4 +1,4 @@
-//! The Merkle walk: descends two 16-way tries wherever their hashes (`sum`) differ.
+//! The Merkle walk: descends two 16-way tries wherever their hashes differ.
 //!
 //! Both tries may change during the walk. Each key is compared with a remote state no older than the start of the pull, which is
 //! all that a pull requires.
@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The differences found so far.
 #[derive(Default, Debug)]
-pub(super) struct Found {
+pub(super) struct Differences {
     /// Sub-trees that differ.
-    pub below: Vec<Nibbles>,
+    pub subtrees: Vec<Nibbles>,
     /// Keys that differ.
     pub keys: BTreeSet<Bytes>,
 }
@@ -24,18 +24,18 @@ pub(super) struct Found {
 /// A response that no valid trie could produce.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the remote peer reported keys that are outside the requested prefix or too long")]
-pub(super) struct Senseless;
+pub(super) struct InvalidResponse;
 
 /// Approximate cost of the further walk step that listing the keys avoids (bytes).
 const STEP_SAVED_BYTES: usize = 40;
 
 /// Responding side: describes the subtrees under as many leading `prefixes` as fit in a response. Returns `None` for a malformed
 /// prefix.
-pub(super) fn answer(store: &Store, partition: PartitionId, prefixes: &[Prefix]) -> Option<Vec<Step>> {
+pub(super) fn respond(store: &Store, partition: PartitionId, prefixes: &[Prefix]) -> Option<Vec<Step>> {
     let mut steps = Vec::new();
     let mut bytes = 0;
     for prefix in prefixes.iter().take(WALK_PREFIXES_MAX) {
-        let step = step(store, partition, &Nibbles::from_parts(&prefix.bytes, prefix.odd)?);
+        let step = describe_subtree(store, partition, &Nibbles::from_parts(&prefix.bytes, prefix.odd)?);
         bytes += step.bytes_about();
         if bytes > WALK_ANSWER_BYTES && !steps.is_empty() {
             break;
@@ -45,20 +45,23 @@ pub(super) fn answer(store: &Store, partition: PartitionId, prefixes: &[Prefix])
     Some(steps)
 }
 
-fn step(store: &Store, partition: PartitionId, prefix: &Nibbles) -> Step {
-    let Some(at) = store.common_below(partition, prefix) else { return Step::Keys(Vec::new()) };
-    let whole = prefix.len() / 2;
-    let children = store.children(partition, &at);
-    let sums: Vec<(u8, u64)> =
-        (0..16).zip(&children.branches).filter(|(_, branch)| branch.count > 0).map(|(half, branch)| (half, branch.sum)).collect();
-    let beyond = halves(&at).split_off(prefix.len());
-    let sums = Step::Sums { beyond, own: children.own, sums };
+fn describe_subtree(store: &Store, partition: PartitionId, prefix: &Nibbles) -> Step {
+    let Some(node) = store.common_below(partition, prefix) else { return Step::Keys(Vec::new()) };
+    let prefix_bytes = prefix.len() / 2;
+    let children = store.children(partition, &node);
+    let hashes: Vec<(u8, u64)> = (0..16)
+        .zip(&children.branches)
+        .filter(|(_, branch)| branch.count > 0)
+        .map(|(nibble, branch)| (nibble, branch.sum))
+        .collect();
+    let extension = unpack_nibbles(&node).split_off(prefix.len());
+    let hashes = Step::Sums { beyond: extension, own: children.own, sums: hashes };
     match store.list_below(partition, prefix, WALK_LIST_KEYS_MAX) {
         Some(keys) => {
-            let keys = Step::Keys(keys.into_iter().map(|(key, hash)| (Bytes::from(key).slice(whole..), hash)).collect());
-            if keys.bytes_about() <= sums.bytes_about() + STEP_SAVED_BYTES { keys } else { sums }
+            let keys = Step::Keys(keys.into_iter().map(|(key, hash)| (Bytes::from(key).slice(prefix_bytes..), hash)).collect());
+            if keys.bytes_about() <= hashes.bytes_about() + STEP_SAVED_BYTES { keys } else { hashes }
         }
-        None => sums,
+        None => hashes,
     }
 }
 
@@ -67,77 +70,86 @@ pub(super) fn compare(
     store: &Store,
     partition: PartitionId,
     prefix: &Nibbles,
-    theirs: &Step,
-    found: &mut Found,
-) -> Result<(), Senseless> {
-    match theirs {
-        Step::Sums { beyond, own, sums } => compare_sums(store, partition, prefix, (beyond, *own, sums), found),
-        Step::Keys(keys) => compare_keys(store, partition, prefix, keys, found),
+    remote: &Step,
+    diff: &mut Differences,
+) -> Result<(), InvalidResponse> {
+    match remote {
+        Step::Sums { beyond: extension, own: own_hash, sums: hashes } => {
+            compare_hashes(store, partition, prefix, (extension, *own_hash, hashes), diff)
+        }
+        Step::Keys(keys) => compare_keys(store, partition, prefix, keys, diff),
     }
 }
 
-fn compare_sums(
+fn compare_hashes(
     store: &Store,
     partition: PartitionId,
     prefix: &Nibbles,
-    (beyond, own, sums): (&[u8], Option<u64>, &[(u8, u64)]),
-    found: &mut Found,
-) -> Result<(), Senseless> {
-    if prefix.len() + beyond.len() > 2 * KEY_BYTES_MAX || beyond.iter().any(|half| *half > 15) {
-        return Err(Senseless);
+    (extension, own_hash, hashes): (&[u8], Option<u64>, &[(u8, u64)]),
+    diff: &mut Differences,
+) -> Result<(), InvalidResponse> {
+    if prefix.len() + extension.len() > 2 * KEY_BYTES_MAX || extension.iter().any(|nibble| *nibble > 15) {
+        return Err(InvalidResponse);
     }
-    let mut at = prefix.clone();
-    beyond.iter().for_each(|half| at.push(*half));
-    if !beyond.is_empty() {
-        beside(store, partition, prefix, beyond, &at, found);
+    let mut node = prefix.clone();
+    extension.iter().for_each(|nibble| node.push(*nibble));
+    if !extension.is_empty() {
+        diff_outside_subtree(store, partition, prefix, extension, &node, diff);
     }
-    let mine = store.children(partition, &at);
-    if own != mine.own {
-        let (key, odd) = at.to_parts();
+    let local = store.children(partition, &node);
+    if own_hash != local.own {
+        let (key, odd) = node.to_parts();
         if odd {
-            return Err(Senseless);
+            return Err(InvalidResponse);
         }
-        found.keys.insert(key.into());
+        diff.keys.insert(key.into());
     }
-    let theirs: BTreeMap<u8, u64> = sums.iter().copied().collect();
-    for (half, mine) in (0..16).zip(mine.branches) {
-        match theirs.get(&half) {
-            None if mine.count == 0 => {}
-            None => alone(store, partition, at.with(half), found),
-            Some(sum) if mine.count > 0 && mine.sum == *sum => {}
-            Some(_) => found.below.push(at.with(half)),
+    let remote: BTreeMap<u8, u64> = hashes.iter().copied().collect();
+    for (nibble, local) in (0..16).zip(local.branches) {
+        match remote.get(&nibble) {
+            None if local.count == 0 => {}
+            None => diff_local_only(store, partition, node.with(nibble), diff),
+            Some(hash) if local.count > 0 && local.sum == *hash => {}
+            Some(_) => diff.subtrees.push(node.with(nibble)),
         }
     }
     Ok(())
 }
 
-/// Finds local keys under `prefix` but outside `at`. The partner lacks them, since all its keys under `prefix` are under `at`.
-fn beside(store: &Store, partition: PartitionId, prefix: &Nibbles, beyond: &[u8], at: &Nibbles, found: &mut Found) {
+/// Finds local keys under `prefix` but outside `node`. The partner lacks them, since all its keys under `prefix` are under `node`.
+fn diff_outside_subtree(
+    store: &Store,
+    partition: PartitionId,
+    prefix: &Nibbles,
+    extension: &[u8],
+    node: &Nibbles,
+    diff: &mut Differences,
+) {
     match store.common_below(partition, prefix) {
         None => return,
-        Some(mine) if mine.len() >= at.len() && at.begins(&mine.to_parts().0) => return,
+        Some(local) if local.len() >= node.len() && node.begins(&local.to_parts().0) => return,
         Some(_) => {}
     }
-    let mut above = prefix.clone();
-    for half in beyond {
-        let mine = store.children(partition, &above);
-        if mine.own.is_some() {
-            found.keys.insert(above.to_parts().0.into());
+    let mut ancestor = prefix.clone();
+    for nibble in extension {
+        let local = store.children(partition, &ancestor);
+        if local.own.is_some() {
+            diff.keys.insert(ancestor.to_parts().0.into());
         }
-        for (other, branch) in (0..16).zip(mine.branches) {
-            if other != *half && branch.count > 0 {
-                alone(store, partition, above.with(other), found);
+        for (other, branch) in (0..16).zip(local.branches) {
+            if other != *nibble && branch.count > 0 {
+                diff_local_only(store, partition, ancestor.with(other), diff);
             }
         }
-        above.push(*half);
+        ancestor.push(*nibble);
     }
 }
 
 /// Handles a subtree that exists only locally: requests its keys if they are few, and descends otherwise.
-fn alone(store: &Store, partition: PartitionId, prefix: Nibbles, found: &mut Found) {
+fn diff_local_only(store: &Store, partition: PartitionId, prefix: Nibbles, diff: &mut Differences) {
     match store.list_below(partition, &prefix, WALK_ALONE_KEYS_MAX) {
-        Some(keys) => found.keys.extend(keys.into_iter().map(|(key, _)| Bytes::from(key))),
-        None => found.below.push(prefix),
+        Some(keys) => diff.keys.extend(keys.into_iter().map(|(key, _)| Bytes::from(key))),
+        None => diff.subtrees.push(prefix),
     }
 }
 
@@ -145,60 +157,60 @@ fn compare_keys(
     store: &Store,
     partition: PartitionId,
     prefix: &Nibbles,
-    theirs: &[(Bytes, u64)],
-    found: &mut Found,
-) -> Result<(), Senseless> {
-    let (mut whole, odd) = prefix.to_parts();
+    remote: &[(Bytes, u64)],
+    diff: &mut Differences,
+) -> Result<(), InvalidResponse> {
+    let (mut prefix_bytes, odd) = prefix.to_parts();
     if odd {
-        whole.pop();
+        prefix_bytes.pop();
     }
-    let mut there: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
-    for (rest, hash) in theirs {
-        let key = [&whole[..], rest].concat();
+    let mut remote_keys: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
+    for (rest, hash) in remote {
+        let key = [&prefix_bytes[..], rest].concat();
         if key.is_empty() || key.len() > KEY_BYTES_MAX || !prefix.begins(&key) {
-            return Err(Senseless);
+            return Err(InvalidResponse);
         }
-        there.insert(key, *hash);
+        remote_keys.insert(key, *hash);
     }
-    let mut listed = there.iter();
-    mutant!(WalkSkips, _ = (there.len() > 1).then(|| listed.next_back()));
+    let mut listed = remote_keys.iter();
+    mutant!(WalkSkips, _ = (remote_keys.len() > 1).then(|| listed.next_back()));
     for (key, hash) in listed {
         if store.state_hash(partition, key) != *hash {
-            found.keys.insert(key.clone().into());
+            diff.keys.insert(key.clone().into());
         }
     }
-    match store.list_below(partition, prefix, WALK_ALONE_KEYS_MAX + theirs.len()) {
-        Some(mine) => {
+    match store.list_below(partition, prefix, WALK_ALONE_KEYS_MAX + remote.len()) {
+        Some(local) => {
             mutant!(WalkOneWay, return Ok(()));
-            let lacking = mine.into_iter().filter(|(key, _)| !there.contains_key(key));
-            found.keys.extend(lacking.map(|(key, _)| Bytes::from(key)));
+            let local_only = local.into_iter().filter(|(key, _)| !remote_keys.contains_key(key));
+            diff.keys.extend(local_only.map(|(key, _)| Bytes::from(key)));
         }
         None => {
             // Too many local-only keys to list, so descend into each branch.
-            let at = store.common_below(partition, prefix).unwrap_or_else(|| prefix.clone());
-            let mine = store.children(partition, &at);
-            let (key, _) = at.to_parts();
-            if mine.own.is_some() && !there.contains_key(&key) {
-                found.keys.insert(key.into());
+            let node = store.common_below(partition, prefix).unwrap_or_else(|| prefix.clone());
+            let local = store.children(partition, &node);
+            let (key, _) = node.to_parts();
+            if local.own.is_some() && !remote_keys.contains_key(&key) {
+                diff.keys.insert(key.into());
             }
-            let branches = (0..16).zip(mine.branches).filter(|(_, branch)| branch.count > 0);
-            found.below.extend(branches.map(|(half, _)| at.with(half)));
+            let branches = (0..16).zip(local.branches).filter(|(_, branch)| branch.count > 0);
+            diff.subtrees.extend(branches.map(|(nibble, _)| node.with(nibble)));
         }
     }
     Ok(())
 }
 
 /// Converts a prefix to its wire form.
-pub(super) fn prefix_of(nibbles: &Nibbles) -> Prefix {
+pub(super) fn to_wire_prefix(nibbles: &Nibbles) -> Prefix {
     let (bytes, odd) = nibbles.to_parts();
     Prefix { bytes, odd }
 }
 
-fn halves(nibbles: &Nibbles) -> Vec<u8> {
+fn unpack_nibbles(nibbles: &Nibbles) -> Vec<u8> {
     let (bytes, odd) = nibbles.to_parts();
-    let mut halves: Vec<u8> = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).collect();
+    let mut unpacked: Vec<u8> = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).collect();
     if odd {
-        halves.pop();
+        unpacked.pop();
     }
-    halves
+    unpacked
 }

@@ -2,7 +2,7 @@
 
 /// Gossip parameters, the same for all peers of a cluster. The simulator varies some of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Pace {
+pub struct GossipConfig {
     /// Probe interval (milliseconds). Determines how often an idle peer wakes.
     pub period_ms: u64,
     /// Direct probe timeout (milliseconds). Half the period, leaving the other half for indirect probes.
@@ -27,9 +27,9 @@ pub struct Pace {
     pub local_health: bool,
 }
 
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace {
+impl Default for GossipConfig {
+    fn default() -> GossipConfig {
+        GossipConfig {
             period_ms: 1_000,
             timeout_ms: 500,
             helpers: 3,
@@ -46,18 +46,18 @@ impl Default for Pace {
 
 /// A wake-up later than this (milliseconds) indicates a process pause instead of scheduler jitter. Paused time does not count
 /// towards timeouts.
-pub(super) const LATE_MS: u64 = 100;
+pub(super) const JITTER_MS_MAX: u64 = 100;
 
-impl Pace {
+impl GossipConfig {
     /// Minimum and maximum suspicion timeout for a cluster of this size (milliseconds).
     pub(super) fn suspicion_ms(&self, members: usize) -> (u64, u64) {
-        let least = self.suspicion_periods * self.period_ms * magnitude_permille(members).max(1_000) / 1_000;
-        (least, least * self.suspicion_stretch)
+        let min_ms = self.suspicion_periods * self.period_ms * log10_permille(members).max(1_000) / 1_000;
+        (min_ms, min_ms * self.suspicion_stretch)
     }
 
     /// The transmit limit per update.
-    pub(super) fn transmissions_max(&self, members: usize) -> u32 {
-        self.retransmissions * magnitude_permille(members).div_ceil(1_000).max(1) as u32
+    pub(super) fn transmit_limit(&self, members: usize) -> u32 {
+        self.retransmissions * log10_permille(members).div_ceil(1_000).max(1) as u32
     }
 
     /// A process pause longer than this (milliseconds) discards all probes and suspicions.
@@ -67,7 +67,7 @@ impl Pace {
 }
 
 /// Approximate log10 in thousandths, from the bit length. Avoids floating point to be identical on all platforms.
-fn magnitude_permille(members: usize) -> u64 {
+fn log10_permille(members: usize) -> u64 {
     u64::from(usize::BITS - members.leading_zeros()) * 301
 }
 
@@ -77,9 +77,9 @@ mod tests {
 
     #[test]
     fn suspicion_timeout_and_transmit_limit_grow_with_cluster_size() {
-        let pace = Pace::default();
-        assert_eq!([5, 50, 500].map(|members| pace.suspicion_ms(members).0), [2_000, 3_612, 5_418]);
-        assert_eq!([5, 50, 500].map(|members| pace.transmissions_max(members)), [4, 8, 12]);
-        assert_eq!(pace.suspicion_ms(0), (2_000, 12_000));
+        let config = GossipConfig::default();
+        assert_eq!([5, 50, 500].map(|members| config.suspicion_ms(members).0), [2_000, 3_612, 5_418]);
+        assert_eq!([5, 50, 500].map(|members| config.transmit_limit(members)), [4, 8, 12]);
+        assert_eq!(config.suspicion_ms(0), (2_000, 12_000));
     }
 }

@@ -14,6 +14,7 @@
 
 mod broadcast;
 mod clock_skew;
+mod compat;
 mod config;
 mod health;
 mod probe;
@@ -26,6 +27,7 @@ mod testing;
 mod tests;
 mod view;
 
-pub use config::Pace;
-pub use swim::{Event, Moment, Outcome, Swim};
-pub use view::{Change, MemberState, View};
+pub use compat::*;
+pub use config::GossipConfig;
+pub use swim::{ClockReading, Event, GossipOutput, Swim};
+pub use view::{MemberState, Transition, View};

@@ -1,24 +1,24 @@
 //! The SWIM state machine and its message handlers.
 
-use super::broadcast::NewsQueue;
-use super::clock_skew::Offsets;
-use super::config::Pace;
+use super::broadcast::BroadcastQueue;
+use super::clock_skew::ClockSkew;
+use super::config::GossipConfig;
 use super::health::LocalHealth;
-use super::probe::Probing;
+use super::probe::Prober;
 use super::suspicion::Suspicion;
-use super::view::{Change, MemberState, View, own_contribution};
+use super::view::{MemberState, Transition, View, own_contribution};
 use crate::broken::mutant;
 use crate::limits::{CATCH_UP_BYTES_MAX, CLOCK_AHEAD_MS_MAX, ENDED_ACTORS_MAX, NEWS_BYTES_MAX};
 use crate::message::{EndedActor, Gossip, MemberRecord, News, Rank, Standing};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use std::collections::BTreeSet;
 
 /// A reading of the monotonic and wall clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Moment {
+pub struct ClockReading {
     /// Monotonic milliseconds, for timers.
     pub monotonic_ms: u64,
     /// Milliseconds since 1970, for measuring clock skew.
@@ -39,7 +39,7 @@ pub enum Event {
 
 /// The output of the state machine.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Outcome {
+pub struct GossipOutput {
     /// Messages, each for a member whose link is up.
     pub sends: Vec<(MemberId, Gossip)>,
     /// Events for the rest of the peer.
@@ -52,17 +52,17 @@ pub struct Outcome {
 #[derive(Debug)]
 pub struct Swim {
     pub(super) me: MemberRecord,
-    pub(super) pace: Pace,
+    pub(super) config: GossipConfig,
     pub(super) view: View,
     /// Members whose link is up.
     pub(super) linked: BTreeSet<MemberId>,
-    pub(super) probing: Probing,
+    pub(super) prober: Prober,
     pub(super) health: LocalHealth,
-    pub(super) offsets: Offsets,
+    pub(super) clock_skew: ClockSkew,
     pub(super) rng: ChaCha8Rng,
-    news: NewsQueue,
+    broadcasts: BroadcastQueue,
     /// Earliest time for the next dedicated broadcast message.
-    news_ms: u64,
+    broadcast_ms: u64,
     /// Earliest time for the next view comparison.
     compare_ms: u64,
     /// The earliest timer deadline.
@@ -71,25 +71,25 @@ pub struct Swim {
 
 impl Swim {
     /// Creates a state machine with an empty view. All randomness derives from `seed`.
-    pub fn new(me: MemberRecord, pace: Pace, seed: u64) -> Swim {
+    pub fn new(me: MemberRecord, config: GossipConfig, seed: u64) -> Swim {
         Swim {
-            probing: Probing::new(me.start),
+            prober: Prober::new(me.start),
             me,
-            pace,
+            config,
             view: View::default(),
             linked: BTreeSet::new(),
-            health: LocalHealth::new(pace.local_health),
-            offsets: Offsets::default(),
+            health: LocalHealth::new(config.local_health),
+            clock_skew: ClockSkew::default(),
             rng: ChaCha8Rng::seed_from_u64(seed),
-            news: NewsQueue::default(),
-            news_ms: 0,
+            broadcasts: BroadcastQueue::default(),
+            broadcast_ms: 0,
             compare_ms: 0,
             wake_ms: None,
         }
     }
 
     /// Adds members to the view, skipping this peer and members that are already known.
-    pub fn set_members(&mut self, now: Moment, members: impl IntoIterator<Item = MemberId>) {
+    pub fn set_members(&mut self, now: ClockReading, members: impl IntoIterator<Item = MemberId>) {
         for member in members.into_iter().filter(|member| *member != self.me.member) {
             self.view.insert(member, now.monotonic_ms);
         }
@@ -98,59 +98,66 @@ impl Swim {
     }
 
     /// Handles a new link, with the actor and generation from the member's handshake.
-    pub fn on_link_up(&mut self, now: Moment, member: MemberId, actor: Actor, start: Start, out: &mut Outcome) {
-        self.notice(now);
+    pub fn on_link_up(
+        &mut self,
+        now: ClockReading,
+        member: MemberId,
+        actor: Actor,
+        generation: Generation,
+        out: &mut GossipOutput,
+    ) {
+        self.detect_pause(now);
         self.linked.insert(member);
-        let change = self.view.meet(member, actor, start, now.monotonic_ms);
-        note(member, change, out);
+        let change = self.view.on_handshake(member, actor, generation, now.monotonic_ms);
+        emit_transition(member, change, out);
         let mut news = vec![News::Record(Box::new(self.me.clone()))];
-        news.extend(self.word_against(member));
+        news.extend(self.accusation(member));
         out.sends.push((member, Gossip::Tell { news }));
-        self.fire(now, out);
+        self.run_timers(now, out);
     }
 
     /// Handles the loss of a link.
-    pub fn on_link_down(&mut self, now: Moment, member: MemberId, out: &mut Outcome) {
-        self.notice(now);
+    pub fn on_link_down(&mut self, now: ClockReading, member: MemberId, out: &mut GossipOutput) {
+        self.detect_pause(now);
         self.linked.remove(&member);
         self.on_target_unlinked(member, out);
-        self.fire(now, out);
+        self.run_timers(now, out);
     }
 
     /// Handles a gossip message.
-    pub fn on_message(&mut self, now: Moment, from: MemberId, message: Gossip, out: &mut Outcome) {
-        self.notice(now);
+    pub fn on_message(&mut self, now: ClockReading, from: MemberId, message: Gossip, out: &mut GossipOutput) {
+        self.detect_pause(now);
         match message {
             Gossip::Probe(probe) => {
-                self.hear(now, from, probe.news, true, out);
+                self.merge_updates(now, from, probe.news, true, out);
                 self.acknowledge(now, from, probe.number, out);
             }
             Gossip::ProbeAck(ack) => {
-                self.hear(now, from, ack.news, true, out);
+                self.merge_updates(now, from, ack.news, true, out);
                 self.on_ack(now, from, ack.number, ack.wall_ms, out);
-                self.compare(now, from, ack.digest, out);
+                self.compare_views(now, from, ack.digest, out);
             }
             Gossip::ProbeFor { number, target, news } => {
-                self.hear(now, from, news, true, out);
-                self.probe_for(now, (from, number), target, out);
+                self.merge_updates(now, from, news, true, out);
+                self.on_ping_req(now, (from, number), target, out);
             }
-            Gossip::ProbeMissed { number } => self.probing.on_missed(number),
-            Gossip::Tell { news } => self.hear(now, from, news, true, out),
-            Gossip::Compare { standings } => self.on_compare(now, from, &standings, out),
+            Gossip::ProbeMissed { number } => self.prober.on_nack(number),
+            Gossip::Tell { news } => self.merge_updates(now, from, news, true, out),
+            Gossip::Compare { standings: summaries } => self.on_compare(now, from, &summaries, out),
             Gossip::CatchUp { news, wanted } => {
                 // Only this peer was behind, so do not rebroadcast.
-                self.hear(now, from, news, false, out);
-                self.hand_over(from, &wanted, out);
+                self.merge_updates(now, from, news, false, out);
+                self.send_records(from, &wanted, out);
             }
         }
-        self.fire(now, out);
+        self.run_timers(now, out);
     }
 
     /// Runs the timers that are due. Does nothing if called before [`Swim::next_wake`].
-    pub fn on_wake(&mut self, now: Moment, out: &mut Outcome) {
+    pub fn on_wake(&mut self, now: ClockReading, out: &mut GossipOutput) {
         if self.wake_ms.is_some_and(|wake_ms| wake_ms <= now.monotonic_ms) {
-            self.notice(now);
-            self.fire(now, out);
+            self.detect_pause(now);
+            self.run_timers(now, out);
         }
     }
 
@@ -165,16 +172,16 @@ impl Swim {
     }
 
     /// Broadcasts the number of partitions in which this member has lost data.
-    pub fn set_incomplete(&mut self, now: Moment, incomplete: u32) {
+    pub fn set_incomplete(&mut self, now: ClockReading, incomplete: u32) {
         if self.me.incomplete != incomplete {
             self.me.incomplete = incomplete;
             self.announce(self.me.incarnation);
-            self.wake_ms = self.wake_ms.map(|wake_ms| wake_ms.min(self.news_ms.max(now.monotonic_ms)));
+            self.wake_ms = self.wake_ms.map(|wake_ms| wake_ms.min(self.broadcast_ms.max(now.monotonic_ms)));
         }
     }
 
     /// Restores a record persisted before the restart, without broadcasting it. Any newer record replaces it.
-    pub fn remember(&mut self, now: Moment, record: &MemberRecord) {
+    pub fn restore_record(&mut self, now: ClockReading, record: &MemberRecord) {
         self.view.merge_record(record, now.monotonic_ms);
     }
 
@@ -190,55 +197,62 @@ impl Swim {
 
     /// When a member entered its current state (monotonic milliseconds).
     pub fn since_ms(&self, member: MemberId) -> u64 {
-        self.view.belief(member).map_or(0, |belief| belief.since_ms)
+        self.view.entry(member).map_or(0, |entry| entry.since_ms)
     }
 
     /// Lifeguard's local health multiplier, from 0 (healthy) to 7.
     pub fn local_health(&self) -> u8 {
-        self.health.count()
+        self.health.score()
     }
 
     /// How far a member's wall clock is ahead of this machine's (milliseconds), if that has been measured.
-    pub fn wall_offset_ms(&self, member: MemberId, now: Moment) -> Option<i64> {
-        self.offsets.of(member, now)
+    pub fn wall_offset_ms(&self, member: MemberId, now: ClockReading) -> Option<i64> {
+        self.clock_skew.offset_ms(member, now)
     }
 
     /// True if the local wall clock is within a minute of the median of all measured clocks, including those of dead members. False
     /// if none has been measured.
-    pub fn is_clock_right(&self, now: Moment) -> bool {
-        self.offsets.median(now, |_| true).is_some_and(|median| median.unsigned_abs() <= CLOCK_AHEAD_MS_MAX)
+    pub fn is_clock_in_sync(&self, now: ClockReading) -> bool {
+        self.clock_skew.median(now, |_| true).is_some_and(|median| median.unsigned_abs() <= CLOCK_AHEAD_MS_MAX)
     }
 
     /// A warning if the local wall clock is more than a minute from the median of the other live members.
-    pub fn clock_trouble(&self, now: Moment) -> Option<String> {
-        self.offsets.trouble(now, |member| !self.is_dead(member))
+    pub fn clock_skew_warning(&self, now: ClockReading) -> Option<String> {
+        self.clock_skew.warning(now, |member| !self.is_dead(member))
     }
 
     // Incoming broadcasts.
 
-    /// Merges updates and, if `spread` is set, rebroadcasts the new ones.
-    fn hear(&mut self, now: Moment, from: MemberId, news: Vec<News>, spread: bool, out: &mut Outcome) {
-        for piece in news {
-            self.hear_one(now, from, piece, spread, out);
+    /// Merges updates and, if `rebroadcast` is set, rebroadcasts the new ones.
+    fn merge_updates(&mut self, now: ClockReading, from: MemberId, news: Vec<News>, rebroadcast: bool, out: &mut GossipOutput) {
+        for update in news {
+            self.merge_update(now, from, update, rebroadcast, out);
         }
     }
 
-    pub(super) fn hear_one(&mut self, now: Moment, from: MemberId, news: News, spread: bool, out: &mut Outcome) {
+    pub(super) fn merge_update(
+        &mut self,
+        now: ClockReading,
+        from: MemberId,
+        news: News,
+        rebroadcast: bool,
+        out: &mut GossipOutput,
+    ) {
         let member = news.member();
         if member == self.me.member {
-            return self.hear_of_myself(from, news, out);
+            return self.on_update_about_self(from, news, out);
         }
         let now_ms = now.monotonic_ms;
         let ended = match &news {
-            News::Record(record) => self.unaware_of(record),
+            News::Record(record) => self.unretired_record(record),
             _ => None,
         };
         let change = match &news {
             News::Record(record) => self.view.merge_record(record, now_ms),
             News::Dead { rank, .. } => self.view.merge_claim(member, MemberState::Dead, *rank, now_ms),
-            News::Suspect { rank, from: witness, .. } => self.hear_suspicion(member, *rank, *witness, now_ms),
+            News::Suspect { rank, from: accuser, .. } => self.merge_suspicion(member, *rank, *accuser, now_ms),
         };
-        note(member, change, out);
+        emit_transition(member, change, out);
         if change.is_some() && matches!(news, News::Record(_)) {
             out.learnt.push(member);
         }
@@ -246,19 +260,19 @@ impl Swim {
             // The member's store was replaced. Send it the old record, so that it can broadcast that the old actor has ended.
             out.sends.push((member, Gossip::Tell { news: vec![News::Record(Box::new(known))] }));
         }
-        if change.is_some() && spread {
-            self.news.push(news);
+        if change.is_some() && rebroadcast {
+            self.broadcasts.push(news);
         }
     }
 
     /// The known record of the same member, if it has a different actor that `record` does not list as ended.
-    fn unaware_of(&self, record: &MemberRecord) -> Option<MemberRecord> {
+    fn unretired_record(&self, record: &MemberRecord) -> Option<MemberRecord> {
         let known = self.view.record(record.member)?;
         (known.actor != record.actor && record.ended_at(known.actor).is_none()).then(|| known.clone())
     }
 
     /// Merges a new suspicion or a confirmation of an existing one.
-    fn hear_suspicion(&mut self, member: MemberId, rank: Rank, witness: MemberId, now_ms: u64) -> Option<Change> {
+    fn merge_suspicion(&mut self, member: MemberId, rank: Rank, accuser: MemberId, now_ms: u64) -> Option<Transition> {
         // Only members other than this peer and the suspect can confirm.
         let others = self.view.len().saturating_sub(1);
         let change = self.view.merge_claim(member, MemberState::Suspect, rank, now_ms);
@@ -266,22 +280,22 @@ impl Swim {
         let suspicion = self.view.suspicion_mut(member)?;
         match suspicion {
             _ if change.is_some() => {
-                let times = self.pace.suspicion_ms(others + 2);
-                *suspicion = Some(Suspicion::new(now_ms, witness, times, self.pace.confirmations.min(others)));
+                let timeouts = self.config.suspicion_ms(others + 2);
+                *suspicion = Some(Suspicion::new(now_ms, accuser, timeouts, self.config.confirmations.min(others)));
                 change
             }
-            Some(suspicion) if is_known => suspicion.confirm(witness).then_some(Change::Same),
+            Some(suspicion) if is_known => suspicion.confirm(accuser).then_some(Transition::Same),
             _ => None,
         }
     }
 
     /// Handles an update about this member, refuting a suspicion or death.
-    fn hear_of_myself(&mut self, from: MemberId, news: News, out: &mut Outcome) {
+    fn on_update_about_self(&mut self, from: MemberId, news: News, out: &mut GossipOutput) {
         match news {
-            News::Record(record) => self.hear_own_record(&record, out),
+            News::Record(record) => self.on_own_record(&record, out),
             News::Suspect { rank, .. } | News::Dead { rank, .. } => {
-                let mine = self.me.rank();
-                if (rank.actors, rank.start) == (mine.actors, mine.start) && rank >= mine {
+                let local = self.me.rank();
+                if (rank.actors, rank.start) == (local.actors, local.start) && rank >= local {
                     self.health.worsen(1);
                     self.announce(rank.incarnation);
                 }
@@ -294,12 +308,12 @@ impl Swim {
     }
 
     /// Handles a record with this member's id, from an earlier generation or from another process with the same identity.
-    fn hear_own_record(&mut self, record: &MemberRecord, out: &mut Outcome) {
+    fn on_own_record(&mut self, record: &MemberRecord, out: &mut GossipOutput) {
         if *record == self.me {
             return;
         }
-        let me = format!("{} at {} (member {:?}, start {})", self.me.name, self.me.address, self.me.member, self.me.start.0);
-        let other = format!("{} at {} (start {})", record.name, record.address, record.start.0);
+        let me = format!("{} at {} (member {:?}, generation {})", self.me.name, self.me.address, self.me.member, self.me.start.0);
+        let other = format!("{} at {} (generation {})", record.name, record.address, record.start.0);
         if record.ended_at(self.me.actor).is_some() {
             out.events.push(Event::Copy(format!(
                 "{me} writes as actor {}, which is retired: {other} has replaced it. This is an old copy of its data directory; \
@@ -310,8 +324,8 @@ impl Swim {
         }
         if record.actor == self.me.actor {
             let is_newer = record.start > self.me.start;
-            let is_twin = record.start == self.me.start && record.nonce != self.me.nonce && record.supersedes(&self.me);
-            if is_newer || is_twin {
+            let is_duplicate = record.start == self.me.start && record.nonce != self.me.nonce && record.supersedes(&self.me);
+            if is_newer || is_duplicate {
                 out.events.push(Event::Copy(format!(
                     "{me} is an old or second copy of its data directory: the other peers have seen {other}. Run one process \
                      only, from the newest data directory"
@@ -324,22 +338,22 @@ impl Swim {
             // This is how a member that lost its disk discovers its previous actor.
             ended.push(EndedActor { actor: record.actor, last: record.start });
         }
-        let has_learnt = self.learn_ended(&ended);
-        if has_learnt {
+        let has_changed = self.merge_ended_actors(&ended);
+        if has_changed {
             out.learnt.push(self.me.member);
         }
-        if has_learnt || (record.start == self.me.start && record.supersedes(&self.me)) {
+        if has_changed || (record.start == self.me.start && record.supersedes(&self.me)) {
             self.announce(record.incarnation.max(self.me.incarnation));
         }
     }
 
-    fn learn_ended(&mut self, ended: &[EndedActor]) -> bool {
+    fn merge_ended_actors(&mut self, ended: &[EndedActor]) -> bool {
         let before = self.me.ended.clone();
         for new in ended.iter().filter(|new| new.actor != self.me.actor) {
-            let has_room = self.me.ended.len() < ENDED_ACTORS_MAX;
+            let has_capacity = self.me.ended.len() < ENDED_ACTORS_MAX;
             match self.me.ended.iter_mut().find(|known| known.actor == new.actor) {
                 Some(known) => known.last = known.last.max(new.last),
-                None if has_room => self.me.ended.push(*new),
+                None if has_capacity => self.me.ended.push(*new),
                 None => {}
             }
         }
@@ -351,20 +365,20 @@ impl Swim {
     fn announce(&mut self, above: u32) {
         self.me.incarnation = above.saturating_add(1);
         mutant!(Unrefuted, self.me.incarnation = above);
-        self.news.push(News::Record(Box::new(self.me.clone())));
+        self.broadcasts.push(News::Record(Box::new(self.me.clone())));
     }
 
     // Outgoing broadcasts.
 
     /// The updates to piggyback for `member`. Its own suspicion or death comes first, so that it can refute it.
-    pub(super) fn news_for(&mut self, member: MemberId) -> Vec<News> {
-        let against = self.word_against(member);
-        let taken = against.as_ref().map_or(0, News::bytes);
-        let sent_max = self.pace.transmissions_max(self.view.len() + 1);
-        against.into_iter().chain(self.news.take(NEWS_BYTES_MAX - taken, sent_max)).collect()
+    pub(super) fn updates_for(&mut self, member: MemberId) -> Vec<News> {
+        let accusation = self.accusation(member);
+        let used_bytes = accusation.as_ref().map_or(0, News::bytes);
+        let transmit_limit = self.config.transmit_limit(self.view.len() + 1);
+        accusation.into_iter().chain(self.broadcasts.take(NEWS_BYTES_MAX - used_bytes, transmit_limit)).collect()
     }
 
-    fn word_against(&self, member: MemberId) -> Option<News> {
+    fn accusation(&self, member: MemberId) -> Option<News> {
         let (state, rank) = self.view.state(member)?;
         match state {
             MemberState::Alive => None,
@@ -378,13 +392,13 @@ impl Swim {
     }
 
     /// Sends pending broadcasts without waiting for a probe, so that they reach the cluster in a second or two instead of ten.
-    fn tell_news(&mut self, now: Moment, out: &mut Outcome) {
-        if self.news.is_empty() || now.monotonic_ms < self.news_ms {
+    fn send_broadcasts(&mut self, now: ClockReading, out: &mut GossipOutput) {
+        if self.broadcasts.is_empty() || now.monotonic_ms < self.broadcast_ms {
             return;
         }
-        self.news_ms = now.monotonic_ms + self.pace.news_ms;
-        for member in self.some_linked(self.pace.news_fanout, |_, _| true) {
-            let news = self.news_for(member);
+        self.broadcast_ms = now.monotonic_ms + self.config.news_ms;
+        for member in self.sample_linked(self.config.news_fanout, |_, _| true) {
+            let news = self.updates_for(member);
             if !news.is_empty() {
                 out.sends.push((member, Gossip::Tell { news }));
             }
@@ -394,46 +408,46 @@ impl Swim {
     // Comparing views.
 
     /// Starts a view comparison if an ack's digest differs and pending broadcasts do not explain the difference.
-    fn compare(&mut self, now: Moment, with: MemberId, digest: u64, out: &mut Outcome) {
-        let has_waited = now.monotonic_ms >= self.compare_ms + COMPARE_PATIENCE_PERIODS * self.pace.period_ms;
-        let may = now.monotonic_ms >= self.compare_ms && (self.news.is_empty() || has_waited);
-        if digest != self.digest() && may && self.linked.contains(&with) {
-            self.compare_ms = now.monotonic_ms + self.pace.period_ms;
+    fn compare_views(&mut self, now: ClockReading, member: MemberId, digest: u64, out: &mut GossipOutput) {
+        let has_waited = now.monotonic_ms >= self.compare_ms + COMPARE_DELAY_PERIODS_MAX * self.config.period_ms;
+        let is_due = now.monotonic_ms >= self.compare_ms && (self.broadcasts.is_empty() || has_waited);
+        if digest != self.digest() && is_due && self.linked.contains(&member) {
+            self.compare_ms = now.monotonic_ms + self.config.period_ms;
             let me = Standing { member: self.me.member, record: self.me.rank(), dead: None };
-            let standings = self.view.standings().chain([me]).collect();
-            out.sends.push((with, Gossip::Compare { standings }));
+            let summaries = self.view.summaries().chain([me]).collect();
+            out.sends.push((member, Gossip::Compare { standings: summaries }));
         }
     }
 
-    fn on_compare(&mut self, now: Moment, from: MemberId, standings: &[Standing], out: &mut Outcome) {
-        for Standing { member, dead, .. } in standings {
+    fn on_compare(&mut self, now: ClockReading, from: MemberId, summaries: &[Standing], out: &mut GossipOutput) {
+        for Standing { member, dead, .. } in summaries {
             if let Some(rank) = *dead {
-                self.hear_one(now, from, News::Dead { member: *member, rank }, false, out);
+                self.merge_update(now, from, News::Dead { member: *member, rank }, false, out);
             }
         }
-        let theirs: std::collections::BTreeMap<MemberId, &Standing> =
-            standings.iter().map(|standing| (standing.member, standing)).collect();
+        let remote_summaries: std::collections::BTreeMap<MemberId, &Standing> =
+            summaries.iter().map(|summary| (summary.member, summary)).collect();
         let me = Standing { member: self.me.member, record: self.me.rank(), dead: None };
         let (mut news, mut wanted) = (Vec::new(), Vec::new());
-        for mine in self.view.standings().chain([me]) {
-            let their = theirs.get(&mine.member).map_or(Rank::default(), |their| their.record);
-            let their_dead = theirs.get(&mine.member).and_then(|their| their.dead);
-            if their > mine.record {
-                wanted.push(mine.member);
+        for local in self.view.summaries().chain([me]) {
+            let remote = remote_summaries.get(&local.member).map_or(Rank::default(), |remote| remote.record);
+            let remote_dead = remote_summaries.get(&local.member).and_then(|remote| remote.dead);
+            if remote > local.record {
+                wanted.push(local.member);
             }
-            if their < mine.record {
-                news.extend(self.record_of(mine.member));
+            if remote < local.record {
+                news.extend(self.record_of(local.member));
             }
-            if let Some(rank) = mine.dead
-                && their_dead < Some(rank)
+            if let Some(rank) = local.dead
+                && remote_dead < Some(rank)
             {
-                news.push(News::Dead { member: mine.member, rank });
+                news.push(News::Dead { member: local.member, rank });
             }
         }
         // The next comparison carries the updates that do not fit.
         let mut bytes = 0;
-        news.retain(|piece| {
-            bytes += piece.bytes();
+        news.retain(|update| {
+            bytes += update.bytes();
             bytes <= CATCH_UP_BYTES_MAX
         });
         if !(news.is_empty() && wanted.is_empty()) && self.linked.contains(&from) {
@@ -441,10 +455,10 @@ impl Swim {
         }
     }
 
-    fn hand_over(&mut self, to: MemberId, wanted: &[MemberId], out: &mut Outcome) {
+    fn send_records(&mut self, to: MemberId, wanted: &[MemberId], out: &mut GossipOutput) {
         let mut bytes = 0;
-        let fits = |piece: &News| {
-            bytes += piece.bytes();
+        let fits = |update: &News| {
+            bytes += update.bytes();
             bytes <= CATCH_UP_BYTES_MAX
         };
         let news: Vec<News> = wanted.iter().filter_map(|member| self.record_of(*member)).take_while(fits).collect();
@@ -462,28 +476,28 @@ impl Swim {
 
     /// Detects a process pause from a late wake-up. A short pause extends the timeouts. A long one discards all probes and
     /// suspicions, which may be stale.
-    fn notice(&mut self, now: Moment) {
+    fn detect_pause(&mut self, now: ClockReading) {
         let late_ms = self.wake_ms.map_or(0, |wake_ms| now.monotonic_ms.saturating_sub(wake_ms));
-        if !self.pace.local_health || late_ms <= super::config::LATE_MS {
+        if !self.config.local_health || late_ms <= super::config::JITTER_MS_MAX {
             return;
         }
         let suspected: Vec<MemberId> = self.view.suspicions().map(|(member, _)| member).collect();
-        if late_ms <= self.pace.pause_ms() {
-            self.probing.delay(late_ms);
+        if late_ms <= self.config.pause_ms() {
+            self.prober.delay(late_ms);
             for member in suspected {
                 self.view.suspicion_mut(member).and_then(Option::as_mut).expect("the member is a suspect").delay(late_ms);
             }
             return;
         }
-        self.probing.give_up(now.monotonic_ms);
+        self.prober.reset(now.monotonic_ms);
         suspected.into_iter().for_each(|member| self.view.drop_suspicion(member, now.monotonic_ms));
-        self.news.take_back_suspicions_of(self.me.member);
+        self.broadcasts.retract_suspicions_by(self.me.member);
         self.health.worsen(1);
     }
 
     /// Runs the timers that are due.
-    fn fire(&mut self, now: Moment, out: &mut Outcome) {
-        self.fire_probes(now, out);
+    fn run_timers(&mut self, now: ClockReading, out: &mut GossipOutput) {
+        self.run_probe_timers(now, out);
         let now_ms = now.monotonic_ms;
         let expired: Vec<(MemberId, Rank)> = self
             .view
@@ -492,26 +506,26 @@ impl Swim {
             .filter_map(|(member, _)| Some((member, self.view.state(member)?.1)))
             .collect();
         for (member, rank) in expired {
-            self.hear_one(now, self.me.member, News::Dead { member, rank }, true, out);
+            self.merge_update(now, self.me.member, News::Dead { member, rank }, true, out);
         }
-        self.tell_news(now, out);
+        self.send_broadcasts(now, out);
         self.wake_ms = self.earliest_timer();
     }
 
     fn earliest_timer(&self) -> Option<u64> {
         let suspicion = self.view.suspicions().map(|(_, suspicion)| suspicion.expires_ms()).min();
-        let news = (!self.news.is_empty() && !self.linked.is_empty()).then_some(self.news_ms);
-        [self.probing.next_timer(), suspicion, news].into_iter().flatten().min()
+        let news = (!self.broadcasts.is_empty() && !self.linked.is_empty()).then_some(self.broadcast_ms);
+        [self.prober.next_timer(), suspicion, news].into_iter().flatten().min()
     }
 }
 
 /// After this many periods, differing views are compared even while broadcasts are pending.
-const COMPARE_PATIENCE_PERIODS: u64 = 5;
+const COMPARE_DELAY_PERIODS_MAX: u64 = 5;
 
-fn note(member: MemberId, change: Option<Change>, out: &mut Outcome) {
+fn emit_transition(member: MemberId, change: Option<Transition>, out: &mut GossipOutput) {
     match change {
-        Some(Change::Died) => out.events.push(Event::Died(member)),
-        Some(Change::Returned) => out.events.push(Event::Returned(member)),
-        Some(Change::Same) | None => {}
+        Some(Transition::Died) => out.events.push(Event::Died(member)),
+        Some(Transition::Returned) => out.events.push(Event::Returned(member)),
+        Some(Transition::Same) | None => {}
     }
 }

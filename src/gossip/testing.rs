@@ -1,9 +1,9 @@
 //! Test harness: several `Swim` instances on a simulated network.
 
-use super::{Event, Moment, Outcome, Pace, Swim};
+use super::{ClockReading, Event, GossipConfig, GossipOutput, Swim};
 use crate::message::{Gossip, MemberRecord};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One-way message latency (milliseconds).
@@ -15,15 +15,15 @@ const EPOCH_MS: u64 = 1_700_000_000_000;
 pub(super) struct Net {
     pub(super) now_ms: u64,
     pub(super) swims: BTreeMap<u128, Swim>,
-    pub(super) mail: BTreeMap<(u64, u64), (u128, u128, Gossip)>,
+    pub(super) in_flight: BTreeMap<(u64, u64), (u128, u128, Gossip)>,
     sequence: u64,
     /// (sender, recipient) pairs whose messages are dropped.
-    pub(super) cut: BTreeSet<(u128, u128)>,
+    pub(super) blocked: BTreeSet<(u128, u128)>,
     /// Paused peers and their resume times.
     pub(super) paused: BTreeMap<u128, u64>,
     pub(super) events: Vec<(u64, u128, Event)>,
     pub(super) sent: u64,
-    pub(super) pace: Pace,
+    pub(super) config: GossipConfig,
 }
 
 impl Net {
@@ -31,24 +31,24 @@ impl Net {
         let mut net = Net {
             now_ms: 1_000,
             swims: BTreeMap::new(),
-            mail: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             sequence: 0,
-            cut: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             paused: BTreeMap::new(),
             events: Vec::new(),
             sent: 0,
-            pace: Pace::default(),
+            config: GossipConfig::default(),
         };
-        (1..=count).for_each(|id| net.start(record(id, 1, 0), count));
+        (1..=count).for_each(|id| net.start_peer(record(id, 1, 0), count));
         (1..=count).for_each(|id| net.link_all(id));
         net
     }
 
     /// Starts a peer without links.
-    pub(super) fn start(&mut self, me: MemberRecord, count: u128) {
+    pub(super) fn start_peer(&mut self, me: MemberRecord, count: u128) {
         let id = me.member.0;
-        let mut swim = Swim::new(me, self.pace, id as u64);
-        swim.set_members(self.moment(), (1..=count).map(MemberId));
+        let mut swim = Swim::new(me, self.config, id as u64);
+        swim.set_members(self.now(), (1..=count).map(MemberId));
         self.swims.insert(id, swim);
     }
 
@@ -60,32 +60,32 @@ impl Net {
     /// Brings a link up on both sides.
     pub(super) fn link(&mut self, a: u128, b: u128) {
         for (at, other) in [(a, b), (b, a)] {
-            let MemberRecord { actor, start, .. } = *self.swims[&other].own_record();
-            self.tell(at, |swim, now, out| swim.on_link_up(now, MemberId(other), actor, start, out));
+            let MemberRecord { actor, start: generation, .. } = *self.swims[&other].own_record();
+            self.drive(at, |swim, now, out| swim.on_link_up(now, MemberId(other), actor, generation, out));
         }
     }
 
     pub(super) fn unlink(&mut self, a: u128, b: u128) {
         for (at, other) in [(a, b), (b, a)] {
-            self.tell(at, |swim, now, out| swim.on_link_down(now, MemberId(other), out));
+            self.drive(at, |swim, now, out| swim.on_link_down(now, MemberId(other), out));
         }
     }
 
-    pub(super) fn moment(&self) -> Moment {
-        Moment { monotonic_ms: self.now_ms, wall_ms: EPOCH_MS + self.now_ms }
+    pub(super) fn now(&self) -> ClockReading {
+        ClockReading { monotonic_ms: self.now_ms, wall_ms: EPOCH_MS + self.now_ms }
     }
 
-    pub(super) fn tell(&mut self, id: u128, tell: impl FnOnce(&mut Swim, Moment, &mut Outcome)) {
-        let now = self.moment();
+    pub(super) fn drive(&mut self, id: u128, action: impl FnOnce(&mut Swim, ClockReading, &mut GossipOutput)) {
+        let now = self.now();
         let Some(swim) = self.swims.get_mut(&id) else { return };
-        let mut out = Outcome::default();
-        tell(swim, now, &mut out);
+        let mut out = GossipOutput::default();
+        action(swim, now, &mut out);
         self.events.extend(out.events.into_iter().map(|event| (now.monotonic_ms, id, event)));
         for (to, message) in out.sends {
             self.sent += 1;
-            if !self.cut.contains(&(id, to.0)) {
+            if !self.blocked.contains(&(id, to.0)) {
                 self.sequence += 1;
-                self.mail.insert((now.monotonic_ms + DELAY_MS, self.sequence), (id, to.0, message));
+                self.in_flight.insert((now.monotonic_ms + DELAY_MS, self.sequence), (id, to.0, message));
             }
         }
     }
@@ -94,18 +94,18 @@ impl Net {
     pub(super) fn run(&mut self, ms: u64) {
         let end_ms = self.now_ms + ms;
         loop {
-            let awake = |id: &u128, at_ms: u64| at_ms.max(self.paused.get(id).copied().unwrap_or(0));
-            let timer = self.swims.iter().filter_map(|(id, swim)| Some((awake(id, swim.next_wake()?), *id))).min();
-            let mail = self.mail.iter().map(|(at, (_, to, _))| (awake(to, at.0), *at)).min();
-            match (timer, mail) {
-                (timer, Some((at_ms, place))) if timer.is_none_or(|(timer_ms, _)| at_ms <= timer_ms) && at_ms <= end_ms => {
+            let resume_ms = |id: &u128, at_ms: u64| at_ms.max(self.paused.get(id).copied().unwrap_or(0));
+            let timer = self.swims.iter().filter_map(|(id, swim)| Some((resume_ms(id, swim.next_wake()?), *id))).min();
+            let in_flight = self.in_flight.iter().map(|(at, (_, to, _))| (resume_ms(to, at.0), *at)).min();
+            match (timer, in_flight) {
+                (timer, Some((at_ms, slot))) if timer.is_none_or(|(timer_ms, _)| at_ms <= timer_ms) && at_ms <= end_ms => {
                     self.now_ms = at_ms.max(self.now_ms);
-                    let (from, to, message) = self.mail.remove(&place).expect("the message is queued");
-                    self.tell(to, |swim, now, out| swim.on_message(now, MemberId(from), message, out));
+                    let (from, to, message) = self.in_flight.remove(&slot).expect("the message is queued");
+                    self.drive(to, |swim, now, out| swim.on_message(now, MemberId(from), message, out));
                 }
                 (Some((at_ms, id)), _) if at_ms <= end_ms => {
                     self.now_ms = at_ms.max(self.now_ms);
-                    self.tell(id, |swim, now, out| swim.on_wake(now, out));
+                    self.drive(id, |swim, now, out| swim.on_wake(now, out));
                 }
                 _ => break,
             }
@@ -114,9 +114,9 @@ impl Net {
     }
 
     /// Drops all traffic to and from a peer while its links stay up.
-    pub(super) fn silence(&mut self, id: u128) {
+    pub(super) fn isolate(&mut self, id: u128) {
         let others: Vec<u128> = self.swims.keys().copied().collect();
-        self.cut.extend(others.iter().flat_map(|other| [(id, *other), (*other, id)]));
+        self.blocked.extend(others.iter().flat_map(|other| [(id, *other), (*other, id)]));
     }
 
     pub(super) fn swim(&self, id: u128) -> &Swim {
@@ -139,13 +139,13 @@ impl Net {
 }
 
 /// A member record with this generation and incarnation.
-pub(super) fn record(member: u128, start: u32, incarnation: u32) -> MemberRecord {
+pub(super) fn record(member: u128, generation: u32, incarnation: u32) -> MemberRecord {
     MemberRecord {
         member: MemberId(member),
         actor: Actor(member as u64 + 1_000),
         ended: Vec::new(),
-        start: Start(start),
-        nonce: u64::from(start),
+        start: Generation(generation),
+        nonce: u64::from(generation),
         incarnation,
         name: format!("p{member}"),
         address: format!("10.0.0.{member}:7400"),

@@ -4,7 +4,7 @@ use super::suspicion::Suspicion;
 use crate::broken::mutant;
 use crate::message::{MemberRecord, Rank, Standing};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A member's liveness. At equal rank, the worse state wins.
@@ -20,7 +20,7 @@ pub enum MemberState {
 
 /// The view's entry for one member.
 #[derive(Clone, Debug)]
-pub(super) struct Belief {
+pub(super) struct MemberEntry {
     pub(super) record: Option<MemberRecord>,
     pub(super) state: MemberState,
     /// The rank that `state` applies to; at least the record's rank.
@@ -30,7 +30,7 @@ pub(super) struct Belief {
     pub(super) suspicion: Option<Suspicion>,
 }
 
-impl Belief {
+impl MemberEntry {
     fn record_rank(&self) -> Rank {
         self.record.as_ref().map_or(Rank::default(), MemberRecord::rank)
     }
@@ -39,27 +39,27 @@ impl Belief {
         (self.state == MemberState::Dead).then_some(self.rank)
     }
 
-    fn set(&mut self, state: MemberState, rank: Rank, now_ms: u64) -> Change {
+    fn set(&mut self, state: MemberState, rank: Rank, now_ms: u64) -> Transition {
         let before = self.state;
         if before != state {
             self.since_ms = now_ms;
         }
         (self.state, self.rank, self.suspicion) = (state, rank, None);
         match (before, state) {
-            (MemberState::Dead, MemberState::Dead) => Change::Same,
+            (MemberState::Dead, MemberState::Dead) => Transition::Same,
             (MemberState::Dead, _) => {
-                mutant!(ReturnUnnoticed, return Change::Same);
-                Change::Returned
+                mutant!(ReturnUnnoticed, return Transition::Same);
+                Transition::Returned
             }
-            (_, MemberState::Dead) => Change::Died,
-            _ => Change::Same,
+            (_, MemberState::Dead) => Transition::Died,
+            _ => Transition::Same,
         }
     }
 }
 
 /// The liveness transition caused by a merge.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Change {
+pub enum Transition {
     /// No transition to or from dead.
     Same,
     /// The member is now dead.
@@ -72,7 +72,7 @@ pub enum Change {
 /// transient and excluded from the digest.
 #[derive(Clone, Default, Debug)]
 pub struct View {
-    beliefs: BTreeMap<MemberId, Belief>,
+    entries: BTreeMap<MemberId, MemberEntry>,
     /// Index of the suspects, which are few and checked often.
     suspected: BTreeSet<MemberId>,
     digest: u64,
@@ -81,78 +81,85 @@ pub struct View {
 impl View {
     /// Adds a member as alive at the lowest rank. Does nothing if it is already known.
     pub fn insert(&mut self, member: MemberId, now_ms: u64) {
-        let fresh = || Belief { record: None, state: MemberState::Alive, rank: Rank::default(), since_ms: now_ms, suspicion: None };
-        self.beliefs.entry(member).or_insert_with(fresh);
+        let fresh =
+            || MemberEntry { record: None, state: MemberState::Alive, rank: Rank::default(), since_ms: now_ms, suspicion: None };
+        self.entries.entry(member).or_insert_with(fresh);
     }
 
     /// Merges a member's record. Returns `None` if the record is not newer or the member is unknown.
-    pub fn merge_record(&mut self, record: &MemberRecord, now_ms: u64) -> Option<Change> {
-        let belief = self.beliefs.get_mut(&record.member)?;
-        let mut is_newer = belief.record.as_ref().is_none_or(|known| record.supersedes(known));
-        mutant!(OlderRecord, is_newer |= belief.record.as_ref() != Some(record));
+    pub fn merge_record(&mut self, record: &MemberRecord, now_ms: u64) -> Option<Transition> {
+        let entry = self.entries.get_mut(&record.member)?;
+        let mut is_newer = entry.record.as_ref().is_none_or(|known| record.supersedes(known));
+        mutant!(OlderRecord, is_newer |= entry.record.as_ref() != Some(record));
         if !is_newer {
             return None;
         }
-        self.digest = self.digest.wrapping_sub(contribution(record.member, belief));
-        belief.record = Some(record.clone());
+        self.digest = self.digest.wrapping_sub(contribution(record.member, entry));
+        entry.record = Some(record.clone());
         // A suspicion or death remains if it applies to this record or a later one.
-        let change = match record.rank() > belief.rank {
-            true => belief.set(MemberState::Alive, record.rank(), now_ms),
-            false => Change::Same,
+        let change = match record.rank() > entry.rank {
+            true => entry.set(MemberState::Alive, record.rank(), now_ms),
+            false => Transition::Same,
         };
-        if belief.state != MemberState::Suspect {
+        if entry.state != MemberState::Suspect {
             self.suspected.remove(&record.member);
         }
-        self.digest = self.digest.wrapping_add(contribution(record.member, belief));
+        self.digest = self.digest.wrapping_add(contribution(record.member, entry));
         Some(change)
     }
 
     /// Merges a claim about a member's state. Returns `None` if the claim is not newer or the member is unknown.
-    pub fn merge_claim(&mut self, member: MemberId, state: MemberState, rank: Rank, now_ms: u64) -> Option<Change> {
-        let belief = self.beliefs.get_mut(&member)?;
-        if (rank, state) <= (belief.rank, belief.state) {
+    pub fn merge_claim(&mut self, member: MemberId, state: MemberState, rank: Rank, now_ms: u64) -> Option<Transition> {
+        let entry = self.entries.get_mut(&member)?;
+        if (rank, state) <= (entry.rank, entry.state) {
             return None;
         }
-        self.digest = self.digest.wrapping_sub(contribution(member, belief));
-        let change = belief.set(state, rank, now_ms);
+        self.digest = self.digest.wrapping_sub(contribution(member, entry));
+        let change = entry.set(state, rank, now_ms);
         if state == MemberState::Suspect {
             self.suspected.insert(member)
         } else {
             self.suspected.remove(&member)
         };
-        self.digest = self.digest.wrapping_add(contribution(member, belief));
+        self.digest = self.digest.wrapping_add(contribution(member, entry));
         Some(change)
     }
 
-    /// Handles a handshake from generation `start` of a member. It overrides claims about earlier generations even before the new
+    /// Handles a handshake from this generation of a member. It overrides claims about earlier generations even before the new
     /// record arrives.
-    pub(super) fn meet(&mut self, member: MemberId, actor: Actor, start: Start, now_ms: u64) -> Option<Change> {
-        let belief = self.beliefs.get(&member)?;
+    pub(super) fn on_handshake(
+        &mut self,
+        member: MemberId,
+        actor: Actor,
+        generation: Generation,
+        now_ms: u64,
+    ) -> Option<Transition> {
+        let entry = self.entries.get(&member)?;
         // If the actor differs, only the records can determine which is newer.
-        if belief.record.as_ref().is_some_and(|record| record.actor != actor) {
+        if entry.record.as_ref().is_some_and(|record| record.actor != actor) {
             return None;
         }
-        let rank = Rank { actors: belief.rank.actors, start, incarnation: 0 };
+        let rank = Rank { actors: entry.rank.actors, start: generation, incarnation: 0 };
         self.merge_claim(member, MemberState::Alive, rank, now_ms)
     }
 
     /// Drops a suspicion without a refutation. Use only when this peer's own observations are unreliable.
     pub(super) fn drop_suspicion(&mut self, member: MemberId, now_ms: u64) {
-        if let Some(belief) = self.beliefs.get_mut(&member).filter(|belief| belief.state == MemberState::Suspect) {
-            let rank = belief.rank;
-            belief.set(MemberState::Alive, rank, now_ms);
+        if let Some(entry) = self.entries.get_mut(&member).filter(|entry| entry.state == MemberState::Suspect) {
+            let rank = entry.rank;
+            entry.set(MemberState::Alive, rank, now_ms);
             self.suspected.remove(&member);
         }
     }
 
     /// A member's state and the rank it applies to.
     pub fn state(&self, member: MemberId) -> Option<(MemberState, Rank)> {
-        self.beliefs.get(&member).map(|belief| (belief.state, belief.rank))
+        self.entries.get(&member).map(|entry| (entry.state, entry.rank))
     }
 
     /// The newest record of a member.
     pub fn record(&self, member: MemberId) -> Option<&MemberRecord> {
-        self.beliefs.get(&member)?.record.as_ref()
+        self.entries.get(&member)?.record.as_ref()
     }
 
     /// A digest of all records and deaths.
@@ -161,36 +168,36 @@ impl View {
     }
 
     /// A summary of each member for view comparison, in id order.
-    pub fn standings(&self) -> impl Iterator<Item = Standing> + '_ {
-        self.beliefs.iter().map(|(member, belief)| Standing { member: *member, record: belief.record_rank(), dead: belief.dead() })
+    pub fn summaries(&self) -> impl Iterator<Item = Standing> + '_ {
+        self.entries.iter().map(|(member, entry)| Standing { member: *member, record: entry.record_rank(), dead: entry.dead() })
     }
 
     /// All members, in id order.
     pub fn members(&self) -> impl Iterator<Item = MemberId> + Clone + '_ {
-        self.beliefs.keys().copied()
+        self.entries.keys().copied()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.beliefs.len()
+        self.entries.len()
     }
 
-    pub(super) fn belief(&self, member: MemberId) -> Option<&Belief> {
-        self.beliefs.get(&member)
+    pub(super) fn entry(&self, member: MemberId) -> Option<&MemberEntry> {
+        self.entries.get(&member)
     }
 
     pub(super) fn suspicion_mut(&mut self, member: MemberId) -> Option<&mut Option<Suspicion>> {
-        self.beliefs.get_mut(&member).map(|belief| &mut belief.suspicion)
+        self.entries.get_mut(&member).map(|entry| &mut entry.suspicion)
     }
 
     pub(super) fn suspicions(&self) -> impl Iterator<Item = (MemberId, &Suspicion)> {
-        self.suspected.iter().filter_map(|member| Some((*member, self.beliefs.get(member)?.suspicion.as_ref()?)))
+        self.suspected.iter().filter_map(|member| Some((*member, self.entries.get(member)?.suspicion.as_ref()?)))
     }
 }
 
 /// One member's term in the digest.
-fn contribution(member: MemberId, belief: &Belief) -> u64 {
-    let dead = belief.dead();
-    match &belief.record {
+fn contribution(member: MemberId, entry: &MemberEntry) -> u64 {
+    let dead = entry.dead();
+    match &entry.record {
         None if dead.is_none() => 0,
         record => hash(member, record.as_ref(), dead),
     }

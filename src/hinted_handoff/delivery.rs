@@ -14,14 +14,14 @@ use std::collections::BTreeMap;
 /// The state of hint delivery to members that are reachable again.
 #[derive(Debug, Default)]
 pub struct Handoff {
-    debtors: BTreeMap<MemberId, Debtor>,
-    payments: BTreeMap<OperationId, Payment>,
-    paid: BTreeMap<MemberId, u64>,
+    targets: BTreeMap<MemberId, Target>,
+    deliveries: BTreeMap<OperationId, Delivery>,
+    delivered: BTreeMap<MemberId, u64>,
 }
 
 /// An in-flight hint delivery.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Payment {
+pub struct Delivery {
     /// The hint target.
     pub member: MemberId,
     /// The partition of its key.
@@ -36,86 +36,86 @@ pub struct Payment {
 
 /// The delivery state of one hint target.
 #[derive(Debug)]
-struct Debtor {
+struct Target {
     /// The LSN of the last hint sent in this round.
     cursor: Position,
     window: usize,
     in_flight: usize,
     bytes_in_flight: u64,
     /// The end of the current backoff (monotonic milliseconds).
-    rests_until: u64,
+    backoff_until_ms: u64,
     /// The duration of the next backoff.
-    rest_ms: u64,
+    backoff_ms: u64,
     /// True if a wake-up is needed when the backoff ends.
-    waits: bool,
+    needs_wake: bool,
 }
 
 /// The initial send window, in hints.
-const WINDOW_FIRST: usize = 4;
+const INITIAL_WINDOW: usize = 4;
 
 impl Handoff {
     /// If another hint may be sent to this reachable member, returns the LSN after which to look for it.
-    pub fn turn(&mut self, now_ms: u64, member: MemberId) -> Option<Position> {
-        let debtor = self.debtors.entry(member).or_insert(Debtor {
+    pub fn next_cursor(&mut self, now_ms: u64, member: MemberId) -> Option<Position> {
+        let target = self.targets.entry(member).or_insert(Target {
             cursor: Position(0),
-            window: WINDOW_FIRST,
+            window: INITIAL_WINDOW,
             in_flight: 0,
             bytes_in_flight: 0,
-            rests_until: 0,
-            rest_ms: HINT_REST_MS_MIN,
-            waits: false,
+            backoff_until_ms: 0,
+            backoff_ms: HINT_REST_MS_MIN,
+            needs_wake: false,
         });
-        debtor.waits = now_ms < debtor.rests_until;
-        let has_room =
-            debtor.in_flight < debtor.window && (debtor.in_flight == 0 || debtor.bytes_in_flight < HINT_BYTES_IN_FLIGHT_MAX);
-        (!debtor.waits && has_room).then_some(debtor.cursor)
+        target.needs_wake = now_ms < target.backoff_until_ms;
+        let has_capacity =
+            target.in_flight < target.window && (target.in_flight == 0 || target.bytes_in_flight < HINT_BYTES_IN_FLIGHT_MAX);
+        (!target.needs_wake && has_capacity).then_some(target.cursor)
     }
 
     /// Ends a pass over a member's hints, unless some are still in flight. The remaining hints have failed and are retried after a
     /// backoff.
     pub fn end_round(&mut self, now_ms: u64, member: MemberId) {
-        if let Some(debtor) = self.debtors.get_mut(&member)
-            && debtor.in_flight == 0
+        if let Some(target) = self.targets.get_mut(&member)
+            && target.in_flight == 0
         {
-            debtor.rests_until = debtor.rests_until.max(now_ms + debtor.rest_ms);
-            debtor.waits = true;
+            target.backoff_until_ms = target.backoff_until_ms.max(now_ms + target.backoff_ms);
+            target.needs_wake = true;
             mutant!(PaysOnce, return);
-            debtor.cursor = Position(0);
+            target.cursor = Position(0);
         }
     }
 
     /// Registers a delivery under `id`. It counts as in flight even while the hint is being read from disk.
     pub fn send(&mut self, now_ms: u64, id: OperationId, member: MemberId, hint: OwedHint) {
-        let Some(debtor) = self.debtors.get_mut(&member) else { return };
-        debtor.cursor = debtor.cursor.max(hint.position);
-        debtor.in_flight += 1;
-        debtor.bytes_in_flight += hint.bytes;
+        let Some(target) = self.targets.get_mut(&member) else { return };
+        target.cursor = target.cursor.max(hint.position);
+        target.in_flight += 1;
+        target.bytes_in_flight += hint.bytes;
         let OwedHint { partition, key, position, bytes } = hint;
-        self.payments.insert(id, Payment { member, partition, key, position, bytes, sent_ms: now_ms });
+        self.deliveries.insert(id, Delivery { member, partition, key, position, bytes, sent_ms: now_ms });
     }
 
     /// The in-flight delivery with this id.
-    pub fn payment(&self, id: OperationId) -> Option<&Payment> {
-        self.payments.get(&id)
+    pub fn delivery(&self, id: OperationId) -> Option<&Delivery> {
+        self.deliveries.get(&id)
     }
 
     /// Completes a delivery that the target has stored durably. Returns `None` if `id` is not in flight to `from`.
-    pub fn on_paid(&mut self, id: OperationId, from: MemberId) -> Option<Payment> {
-        let payment = self.take(id, Some(from))?;
-        let debtor = self.debtors.get_mut(&payment.member)?;
-        debtor.window = (debtor.window + 1).min(HINTS_IN_FLIGHT_MAX);
-        debtor.rest_ms = HINT_REST_MS_MIN;
-        *self.paid.entry(payment.member).or_default() += 1;
-        Some(payment)
+    pub fn on_delivered(&mut self, id: OperationId, from: MemberId) -> Option<Delivery> {
+        let delivery = self.take(id, Some(from))?;
+        let target = self.targets.get_mut(&delivery.member)?;
+        target.window = (target.window + 1).min(HINTS_IN_FLIGHT_MAX);
+        target.backoff_ms = HINT_REST_MS_MIN;
+        *self.delivered.entry(delivery.member).or_default() += 1;
+        Some(delivery)
     }
 
     /// Backs off after a hint was rejected or unreadable. Returns false if `id` is not in flight to `from`.
     pub fn on_refused(&mut self, now_ms: u64, id: OperationId, from: MemberId) -> bool {
-        let payment = self.take(id, Some(from));
-        if let Some(debtor) = payment.as_ref().and_then(|payment| self.debtors.get_mut(&payment.member)) {
-            debtor.slow_down(now_ms);
+        let delivery = self.take(id, Some(from));
+        if let Some(target) = delivery.as_ref().and_then(|delivery| self.targets.get_mut(&delivery.member)) {
+            target.back_off(now_ms);
         }
-        payment.is_some()
+        delivery.is_some()
     }
 
     /// Cancels a delivery whose hint has been updated or deleted.
@@ -125,58 +125,58 @@ impl Handoff {
 
     /// Drops the state of an unreachable member, whose in-flight hints may be lost. Delivery starts over when it returns.
     pub fn forget(&mut self, member: MemberId) {
-        if self.debtors.remove(&member).is_some() {
-            self.payments.retain(|_, payment| payment.member != member);
+        if self.targets.remove(&member).is_some() {
+            self.deliveries.retain(|_, delivery| delivery.member != member);
         }
     }
 
     /// Times out overdue deliveries and ends elapsed backoffs.
     pub fn on_wake(&mut self, now_ms: u64) {
         // Pending hints are sent in this step. If there are none, the elapsed backoff must not cause another wake-up.
-        self.debtors.values_mut().for_each(|debtor| debtor.waits &= now_ms < debtor.rests_until);
+        self.targets.values_mut().for_each(|target| target.needs_wake &= now_ms < target.backoff_until_ms);
         // Operation ids are sequential, so the first entry is the oldest.
-        while let Some((id, payment)) = self.payments.first_key_value()
-            && payment.sent_ms + HINT_ANSWER_MS <= now_ms
+        while let Some((id, delivery)) = self.deliveries.first_key_value()
+            && delivery.sent_ms + HINT_ANSWER_MS <= now_ms
         {
-            let (id, member) = (*id, payment.member);
+            let (id, member) = (*id, delivery.member);
             self.on_refused(now_ms, id, member);
         }
     }
 
     /// The next delivery timeout or end of a backoff (monotonic milliseconds).
     pub fn next_wake(&self) -> Option<u64> {
-        let overdue = self.payments.first_key_value().map(|(_, payment)| payment.sent_ms + HINT_ANSWER_MS);
-        let rested = self.debtors.values().filter(|debtor| debtor.waits).map(|debtor| debtor.rests_until);
-        rested.chain(overdue).min()
+        let timeout = self.deliveries.first_key_value().map(|(_, delivery)| delivery.sent_ms + HINT_ANSWER_MS);
+        let backoff_ends = self.targets.values().filter(|target| target.needs_wake).map(|target| target.backoff_until_ms);
+        backoff_ends.chain(timeout).min()
     }
 
     /// The number of hints delivered to a member since startup, and the number in flight.
     pub fn progress(&self, member: MemberId) -> (u64, u32) {
-        let in_flight = self.debtors.get(&member).map_or(0, |debtor| debtor.in_flight as u32);
-        (self.paid.get(&member).copied().unwrap_or(0), in_flight)
+        let in_flight = self.targets.get(&member).map_or(0, |target| target.in_flight as u32);
+        (self.delivered.get(&member).copied().unwrap_or(0), in_flight)
     }
 
-    fn take(&mut self, id: OperationId, from: Option<MemberId>) -> Option<Payment> {
-        if from.is_some_and(|from| self.payments.get(&id).is_some_and(|payment| payment.member != from)) {
+    fn take(&mut self, id: OperationId, from: Option<MemberId>) -> Option<Delivery> {
+        if from.is_some_and(|from| self.deliveries.get(&id).is_some_and(|delivery| delivery.member != from)) {
             return None;
         }
-        let payment = self.payments.remove(&id)?;
-        if let Some(debtor) = self.debtors.get_mut(&payment.member) {
-            debtor.in_flight -= 1;
-            debtor.bytes_in_flight -= payment.bytes;
+        let delivery = self.deliveries.remove(&id)?;
+        if let Some(target) = self.targets.get_mut(&delivery.member) {
+            target.in_flight -= 1;
+            target.bytes_in_flight -= delivery.bytes;
         }
-        Some(payment)
+        Some(delivery)
     }
 }
 
-impl Debtor {
+impl Target {
     /// Takes effect once per backoff, so that a whole window of failures counts as one.
-    fn slow_down(&mut self, now_ms: u64) {
-        if now_ms >= self.rests_until {
+    fn back_off(&mut self, now_ms: u64) {
+        if now_ms >= self.backoff_until_ms {
             self.window = (self.window / 2).max(1);
-            self.rests_until = now_ms + self.rest_ms;
-            self.rest_ms = (self.rest_ms * 2).min(HINT_REST_MS_MAX);
-            self.waits = true;
+            self.backoff_until_ms = now_ms + self.backoff_ms;
+            self.backoff_ms = (self.backoff_ms * 2).min(HINT_REST_MS_MAX);
+            self.needs_wake = true;
         }
     }
 }

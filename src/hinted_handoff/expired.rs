@@ -1,7 +1,7 @@
 //! Removes expired versions from a hint before delivery.
 
 use crate::limits::EXPIRY_GRACE_MS;
-use crate::vclock::{Dot, Entry, Seen, pack, unpack};
+use crate::vclock::{Dot, DotSet, Entry, pack, unpack};
 use bytes::Bytes;
 
 /// Drops the versions that expired at least `EXPIRY_GRACE_MS` before `wall_ms`, and adds their dots to the context. Without the
@@ -9,16 +9,16 @@ use bytes::Bytes;
 ///
 /// Returns `None` if nothing has expired or the entry cannot be decoded. The entry is then delivered unchanged.
 pub fn without_expired(packed: &Bytes, wall_ms: u64) -> Option<Bytes> {
-    let is_over = |expiry_ms: u64| expiry_ms != 0 && expiry_ms.saturating_add(EXPIRY_GRACE_MS) <= wall_ms;
+    let is_expired = |expiry_ms: u64| expiry_ms != 0 && expiry_ms.saturating_add(EXPIRY_GRACE_MS) <= wall_ms;
     let entry = unpack(packed).ok()?;
-    let gone: Vec<Dot> =
-        entry.versions().iter().filter(|version| is_over(entry.expiry_of(version))).map(|version| version.dot).collect();
-    if gone.is_empty() {
+    let expired: Vec<Dot> =
+        entry.versions().iter().filter(|version| is_expired(entry.expiry_of(version))).map(|version| version.dot).collect();
+    if expired.is_empty() {
         return None;
     }
-    let gone: Seen = gone.into_iter().collect();
+    let expired: DotSet = expired.into_iter().collect();
     let (mut versions, mut context) = entry.into_parts();
-    versions.retain(|version| !gone.contains(version.dot));
-    context.union_with(&gone);
+    versions.retain(|version| !expired.contains(version.dot));
+    context.union_with(&expired);
     Some(pack(&Entry::new(versions, context)))
 }

@@ -6,12 +6,14 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod compat;
 mod delivery;
 mod expired;
 #[cfg(test)]
 mod tests;
 
-pub use delivery::{Handoff, Payment};
+pub use compat::*;
+pub use delivery::{Delivery, Handoff};
 pub use expired::without_expired;
 
 mod delivery_message;

@@ -24,9 +24,9 @@ pub struct Dot {
 
 /// A store's generation number. It increases at every startup and is durable before any write uses it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-pub struct Start(pub u32);
+pub struct Generation(pub u32);
 
-impl Start {
+impl Generation {
     /// The counter just below this generation's first dot.
     pub fn base(self) -> u64 {
         u64::from(self.0) << 32
@@ -38,8 +38,8 @@ pub type Dots = SmallVec<[Dot; 1]>;
 
 impl Dot {
     /// The generation in which this dot was issued.
-    pub fn start(self) -> Start {
-        Start((self.counter >> 32) as u32)
+    pub fn generation(self) -> Generation {
+        Generation((self.counter >> 32) as u32)
     }
 }
 

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 /// In steady state each of a partition's few owners has one interval. The set is then stored inline, so the clone that every read
 /// and write makes does not allocate.
 #[derive(PartialEq, Eq, Default, Debug)]
-pub struct Seen {
+pub struct DotSet {
     intervals: SmallVec<[Interval; 3]>,
 }
 
@@ -37,17 +37,17 @@ impl Interval {
     }
 }
 
-impl Clone for Seen {
+impl Clone for DotSet {
     #[inline]
-    fn clone(&self) -> Seen {
-        Seen { intervals: SmallVec::from_slice(&self.intervals) }
+    fn clone(&self) -> DotSet {
+        DotSet { intervals: SmallVec::from_slice(&self.intervals) }
     }
 }
 
-impl Seen {
+impl DotSet {
     /// The empty set.
-    pub const fn new() -> Seen {
-        Seen { intervals: SmallVec::new_const() }
+    pub const fn new() -> DotSet {
+        DotSet { intervals: SmallVec::new_const() }
     }
 
     /// True if there is no dot in the set.
@@ -67,8 +67,8 @@ impl Seen {
         let mut rest = &self.intervals[..];
         std::iter::from_fn(move || {
             let actor = rest.first()?.actor;
-            let (run, behind) = rest.split_at(rest.iter().take_while(|interval| interval.actor == actor).count());
-            rest = behind;
+            let (run, tail) = rest.split_at(rest.iter().take_while(|interval| interval.actor == actor).count());
+            rest = tail;
             Some((actor, run))
         })
     }
@@ -76,43 +76,43 @@ impl Seen {
     /// The intervals of one actor, in order.
     pub fn intervals(&self, actor: Actor) -> &[Interval] {
         let from = self.intervals.partition_point(|interval| interval.actor < actor);
-        let behind = &self.intervals[from..];
-        &behind[..behind.partition_point(|interval| interval.actor == actor)]
+        let tail = &self.intervals[from..];
+        &tail[..tail.partition_point(|interval| interval.actor == actor)]
     }
 
     /// Iterates over individual dots. Intended for sets of live dots; a partition clock can contain billions.
     pub fn dots(&self) -> impl Iterator<Item = Dot> {
-        let of_interval = |interval: &Interval| {
+        let interval_dots = |interval: &Interval| {
             let actor = interval.actor;
             (interval.first..=interval.last).map(move |counter| Dot { actor, counter })
         };
-        self.intervals.iter().flat_map(of_interval)
+        self.intervals.iter().flat_map(interval_dots)
     }
 
     /// True if the dot is in the set.
     #[inline]
     pub fn contains(&self, dot: Dot) -> bool {
-        self.last_from(dot).is_some_and(|interval| dot.counter <= interval.last)
+        self.floor_interval(dot).is_some_and(|interval| dot.counter <= interval.last)
     }
 
     /// The index of the first interval that starts after `dot`.
     #[inline]
-    fn above(&self, dot: Dot) -> usize {
+    fn upper_bound(&self, dot: Dot) -> usize {
         self.intervals.partition_point(|interval| (interval.actor, interval.first) <= (dot.actor, dot.counter))
     }
 
     /// The last interval of the dot's actor that starts at or before `dot`.
     #[inline]
-    fn last_from(&self, dot: Dot) -> Option<&Interval> {
-        self.intervals[..self.above(dot)].last().filter(|interval| interval.actor == dot.actor)
+    fn floor_interval(&self, dot: Dot) -> Option<&Interval> {
+        self.intervals[..self.upper_bound(dot)].last().filter(|interval| interval.actor == dot.actor)
     }
 
     /// Adds exactly one dot, without implying earlier ones.
     #[inline(always)]
     pub fn insert(&mut self, dot: Dot) {
-        let above = self.above(dot);
-        let is_last = self.intervals.get(above).is_none_or(|next| next.actor != dot.actor);
-        match self.intervals[..above].last_mut() {
+        let upper_bound = self.upper_bound(dot);
+        let is_last = self.intervals.get(upper_bound).is_none_or(|next| next.actor != dot.actor);
+        match self.intervals[..upper_bound].last_mut() {
             // Fast path: the actor's next counter.
             Some(last) if is_last && last.actor == dot.actor && dot.counter.checked_sub(1) == Some(last.last) => last.last += 1,
             _ => self.insert_interval(Interval::from(dot)),
@@ -123,16 +123,16 @@ impl Seen {
     pub fn insert_interval(&mut self, new: Interval) {
         assert!(new.first <= new.last, "an interval must not end before it starts");
         // Coalesce the `count` intervals starting at `from`, which overlap or adjoin the new one.
-        let is_before = |old: &Interval| old.actor < new.actor || (old.actor == new.actor && is_apart(old, &new));
+        let is_before = |old: &Interval| old.actor < new.actor || (old.actor == new.actor && has_gap_between(old, &new));
         let from = self.intervals.partition_point(is_before);
-        let melts = |old: &&Interval| old.actor == new.actor && !is_apart(&new, old);
-        let count = self.intervals[from..].iter().take_while(melts).count();
+        let coalesces = |old: &&Interval| old.actor == new.actor && !has_gap_between(&new, old);
+        let count = self.intervals[from..].iter().take_while(coalesces).count();
         if count == 0 {
             return self.intervals.insert(from, new);
         }
         let last = self.intervals[from + count - 1].last.max(new.last);
-        let grown = &mut self.intervals[from];
-        (grown.first, grown.last) = (grown.first.min(new.first), last);
+        let merged = &mut self.intervals[from];
+        (merged.first, merged.last) = (merged.first.min(new.first), last);
         if count > 1 {
             self.intervals.drain(from + 1..from + count);
         }
@@ -145,40 +145,40 @@ impl Seen {
     }
 
     /// Adds every dot of another set.
-    pub fn union_with(&mut self, other: &Seen) {
+    pub fn union_with(&mut self, other: &DotSet) {
         if self.is_empty() {
             self.clone_from(other);
-        } else if other.intervals.len() <= FEW {
+        } else if other.intervals.len() <= INSERT_IN_PLACE_MAX {
             // Insert a few intervals in place rather than re-sort a long clock.
             other.intervals.iter().for_each(|interval| self.insert_interval(*interval));
         } else {
             self.intervals.extend_from_slice(&other.intervals);
-            melt(&mut self.intervals);
+            coalesce(&mut self.intervals);
         }
     }
 
     /// Removes every dot of another set.
-    pub fn subtract(&mut self, other: &Seen) {
+    pub fn subtract(&mut self, other: &DotSet) {
         if self.is_empty() || other.is_empty() {
             return;
         }
-        let mut left = SmallVec::new();
-        self.intervals.iter().for_each(|interval| subtract_from(*interval, &other.intervals, &mut left));
-        self.intervals = left;
+        let mut remainder = SmallVec::new();
+        self.intervals.iter().for_each(|interval| subtract_from(*interval, &other.intervals, &mut remainder));
+        self.intervals = remainder;
     }
 
-    /// Removes the dots of `clock` from both ends of each interval. Unlike [`Seen::subtract`] it never splits an interval, so the
+    /// Removes the dots of `clock` from both ends of each interval. Unlike [`DotSet::subtract`] it never splits an interval, so the
     /// set stays small however many holes the clock has. Its union with the clock is unchanged.
-    pub(crate) fn trim(&mut self, clock: &Seen) {
+    pub(crate) fn trim(&mut self, clock: &DotSet) {
         self.intervals.retain(|interval| {
             let actor = interval.actor;
-            let around = |counter| clock.last_from(Dot { actor, counter }).filter(|seen| counter <= seen.last);
-            match around(interval.first) {
+            let containing = |counter| clock.floor_interval(Dot { actor, counter }).filter(|seen| counter <= seen.last);
+            match containing(interval.first) {
                 Some(seen) if seen.last >= interval.last => return false,
                 Some(seen) => interval.first = seen.last + 1,
                 None => {}
             }
-            if let Some(seen) = around(interval.last) {
+            if let Some(seen) = containing(interval.last) {
                 interval.last = seen.first - 1;
             }
             true
@@ -186,21 +186,21 @@ impl Seen {
     }
 
     /// True if every dot of this set is in the other.
-    pub fn is_subset_of(&self, other: &Seen) -> bool {
-        self.intervals.iter().all(|mine| other.covers(mine))
+    pub fn is_subset_of(&self, other: &DotSet) -> bool {
+        self.intervals.iter().all(|interval| other.contains_interval(interval))
     }
 
     /// True if every dot of an interval is in the set.
     #[inline]
-    pub fn covers(&self, interval: &Interval) -> bool {
-        let mut candidate = self.last_from(Dot { actor: interval.actor, counter: interval.first });
+    pub fn contains_interval(&self, interval: &Interval) -> bool {
+        let mut candidate = self.floor_interval(Dot { actor: interval.actor, counter: interval.first });
         mutant!(SubsetByLast, candidate = candidate.and(self.intervals(interval.actor).last()));
         candidate.is_some_and(|candidate| interval.last <= candidate.last)
     }
 }
 
 /// `union_with` inserts up to this many intervals individually.
-const FEW: usize = 4;
+const INSERT_IN_PLACE_MAX: usize = 4;
 
 impl From<Dot> for Interval {
     #[inline]
@@ -209,48 +209,48 @@ impl From<Dot> for Interval {
     }
 }
 
-impl FromIterator<Dot> for Seen {
-    fn from_iter<I: IntoIterator<Item = Dot>>(dots: I) -> Seen {
+impl FromIterator<Dot> for DotSet {
+    fn from_iter<I: IntoIterator<Item = Dot>>(dots: I) -> DotSet {
         let mut intervals = dots.into_iter().map(Interval::from).collect();
-        melt(&mut intervals);
-        Seen { intervals }
+        coalesce(&mut intervals);
+        DotSet { intervals }
     }
 }
 
-/// True if `one` ends before `next` with a gap in between. Both must have the same actor.
+/// True if `previous` ends before `next` with a gap in between. Both must have the same actor.
 #[inline]
-fn is_apart(one: &Interval, next: &Interval) -> bool {
-    mutant!(SeenTouches, return next.first.saturating_sub(one.last) > 2);
-    one.last < next.first && next.first - one.last > 1
+fn has_gap_between(previous: &Interval, next: &Interval) -> bool {
+    mutant!(SeenTouches, return next.first.saturating_sub(previous.last) > 2);
+    previous.last < next.first && next.first - previous.last > 1
 }
 
 /// Sorts intervals and coalesces overlapping or adjacent ones.
-fn melt(intervals: &mut SmallVec<[Interval; 3]>) {
+fn coalesce(intervals: &mut SmallVec<[Interval; 3]>) {
     if intervals.len() < 2 {
         return;
     }
     // The stable sort merges two sorted runs in one pass.
     intervals.sort();
-    intervals.dedup_by(|next, one| {
-        let melts = next.actor == one.actor && !is_apart(one, next);
-        if melts {
-            one.last = one.last.max(next.last);
+    intervals.dedup_by(|next, previous| {
+        let coalesces = next.actor == previous.actor && !has_gap_between(previous, next);
+        if coalesces {
+            previous.last = previous.last.max(next.last);
         }
-        melts
+        coalesces
     });
 }
 
-/// Appends `interval` minus `holes` to `left`. `holes` must be sorted and disjoint.
-fn subtract_from(mut interval: Interval, holes: &[Interval], left: &mut SmallVec<[Interval; 3]>) {
+/// Appends `interval` minus `holes` to `remainder`. `holes` must be sorted and disjoint.
+fn subtract_from(mut interval: Interval, holes: &[Interval], remainder: &mut SmallVec<[Interval; 3]>) {
     let start = holes.partition_point(|hole| (hole.actor, hole.last) < (interval.actor, interval.first));
     for hole in holes[start..].iter().take_while(|hole| hole.actor == interval.actor && hole.first <= interval.last) {
         if hole.first > interval.first {
-            left.push(Interval { last: hole.first - 1, ..interval });
+            remainder.push(Interval { last: hole.first - 1, ..interval });
         }
         if hole.last >= interval.last {
             return;
         }
         interval.first = hole.last + 1;
     }
-    left.push(interval);
+    remainder.push(interval);
 }

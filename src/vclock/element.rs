@@ -6,15 +6,15 @@
 use bytes::Bytes;
 use std::fmt::Write;
 
-const MARK: char = '\u{10FFFF}';
+const ESCAPE: char = '\u{10FFFF}';
 
 /// Encodes a set member as a path segment below the set's path.
 pub fn element_name(member: &[u8]) -> String {
     match std::str::from_utf8(member) {
-        Ok(text) if !text.starts_with(MARK) => text.to_owned(),
+        Ok(text) if !text.starts_with(ESCAPE) => text.to_owned(),
         _ => {
-            let mut name = String::with_capacity(MARK.len_utf8() + 2 * member.len());
-            name.push(MARK);
+            let mut name = String::with_capacity(ESCAPE.len_utf8() + 2 * member.len());
+            name.push(ESCAPE);
             member.iter().for_each(|byte| write!(name, "{byte:02x}").expect("writing to a String cannot fail"));
             name
         }
@@ -23,7 +23,7 @@ pub fn element_name(member: &[u8]) -> String {
 
 /// Decodes a path segment to a set member. A segment with an invalid escape decodes to its own bytes.
 pub fn element_member(name: &str) -> Bytes {
-    let hex = name.strip_prefix(MARK).filter(|hex| hex.len().is_multiple_of(2));
+    let hex = name.strip_prefix(ESCAPE).filter(|hex| hex.len().is_multiple_of(2));
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     let bytes = hex.and_then(|hex| hex.as_bytes().chunks(2).map(byte).collect::<Option<Vec<u8>>>());
     bytes.map_or_else(|| Bytes::copy_from_slice(name.as_bytes()), Bytes::from)
@@ -38,8 +38,9 @@ mod tests {
 
     #[test]
     fn member_encoding_is_unique_and_round_trips() {
-        let odd = [&b""[..], b"a.b", b"\xff\xfe", "\u{10FFFF}".as_bytes(), "\u{10FFFF}ff".as_bytes(), b"\0\x01", b"\xf4\x8f\xbf"];
-        for member in odd {
+        let edge_cases =
+            [&b""[..], b"a.b", b"\xff\xfe", "\u{10FFFF}".as_bytes(), "\u{10FFFF}ff".as_bytes(), b"\0\x01", b"\xf4\x8f\xbf"];
+        for member in edge_cases {
             assert_eq!(element_member(&element_name(member)), member, "{member:?}");
         }
         assert_eq!(element_name("größe".as_bytes()), "größe");
@@ -60,7 +61,7 @@ mod tests {
             let _ = element_member(name);
         }
         check("names", 1_000, any::<String>(), |name| {
-            let _ = element_member(&format!("{MARK}{name}"));
+            let _ = element_member(&format!("{ESCAPE}{name}"));
             Ok(())
         });
     }

@@ -1,6 +1,6 @@
 //! Entries: the replicated state of a key, and its merge function.
 
-use super::{Dot, Path, Seen, Timestamp};
+use super::{Dot, DotSet, Path, Timestamp};
 use crate::broken::mutant;
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -59,13 +59,13 @@ pub struct Entry {
     /// Sorted by path, then dot. Dots are unique.
     versions: Versions,
     /// Explicit context. May or may not list the dots of the live versions.
-    context: Seen,
+    context: DotSet,
 }
 
 impl Entry {
     /// Creates an entry from versions in any order and an explicit context. If two versions share a dot, the greater is kept (see
     /// `normalize`).
-    pub fn new(versions: impl Into<Versions>, context: Seen) -> Entry {
+    pub fn new(versions: impl Into<Versions>, context: DotSet) -> Entry {
         let mut versions = versions.into();
         normalize(&mut versions);
         Entry { versions, context }
@@ -77,12 +77,12 @@ impl Entry {
     }
 
     /// The explicit context.
-    pub fn context(&self) -> &Seen {
+    pub fn context(&self) -> &DotSet {
         &self.context
     }
 
     /// Returns the versions and the explicit context.
-    pub fn into_parts(self) -> (Versions, Seen) {
+    pub fn into_parts(self) -> (Versions, DotSet) {
         (self.versions, self.context)
     }
 
@@ -98,7 +98,7 @@ impl Entry {
 
     /// A version's effective expiry in Unix milliseconds; 0 for never.
     pub fn expiry_of(&self, version: &Version) -> u64 {
-        expiry_among(&self.versions, version)
+        effective_expiry(&self.versions, version)
     }
 
     /// True if a version of this dot is live here.
@@ -114,10 +114,10 @@ impl Entry {
     /// Merges another state of the same key. A version survives if both sides hold it, or one holds it and the other has not seen
     /// it.
     pub fn merge(&mut self, mut other: Entry) {
-        drop_gone(&mut self.versions, &other.context, &other.versions);
+        drop_superseded(&mut self.versions, &other.context, &other.versions);
         mutant!(MergeKeeps, self.versions.extend(other.versions.iter().cloned()));
         // The versions just dropped are not in `other`, so dropping them first does not affect this step.
-        drop_gone(&mut other.versions, &self.context, &self.versions);
+        drop_superseded(&mut other.versions, &self.context, &self.versions);
         if self.versions.is_empty() {
             self.versions = other.versions;
         } else if !other.versions.is_empty() {
@@ -130,13 +130,13 @@ impl Entry {
 
     /// Like `merge`, but borrows `other`. Avoids cloning it in the common case that both sides have the same dots.
     pub fn merge_with(&mut self, other: &Entry) {
-        let is_same = |(mine, theirs): (&Version, &Version)| mine.dot == theirs.dot && mine.path == theirs.path;
+        let is_same = |(ours, theirs): (&Version, &Version)| ours.dot == theirs.dot && ours.path == theirs.path;
         if self.versions.len() != other.versions.len() || !self.versions.iter().zip(&other.versions).all(is_same) {
             return self.merge(other.clone());
         }
-        for (mine, theirs) in self.versions.iter_mut().zip(&other.versions) {
-            if mine.rank() < theirs.rank() {
-                *mine = theirs.clone();
+        for (ours, theirs) in self.versions.iter_mut().zip(&other.versions) {
+            if ours.sort_key() < theirs.sort_key() {
+                *ours = theirs.clone();
             }
         }
         mutant!(ContextUnmerged, return);
@@ -144,12 +144,12 @@ impl Entry {
     }
 
     /// Removes from the context the dots that the partition clock already contains.
-    pub fn strip(&mut self, clock: &Seen) {
+    pub fn strip(&mut self, clock: &DotSet) {
         self.context.subtract(clock);
     }
 
     /// Adds the partition clock to the context. Valid only for a store that has lost no data.
-    pub fn fill(&mut self, clock: &Seen) {
+    pub fn fill(&mut self, clock: &DotSet) {
         self.context.union_with(clock);
     }
 
@@ -159,9 +159,9 @@ impl Entry {
     /// Returns the dots that were new to the clock but already superseded. The caller must log them as seen.
     ///
     /// `clock` must contain this entry's live dots, as a store's clock always does.
-    pub fn take(&mut self, mut incoming: Entry, clock: &mut Seen) -> Vec<Dot> {
+    pub fn apply(&mut self, mut incoming: Entry, clock: &mut DotSet) -> Vec<Dot> {
         let mut new: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot)).collect();
-        drop_gone(&mut incoming.versions, clock, &self.versions);
+        drop_superseded(&mut incoming.versions, clock, &self.versions);
         self.merge(incoming);
         new.iter().for_each(|dot| clock.insert(*dot));
         // A replica that is catching up has a hole in its clock for each missed write that was superseded since. Subtracting that
@@ -172,23 +172,23 @@ impl Entry {
             self.context.subtract(&self.dots().collect());
             self.context.trim(clock);
         }
-        let live = Live::among(&self.versions);
+        let live = LiveDots::new(&self.versions);
         new.retain(|dot| !live.contains(*dot));
         new
     }
 
     /// Supersedes the versions whose dots are in `context`, and returns those dots.
-    pub fn cover(&mut self, context: &Seen) -> Vec<Dot> {
-        let mut covered = Vec::new();
+    pub fn supersede(&mut self, context: &DotSet) -> Vec<Dot> {
+        let mut superseded = Vec::new();
         self.versions.retain(|version| {
             let keep = !context.contains(version.dot);
             if !keep {
-                covered.push(version.dot);
+                superseded.push(version.dot);
             }
             keep
         });
         self.context.union_with(context);
-        covered
+        superseded
     }
 }
 
@@ -196,30 +196,30 @@ impl Entry {
 ///
 /// An increment expires with the earliest counter TTL at its path that ends after it was written. Increments written after a TTL
 /// has ended count from zero again.
-pub fn expiry_among(versions: &[Version], version: &Version) -> u64 {
+pub fn effective_expiry(versions: &[Version], version: &Version) -> u64 {
     match version.kind {
-        Kind::Amount => term_of(versions, &version.path, version.time),
+        Kind::Amount => increment_expiry(versions, &version.path, version.time),
         _ => version.expiry_ms,
     }
 }
 
 /// The expiry of an increment written at this path and time, in Unix milliseconds; 0 for never.
-pub fn term_of(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
+pub fn increment_expiry(versions: &[Version], path: &Path, time: Timestamp) -> u64 {
     let from = versions.partition_point(|other| other.path < *path);
-    let beside = versions[from..].iter().take_while(|other| other.path == *path);
-    let terms = beside.filter(|other| other.kind == Kind::Term && other.expiry_ms > time.wall_ms());
-    terms.map(|term| term.expiry_ms).min().unwrap_or(0)
+    let at_path = versions[from..].iter().take_while(|other| other.path == *path);
+    let ttls = at_path.filter(|other| other.kind == Kind::Term && other.expiry_ms > time.wall_ms());
+    ttls.map(|ttl| ttl.expiry_ms).min().unwrap_or(0)
 }
 
 /// Entries are equal if every dot has the same state in both.
 impl PartialEq for Entry {
     fn eq(&self, other: &Entry) -> bool {
-        let whole = |entry: &Entry| {
+        let all_dots = |entry: &Entry| {
             let mut seen = entry.context.clone();
             entry.dots().for_each(|dot| seen.insert(dot));
             seen
         };
-        self.versions == other.versions && whole(self) == whole(other)
+        self.versions == other.versions && all_dots(self) == all_dots(other)
     }
 }
 
@@ -227,26 +227,26 @@ impl Eq for Entry {}
 
 impl Version {
     /// Sort key within an entry, and tie-breaker between versions that share a dot.
-    fn rank(&self) -> (&Path, Dot, Kind, &Bytes, Timestamp, u64) {
+    fn sort_key(&self) -> (&Path, Dot, Kind, &Bytes, Timestamp, u64) {
         (&self.path, self.dot, self.kind, &self.value, self.time, self.expiry_ms)
     }
 }
 
 /// Membership tests on live dots. A document can have 65,536, so repeated linear searches would take billions of steps.
-struct Live<'a> {
+struct LiveDots<'a> {
     versions: &'a [Version],
     /// Empty if there are so few versions that a linear search is faster.
     sorted: Vec<Dot>,
 }
 
-impl Live<'_> {
-    fn among(versions: &[Version]) -> Live<'_> {
+impl LiveDots<'_> {
+    fn new(versions: &[Version]) -> LiveDots<'_> {
         let mut sorted = Vec::new();
         if versions.len() > 8 {
             sorted.extend(versions.iter().map(|version| version.dot));
             sorted.sort_unstable();
         }
-        Live { versions, sorted }
+        LiveDots { versions, sorted }
     }
 
     fn contains(&self, dot: Dot) -> bool {
@@ -258,11 +258,11 @@ impl Live<'_> {
 }
 
 /// Drops the versions that the other side has superseded: those in `seen` but not in `live`.
-fn drop_gone(versions: &mut Versions, seen: &Seen, live: &[Version]) {
+fn drop_superseded(versions: &mut Versions, seen: &DotSet, live: &[Version]) {
     if versions.is_empty() || seen.is_empty() {
         return;
     }
-    let live = Live::among(live);
+    let live = LiveDots::new(live);
     versions.retain(|version| !seen.contains(version.dot) || live.contains(version.dot));
 }
 
@@ -273,17 +273,17 @@ fn normalize(versions: &mut Versions) {
         return;
     }
     // The stable sort merges two sorted runs in one pass.
-    versions.sort_by(|a, b| a.rank().cmp(&b.rank()));
+    versions.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
     let mut dots: Vec<(Dot, usize)> = versions.iter().enumerate().map(|(at, version)| (version.dot, at)).collect();
     dots.sort_unstable();
-    let lesser: Vec<usize> = dots.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].1).collect();
-    if !lesser.is_empty() {
+    let duplicates: Vec<usize> = dots.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].1).collect();
+    if !duplicates.is_empty() {
         let mut at = 0;
-        let mut doomed = vec![false; versions.len()];
-        lesser.into_iter().for_each(|at| doomed[at] = true);
+        let mut is_duplicate = vec![false; versions.len()];
+        duplicates.into_iter().for_each(|at| is_duplicate[at] = true);
         versions.retain(|_| {
             at += 1;
-            !doomed[at - 1]
+            !is_duplicate[at - 1]
         });
     }
 }

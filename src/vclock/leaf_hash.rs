@@ -16,45 +16,45 @@ pub fn leaf_hash(key: &[u8], entry: &Entry, hash_key: &[u8; 16]) -> u64 {
     if entry.versions().is_empty() {
         return 0;
     }
-    let mut hasher = begin(key, hash_key);
+    let mut hasher = hasher_for_key(key, hash_key);
     for Version { dot, path, kind, value, expiry_ms, .. } in entry.versions() {
-        add(&mut hasher, *dot, *kind, *expiry_ms, path.as_bytes(), value);
+        hash_version(&mut hasher, *dot, *kind, *expiry_ms, path.as_bytes(), value);
     }
     hasher.finish()
 }
 
 /// Fast path of `leaf_hash` for an entry with a single version at the root path.
 pub fn plain_leaf_hash(key: &[u8], dot: Dot, kind: Kind, expiry_ms: u64, value: &[u8], hash_key: &[u8; 16]) -> u64 {
-    let fixed = fixed(dot, kind, expiry_ms, 0, value);
-    let mut whole = [0; 128];
+    let fixed = fixed_fields(dot, kind, expiry_ms, 0, value);
+    let mut buffer = [0; 128];
     let bytes = 8 + key.len() + fixed.len();
-    if bytes > whole.len() {
-        let mut hasher = begin(key, hash_key);
+    if bytes > buffer.len() {
+        let mut hasher = hasher_for_key(key, hash_key);
         hasher.write(&fixed);
         return hasher.finish();
     }
     // Most keys are short enough to hash in one call.
-    whole[..8].copy_from_slice(&(key.len() as u64).to_le_bytes());
-    whole[8..8 + key.len()].copy_from_slice(key);
-    whole[8 + key.len()..bytes].copy_from_slice(&fixed);
-    SipHasher13::new_with_key(hash_key).hash(&whole[..bytes])
+    buffer[..8].copy_from_slice(&(key.len() as u64).to_le_bytes());
+    buffer[8..8 + key.len()].copy_from_slice(key);
+    buffer[8 + key.len()..bytes].copy_from_slice(&fixed);
+    SipHasher13::new_with_key(hash_key).hash(&buffer[..bytes])
 }
 
 /// Variable-length fields are length-prefixed, so the hash input is unambiguous.
-fn begin(key: &[u8], hash_key: &[u8; 16]) -> SipHasher13 {
+fn hasher_for_key(key: &[u8], hash_key: &[u8; 16]) -> SipHasher13 {
     let mut hasher = SipHasher13::new_with_key(hash_key);
     hasher.write(&(key.len() as u64).to_le_bytes());
     hasher.write(key);
     hasher
 }
 
-fn add(hasher: &mut SipHasher13, dot: Dot, kind: Kind, expiry_ms: u64, path: &[u8], value: &[u8]) {
-    hasher.write(&fixed(dot, kind, expiry_ms, path.len(), value));
+fn hash_version(hasher: &mut SipHasher13, dot: Dot, kind: Kind, expiry_ms: u64, path: &[u8], value: &[u8]) {
+    hasher.write(&fixed_fields(dot, kind, expiry_ms, path.len(), value));
     hasher.write(path);
 }
 
 /// Packs a version's fixed-size fields for a single write; many small writes would cost more than the hashing.
-fn fixed(dot: Dot, kind: Kind, expiry_ms: u64, path_bytes: usize, value: &[u8]) -> [u8; 32] {
+fn fixed_fields(dot: Dot, kind: Kind, expiry_ms: u64, path_bytes: usize, value: &[u8]) -> [u8; 32] {
     let mut fixed = [0; 32];
     fixed[..8].copy_from_slice(&dot.actor.0.to_le_bytes());
     fixed[8..16].copy_from_slice(&dot.counter.to_le_bytes());
@@ -69,7 +69,7 @@ fn fixed(dot: Dot, kind: Kind, expiry_ms: u64, path_bytes: usize, value: &[u8]) 
 mod tests {
     use super::*;
     use crate::vclock::testing::{check, entry, version};
-    use crate::vclock::{Path, Seen};
+    use crate::vclock::{DotSet, Path};
     use proptest::prelude::*;
 
     const KEY: [u8; 16] = *b"0123456789abcdef";
@@ -78,7 +78,7 @@ mod tests {
     fn plain_fast_path_gives_the_same_hash() {
         check("plain hashes", 2_000, (version(Just(Path::ROOT)), any::<Vec<u8>>()), |(version, key)| {
             let Version { dot, kind, value, expiry_ms, .. } = version.clone();
-            let entry = Entry::new(vec![version], Seen::new());
+            let entry = Entry::new(vec![version], DotSet::new());
             prop_assert_eq!(leaf_hash(&key, &entry, &KEY), plain_leaf_hash(&key, dot, kind, expiry_ms, &value, &KEY));
             Ok(())
         });
@@ -89,7 +89,7 @@ mod tests {
         check("hashes", 2_000, (entry(), any::<prop::sample::Index>(), 0usize..8), |(entry, which, part)| {
             let hash = leaf_hash(b"key", &entry, &KEY);
             let (mut versions, _) = entry.clone().into_parts();
-            prop_assert_eq!(leaf_hash(b"key", &Entry::new(versions.clone(), Seen::new()), &KEY), hash);
+            prop_assert_eq!(leaf_hash(b"key", &Entry::new(versions.clone(), DotSet::new()), &KEY), hash);
             if versions.is_empty() {
                 prop_assert_eq!(hash, 0);
                 return Ok(());
@@ -107,7 +107,7 @@ mod tests {
                 _ => prop_assert_ne!(leaf_hash(b"key", &entry, b"0123456789abcdeg"), hash),
             }
             if part < 6 {
-                prop_assert_ne!(leaf_hash(b"key", &Entry::new(versions, Seen::new()), &KEY), hash);
+                prop_assert_ne!(leaf_hash(b"key", &Entry::new(versions, DotSet::new()), &KEY), hash);
             }
             Ok(())
         });
@@ -115,19 +115,19 @@ mod tests {
 
     #[test]
     fn hash_has_full_avalanche() {
-        let (mut turned, mut cases) = (0, 0);
+        let (mut flipped, mut cases) = (0, 0);
         for counter in 0..200u64 {
             let hash = |counter, value: &[u8]| {
                 let dot = Dot { actor: super::super::Actor(7), counter };
                 plain_leaf_hash(b"key", dot, Kind::Bytes, 0, value, &KEY)
             };
             for bit in 0..64 {
-                turned += (hash(counter, b"v") ^ hash(counter ^ 1 << bit, b"v")).count_ones();
-                turned += (hash(counter, b"v") ^ hash(counter, format!("v{bit}").as_bytes())).count_ones();
+                flipped += (hash(counter, b"v") ^ hash(counter ^ 1 << bit, b"v")).count_ones();
+                flipped += (hash(counter, b"v") ^ hash(counter, format!("v{bit}").as_bytes())).count_ones();
                 cases += 2;
             }
         }
-        let mean = f64::from(turned) / f64::from(cases);
+        let mean = f64::from(flipped) / f64::from(cases);
         println!("{mean:.2} of 64 bits flip on average over {cases} cases");
         assert!((31.5..32.5).contains(&mean));
     }

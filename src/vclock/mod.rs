@@ -2,6 +2,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod compat;
 mod counter;
 mod document;
 mod dot;
@@ -21,23 +22,25 @@ mod time;
 mod typed;
 mod varint;
 
+pub use compat::*;
 pub use counter::counter_add;
 pub(crate) use document::array;
 pub use document::{
-    Change, Conflict, DocumentError, Draft, Leaf, Members, Rendered, Value, draft, elements, leaves_from_json, merge_patch, remove,
-    render, set, strip_bom,
+    Conflict, DocumentEdit, DocumentError, Leaf, Members, PreparedEdit, Rendered, Value, elements, leaves_from_json, merge_patch,
+    prepare_edit, remove, render, set, strip_bom,
 };
-pub use dot::{Actor, Dot, Dots, Start};
-pub use dot_set::{Interval, Seen};
-pub use dot_set_codec::{decode_seen, encode_seen};
+pub use dot::{Actor, Dot, Dots, Generation};
+pub use dot_set::{DotSet, Interval};
+pub use dot_set_codec::{decode_dot_set, encode_dot_set};
 pub use element::{element_member, element_name};
-pub use entry::{Entry, Kind, Version, Versions, expiry_among, term_of};
+pub use entry::{Entry, Kind, Version, Versions, effective_expiry, increment_expiry};
 pub use leaf_hash::{leaf_hash, plain_leaf_hash};
 pub(crate) use packed::pack_single;
 pub use packed::{
-    PackError, Plain, WithoutContext, pack, pack_bare, pack_plain, plain, plain_with_context, select, unpack, without_context,
+    PackError, PlainHeader, WithoutContext, pack, pack_plain, pack_without_values, plain, plain_with_context, select, unpack,
+    without_context,
 };
 pub use path::{Path, PathError};
-pub use signed_context::{SealError, SealKey, SealKeys, Sealed};
+pub use signed_context::{ContextError, SignedContext, SigningKey, SigningKeys};
 pub use time::{HybridClock, Timestamp};
 pub use typed::{CONTENT_TYPE_BYTES_MAX, Typed, TypedError};

@@ -61,7 +61,7 @@ impl Path {
         if text.is_empty() {
             return Ok(Path::ROOT);
         }
-        let (mut encoded, mut name, mut begin) = (Vec::with_capacity(text.len() + 1), String::new(), 1);
+        let (mut encoded, mut name, mut segment_start) = (Vec::with_capacity(text.len() + 1), String::new(), 1);
         let mut empty_name = None;
         let mut rest = (1..).zip(text.chars()).peekable();
         loop {
@@ -78,12 +78,12 @@ impl Path {
                 Some((_, c)) if c != '.' => name.push(c),
                 dot_or_end => {
                     if name.is_empty() && empty_name.take().is_none() {
-                        return Err(PathError::EmptySegment { position: begin });
+                        return Err(PathError::EmptySegment { position: segment_start });
                     }
                     push_segment(&mut encoded, &name);
                     name.clear();
                     match dot_or_end {
-                        Some((position, _)) => begin = position + 1,
+                        Some((position, _)) => segment_start = position + 1,
                         None => return Path::from_encoded(encoded.into()),
                     }
                 }
@@ -312,7 +312,7 @@ mod tests {
             prop_assert!(path_a.segments().eq(a.iter().map(String::as_str)));
             prop_assert_eq!(path_a.cmp(&path_b), a.cmp(&b));
             prop_assert_eq!(path_a.contains(&path_b), b.starts_with(&a));
-            prop_assert_eq!(path_a.parent(), a.split_last().map(|(_, above)| Path::from_segments(above).unwrap()));
+            prop_assert_eq!(path_a.parent(), a.split_last().map(|(_, parent)| Path::from_segments(parent).unwrap()));
             prop_assert!(path_a.ancestors().eq((0..a.len()).map(|depth| Path::from_segments(&a[..depth]).unwrap())));
             prop_assert_eq!(path_a.push("x.y").unwrap().parent(), Some(path_a));
             Ok(())
@@ -324,8 +324,8 @@ mod tests {
         let bytes = proptest::collection::vec(prop_oneof![4 => 0u8..4, 1 => any::<u8>()], 0..12);
         check("encoded paths", 4_000, bytes, |bytes| {
             if let Ok(path) = Path::from_encoded(bytes.clone().into()) {
-                let again = Path::from_segments(path.segments()).unwrap();
-                prop_assert_eq!(again.as_bytes(), &bytes[..]);
+                let rebuilt = Path::from_segments(path.segments()).unwrap();
+                prop_assert_eq!(rebuilt.as_bytes(), &bytes[..]);
             }
             Ok(())
         });

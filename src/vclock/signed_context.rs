@@ -3,12 +3,12 @@
 //! ```text
 //! version: 1 = 1 | signing key number: 1 | context | live dots | MAC: 16
 //! ```
-//! Both dot sets use the `dot_set_codec` encoding. The MAC is SipHash-2-4-128 over the version, the signing key number, the data key's
-//! length (4 bytes, little-endian), the data key and both sets. With a forged context, a client could supersede versions it never
-//! read, or inject dots that were never issued.
+//! Both dot sets use the `dot_set_codec` encoding. The MAC is SipHash-2-4-128 over the version, the signing key number, the data
+//! key's length (4 bytes, little-endian), the data key and both sets. With a forged context, a client could supersede versions it
+//! never read, or inject dots that were never issued.
 
-use super::dot_set_codec::spell_seen;
-use super::{PackError, Seen, decode_seen};
+use super::dot_set_codec::encode_dot_set_with;
+use super::{DotSet, PackError, decode_dot_set};
 use crate::limits::CONTEXT_BYTES_MAX;
 use bytes::Bytes;
 use siphasher::sip128::{Hasher128, SipHasher24};
@@ -17,21 +17,21 @@ use std::fmt;
 use std::hash::Hasher;
 
 const VERSION: u8 = 1;
-const HEAD_BYTES: usize = 2;
+const HEADER_BYTES: usize = 2;
 const MAC_BYTES: usize = 16;
 
 /// The causal context of a response.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Sealed {
+pub struct SignedContext {
     /// The live dots in the response: the versions that a session has observed and a patch may supersede.
-    pub live: Seen,
+    pub live: DotSet,
     /// The full causal context, filled from the partition clock.
-    pub context: Seen,
+    pub context: DotSet,
 }
 
 /// A cluster key for signing contexts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct SealKey {
+pub struct SigningKey {
     /// The key's number, incremented on rotation.
     pub number: u8,
     /// The secret.
@@ -40,16 +40,16 @@ pub struct SealKey {
 
 /// The signing keys that a peer accepts. The previous key stays valid so that rotation does not break clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SealKeys {
+pub struct SigningKeys {
     /// The key used for signing.
-    pub newest: SealKey,
+    pub newest: SigningKey,
     /// The previous key, used only for verification.
-    pub previous: Option<SealKey>,
+    pub previous: Option<SigningKey>,
 }
 
 /// Why a context was rejected. The request had no effect; the client must read the key again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum SealError {
+pub enum ContextError {
     /// The context is truncated or malformed.
     #[error("the context is damaged or truncated; read the key again and use the returned context")]
     Damaged,
@@ -70,189 +70,195 @@ pub enum SealError {
     TooLarge,
 }
 
-impl Sealed {
+impl SignedContext {
     /// Encodes and signs the context for `key`. The result is never empty, since empty bytes mean "no context".
-    pub fn seal(&self, keys: &SealKeys, key: &[u8]) -> Bytes {
-        let head = [VERSION, keys.newest.number];
-        let mut signed = begin_signed(head, key);
-        let begin = signed.len();
+    pub fn sign(&self, keys: &SigningKeys, key: &[u8]) -> Bytes {
+        let header = [VERSION, keys.newest.number];
+        let mut mac_input = mac_prefix(header, key);
+        let body_start = mac_input.len();
         for set in [&self.context, &self.live] {
-            spell_seen(set, |piece| signed.extend_from_slice(piece));
+            encode_dot_set_with(set, |chunk| mac_input.extend_from_slice(chunk));
         }
-        let mac = mac(&signed, &keys.newest.secret);
-        let body = &signed[begin..];
+        let mac = mac(&mac_input, &keys.newest.secret);
+        let body = &mac_input[body_start..];
         // With exact capacity, the conversion to `Bytes` does not allocate.
-        let mut out = Vec::with_capacity(HEAD_BYTES + body.len() + MAC_BYTES);
-        out.extend_from_slice(&head);
+        let mut out = Vec::with_capacity(HEADER_BYTES + body.len() + MAC_BYTES);
+        out.extend_from_slice(&header);
         out.extend_from_slice(body);
         out.extend_from_slice(&mac);
         out.into()
     }
 
     /// Verifies and decodes a context that a client supplied for `key`.
-    pub fn open(sealed: &[u8], keys: &SealKeys, key: &[u8]) -> Result<Sealed, SealError> {
-        if sealed.len() > CONTEXT_BYTES_MAX {
-            return Err(SealError::TooLarge);
+    pub fn verify(signed: &[u8], keys: &SigningKeys, key: &[u8]) -> Result<SignedContext, ContextError> {
+        if signed.len() > CONTEXT_BYTES_MAX {
+            return Err(ContextError::TooLarge);
         }
-        let (rest, mac_bytes) = sealed.split_last_chunk::<MAC_BYTES>().ok_or(SealError::Damaged)?;
-        let (&[version, number], mut body) = rest.split_first_chunk::<HEAD_BYTES>().ok_or(SealError::Damaged)?;
+        let (rest, mac_bytes) = signed.split_last_chunk::<MAC_BYTES>().ok_or(ContextError::Damaged)?;
+        let (&[version, number], mut body) = rest.split_first_chunk::<HEADER_BYTES>().ok_or(ContextError::Damaged)?;
         if version != VERSION {
-            return Err(SealError::Damaged);
+            return Err(ContextError::Damaged);
         }
         let accepted = [Some(keys.newest), keys.previous].into_iter().flatten().find(|key| key.number == number);
-        let secret = accepted.ok_or(SealError::UnknownKey { number })?.secret;
-        let mut signed = begin_signed([version, number], key);
-        signed.extend_from_slice(body);
-        let fits = is_same(&mac(&signed, &secret), mac_bytes);
+        let secret = accepted.ok_or(ContextError::UnknownKey { number })?.secret;
+        let mut mac_input = mac_prefix([version, number], key);
+        mac_input.extend_from_slice(body);
+        let is_authentic = constant_time_eq(&mac(&mac_input, &secret), mac_bytes);
         // Decode even after a MAC mismatch, to distinguish a truncated context from one signed for something else.
-        let parts = decode_both(&mut body);
-        match (parts, fits) {
-            (Ok(sealed), true) => Ok(sealed),
-            (Ok(_), false) => Err(SealError::BadSeal),
-            (Err(_), _) => Err(SealError::Damaged),
+        let parts = decode_body(&mut body);
+        match (parts, is_authentic) {
+            (Ok(signed), true) => Ok(signed),
+            (Ok(_), false) => Err(ContextError::BadSeal),
+            (Err(_), _) => Err(ContextError::Damaged),
         }
     }
 
     /// Encodes a signed context as unpadded base64url (RFC 4648, section 5).
-    pub fn to_text(sealed: &[u8]) -> String {
-        let mut text = String::with_capacity(sealed.len().div_ceil(3) * 4);
-        for group in sealed.chunks(3) {
+    pub fn to_text(signed: &[u8]) -> String {
+        let mut text = String::with_capacity(signed.len().div_ceil(3) * 4);
+        for group in signed.chunks(3) {
             let bits = group.iter().fold(0u32, |bits, byte| bits << 8 | u32::from(*byte)) << (8 * (3 - group.len()));
-            (0..=group.len()).for_each(|digit| text.push(char::from(DIGITS[(bits >> (18 - 6 * digit)) as usize & 63])));
+            (0..=group.len()).for_each(|digit| text.push(char::from(BASE64URL_ALPHABET[(bits >> (18 - 6 * digit)) as usize & 63])));
         }
         text
     }
 
     /// Decodes the text form without verifying the MAC.
-    pub fn from_text(text: &str) -> Result<Bytes, SealError> {
-        let mut sealed = Vec::with_capacity(text.len() / 4 * 3 + 2);
+    pub fn from_text(text: &str) -> Result<Bytes, ContextError> {
+        let mut signed = Vec::with_capacity(text.len() / 4 * 3 + 2);
         for group in text.trim().as_bytes().chunks(4) {
             let mut bits = 0u32;
             for digit in group {
-                let value = DIGITS.iter().position(|known| known == digit).ok_or(SealError::Damaged)?;
+                let value = BASE64URL_ALPHABET.iter().position(|known| known == digit).ok_or(ContextError::Damaged)?;
                 bits = bits << 6 | value as u32;
             }
             bits <<= 6 * (4 - group.len());
             let (bytes, unused) = bits.to_be_bytes()[1..]
                 .split_at_checked(group.len() - 1)
                 .map(|(a, b)| (a.to_vec(), b.to_vec()))
-                .ok_or(SealError::Damaged)?;
+                .ok_or(ContextError::Damaged)?;
             if bytes.is_empty() || unused.iter().any(|byte| *byte != 0) {
-                return Err(SealError::Damaged);
+                return Err(ContextError::Damaged);
             }
-            sealed.extend(bytes);
+            signed.extend(bytes);
         }
-        Ok(sealed.into())
+        Ok(signed.into())
     }
 }
 
-impl fmt::Debug for SealKey {
+impl fmt::Debug for SigningKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SealKey {{ number: {}, secret: … }}", self.number)
+        write!(f, "SigningKey {{ number: {}, secret: … }}", self.number)
     }
 }
 
-const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+const BASE64URL_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-fn decode_both(body: &mut &[u8]) -> Result<Sealed, PackError> {
-    let (context, live) = (decode_seen(body)?, decode_seen(body)?);
-    if body.is_empty() { Ok(Sealed { live, context }) } else { Err(PackError::Trailing) }
+fn decode_body(body: &mut &[u8]) -> Result<SignedContext, PackError> {
+    let (context, live) = (decode_dot_set(body)?, decode_dot_set(body)?);
+    if body.is_empty() { Ok(SignedContext { live, context }) } else { Err(PackError::Trailing) }
 }
 
 /// Starts the MAC input; the caller appends both dot sets. One buffer avoids the hasher's per-call overhead.
-fn begin_signed(head: [u8; HEAD_BYTES], key: &[u8]) -> SmallVec<[u8; 256]> {
-    let mut signed = SmallVec::new();
-    signed.extend_from_slice(&head);
-    signed.extend_from_slice(&(key.len() as u32).to_le_bytes());
-    signed.extend_from_slice(key);
-    signed
+fn mac_prefix(header: [u8; HEADER_BYTES], key: &[u8]) -> SmallVec<[u8; 256]> {
+    let mut mac_input = SmallVec::new();
+    mac_input.extend_from_slice(&header);
+    mac_input.extend_from_slice(&(key.len() as u32).to_le_bytes());
+    mac_input.extend_from_slice(key);
+    mac_input
 }
 
-fn mac(signed: &[u8], secret: &[u8; 16]) -> [u8; MAC_BYTES] {
+fn mac(mac_input: &[u8], secret: &[u8; 16]) -> [u8; MAC_BYTES] {
     let mut hasher = SipHasher24::new_with_key(secret);
-    hasher.write(signed);
+    hasher.write(mac_input);
     hasher.finish128().as_bytes()
 }
 
 /// Constant-time comparison.
-fn is_same(a: &[u8; MAC_BYTES], b: &[u8; MAC_BYTES]) -> bool {
+fn constant_time_eq(a: &[u8; MAC_BYTES], b: &[u8; MAC_BYTES]) -> bool {
     std::hint::black_box(a.iter().zip(b).fold(0, |differences, (a, b)| differences | (a ^ b))) == 0
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vclock::testing::{check, mangled, seen};
+    use crate::vclock::testing::{check, dot_set, mangled};
     use crate::vclock::{Actor, Dot};
     use proptest::prelude::*;
 
-    const KEYS: SealKeys =
-        SealKeys { newest: SealKey { number: 7, secret: [7; 16] }, previous: Some(SealKey { number: 6, secret: [6; 16] }) };
+    const KEYS: SigningKeys = SigningKeys {
+        newest: SigningKey { number: 7, secret: [7; 16] },
+        previous: Some(SigningKey { number: 6, secret: [6; 16] }),
+    };
 
-    fn sealed() -> impl Strategy<Value = Sealed> {
-        (seen(), seen()).prop_map(|(live, context)| Sealed { live, context })
+    fn signed_context() -> impl Strategy<Value = SignedContext> {
+        (dot_set(), dot_set()).prop_map(|(live, context)| SignedContext { live, context })
     }
 
     #[test]
     fn context_verifies_only_for_its_data_key_and_the_last_two_signing_keys() {
-        check("contexts", 2_000, (sealed(), any::<Vec<u8>>()), |(sealed, key)| {
-            let bytes = sealed.seal(&KEYS, &key);
-            prop_assert_eq!(Sealed::open(&bytes, &KEYS, &key), Ok(sealed.clone()));
-            let next = SealKeys { newest: SealKey { number: 8, secret: [8; 16] }, previous: Some(KEYS.newest) };
-            prop_assert_eq!(Sealed::open(&bytes, &next, &key), Ok(sealed.clone()));
-            let after = SealKeys { newest: SealKey { number: 9, secret: [9; 16] }, previous: Some(next.newest) };
-            prop_assert_eq!(Sealed::open(&bytes, &after, &key), Err(SealError::UnknownKey { number: 7 }));
-            let stranger = SealKeys { newest: SealKey { number: 7, secret: [1; 16] }, previous: None };
-            prop_assert_eq!(Sealed::open(&bytes, &stranger, &key), Err(SealError::BadSeal));
-            prop_assert_eq!(Sealed::open(&bytes, &KEYS, &[&key[..], b"x"].concat()), Err(SealError::BadSeal));
+        check("contexts", 2_000, (signed_context(), any::<Vec<u8>>()), |(signed, key)| {
+            let bytes = signed.sign(&KEYS, &key);
+            prop_assert_eq!(SignedContext::verify(&bytes, &KEYS, &key), Ok(signed.clone()));
+            let next = SigningKeys { newest: SigningKey { number: 8, secret: [8; 16] }, previous: Some(KEYS.newest) };
+            prop_assert_eq!(SignedContext::verify(&bytes, &next, &key), Ok(signed.clone()));
+            let after = SigningKeys { newest: SigningKey { number: 9, secret: [9; 16] }, previous: Some(next.newest) };
+            prop_assert_eq!(SignedContext::verify(&bytes, &after, &key), Err(ContextError::UnknownKey { number: 7 }));
+            let other_cluster = SigningKeys { newest: SigningKey { number: 7, secret: [1; 16] }, previous: None };
+            prop_assert_eq!(SignedContext::verify(&bytes, &other_cluster, &key), Err(ContextError::BadSeal));
+            prop_assert_eq!(SignedContext::verify(&bytes, &KEYS, &[&key[..], b"x"].concat()), Err(ContextError::BadSeal));
             if let Some((last, rest)) = key.split_last() {
-                prop_assert_eq!(Sealed::open(&bytes, &KEYS, &[rest, &[last ^ 1]].concat()), Err(SealError::BadSeal));
+                prop_assert_eq!(SignedContext::verify(&bytes, &KEYS, &[rest, &[last ^ 1]].concat()), Err(ContextError::BadSeal));
             }
-            prop_assert_eq!(Sealed::from_text(&Sealed::to_text(&bytes)), Ok(bytes));
+            prop_assert_eq!(SignedContext::from_text(&SignedContext::to_text(&bytes)), Ok(bytes));
             Ok(())
         });
     }
 
     #[test]
     fn tampered_context_is_rejected() {
-        let valid = sealed().prop_map(|sealed| sealed.seal(&KEYS, b"key"));
-        check("mangled contexts", 10_000, (mangled(valid), sealed()), |(bytes, other)| {
-            if let Ok(opened) = Sealed::open(&bytes, &KEYS, b"key") {
+        let valid = signed_context().prop_map(|signed| signed.sign(&KEYS, b"key"));
+        check("mangled contexts", 10_000, (mangled(valid), signed_context()), |(bytes, other)| {
+            if let Ok(verified) = SignedContext::verify(&bytes, &KEYS, b"key") {
                 // Two mutations may have cancelled out.
-                prop_assert_eq!(opened.seal(&KEYS, b"key"), bytes);
+                prop_assert_eq!(verified.sign(&KEYS, b"key"), bytes);
             }
-            let whole = other.seal(&KEYS, b"key");
+            let intact = other.sign(&KEYS, b"key");
             // Attach one context's MAC to another.
-            let more = Sealed { live: Seen::new(), context: [Dot { actor: Actor(1), counter: 1 }].into_iter().collect() };
-            let foreign = more.seal(&KEYS, b"key");
-            let swapped = [&foreign[..foreign.len() - MAC_BYTES], &whole[whole.len() - MAC_BYTES..]].concat();
-            prop_assert_eq!(Sealed::open(&swapped, &KEYS, b"key"), if other == more { Ok(more) } else { Err(SealError::BadSeal) });
-            for end in 0..whole.len() {
-                prop_assert!(Sealed::open(&whole[..end], &KEYS, b"key").is_err());
+            let crafted =
+                SignedContext { live: DotSet::new(), context: [Dot { actor: Actor(1), counter: 1 }].into_iter().collect() };
+            let foreign = crafted.sign(&KEYS, b"key");
+            let swapped = [&foreign[..foreign.len() - MAC_BYTES], &intact[intact.len() - MAC_BYTES..]].concat();
+            prop_assert_eq!(
+                SignedContext::verify(&swapped, &KEYS, b"key"),
+                if other == crafted { Ok(crafted) } else { Err(ContextError::BadSeal) }
+            );
+            for end in 0..intact.len() {
+                prop_assert!(SignedContext::verify(&intact[..end], &KEYS, b"key").is_err());
             }
             Ok(())
         });
-        let whole = Sealed::default().seal(&KEYS, b"key");
-        for bit in 0..whole.len() * 8 {
-            let mut bytes = whole.to_vec();
+        let intact = SignedContext::default().sign(&KEYS, b"key");
+        for bit in 0..intact.len() * 8 {
+            let mut bytes = intact.to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(Sealed::open(&bytes, &KEYS, b"key").is_err(), "bit {bit}");
+            assert!(SignedContext::verify(&bytes, &KEYS, b"key").is_err(), "bit {bit}");
         }
     }
 
     #[test]
     fn errors_distinguish_truncation_unknown_key_and_bad_mac() {
-        let whole = Sealed::default().seal(&KEYS, b"key");
-        assert_eq!(whole.len(), 20);
-        assert_eq!(Sealed::open(b"", &KEYS, b"key"), Err(SealError::Damaged));
-        assert_eq!(Sealed::open(&whole[..19], &KEYS, b"key"), Err(SealError::Damaged));
-        let mut forged = whole.to_vec();
+        let intact = SignedContext::default().sign(&KEYS, b"key");
+        assert_eq!(intact.len(), 20);
+        assert_eq!(SignedContext::verify(b"", &KEYS, b"key"), Err(ContextError::Damaged));
+        assert_eq!(SignedContext::verify(&intact[..19], &KEYS, b"key"), Err(ContextError::Damaged));
+        let mut forged = intact.to_vec();
         forged[19] ^= 1;
-        assert_eq!(Sealed::open(&forged, &KEYS, b"key"), Err(SealError::BadSeal));
+        assert_eq!(SignedContext::verify(&forged, &KEYS, b"key"), Err(ContextError::BadSeal));
         forged[1] = 5;
-        assert_eq!(Sealed::open(&forged, &KEYS, b"key"), Err(SealError::UnknownKey { number: 5 }));
-        assert_eq!(Sealed::open(&vec![0; CONTEXT_BYTES_MAX + 1], &KEYS, b"key"), Err(SealError::TooLarge));
-        assert!(SealError::BadSeal.to_string().contains("read the key again"));
+        assert_eq!(SignedContext::verify(&forged, &KEYS, b"key"), Err(ContextError::UnknownKey { number: 5 }));
+        assert_eq!(SignedContext::verify(&vec![0; CONTEXT_BYTES_MAX + 1], &KEYS, b"key"), Err(ContextError::TooLarge));
+        assert!(ContextError::BadSeal.to_string().contains("read the key again"));
         assert!(!format!("{KEYS:?}").contains("7, 7"));
     }
 
@@ -261,11 +267,11 @@ mod tests {
         for (bytes, text) in
             [(&b""[..], ""), (b"f", "Zg"), (b"fo", "Zm8"), (b"foo", "Zm9v"), (b"foob", "Zm9vYg"), (b"\xfb\xff", "-_8")]
         {
-            assert_eq!(Sealed::to_text(bytes), text);
-            assert_eq!(Sealed::from_text(text).unwrap(), bytes);
+            assert_eq!(SignedContext::to_text(bytes), text);
+            assert_eq!(SignedContext::from_text(text).unwrap(), bytes);
         }
         for bad in ["Z", "Zh", "Zm9", "Zg==", "Z g", "Zm9vY"] {
-            assert_eq!(Sealed::from_text(bad), Err(SealError::Damaged), "{bad}");
+            assert_eq!(SignedContext::from_text(bad), Err(ContextError::Damaged), "{bad}");
         }
     }
 }

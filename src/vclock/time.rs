@@ -41,7 +41,7 @@ impl HybridClock {
 
     /// Advances to a remote timestamp. Ignores it and returns false if it is more than `ahead_ms_max` ahead of `wall_ms`, so that
     /// one faulty clock cannot skew the others.
-    pub fn follow(&mut self, other: Timestamp, wall_ms: u64, ahead_ms_max: u64) -> bool {
+    pub fn observe(&mut self, other: Timestamp, wall_ms: u64, ahead_ms_max: u64) -> bool {
         if other.wall_ms() > wall_ms.saturating_add(ahead_ms_max) {
             return false;
         }

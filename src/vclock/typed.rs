@@ -55,16 +55,16 @@ impl Typed {
 
     /// The content type: `type/subtype` and any parameters, in visible ASCII and spaces.
     pub fn content_type(&self) -> &str {
-        std::str::from_utf8(&self.0[1..self.begin()]).expect("validated on construction")
+        std::str::from_utf8(&self.0[1..self.data_offset()]).expect("validated on construction")
     }
 
     /// The bytes, as a slice of the packed form.
     pub fn bytes(&self) -> Bytes {
-        self.0.slice(self.begin()..)
+        self.0.slice(self.data_offset()..)
     }
 
     /// Offset of the data.
-    fn begin(&self) -> usize {
+    fn data_offset(&self) -> usize {
         1 + usize::from(self.0[0])
     }
 }
@@ -94,9 +94,9 @@ fn check(content_type: &[u8]) -> Result<(), TypedError> {
         None => (content_type, &[][..]),
     };
     let mut names = essence.split(|byte| *byte == b'/');
-    let is_whole = names.clone().count() == 2 && names.all(is_token);
-    let is_shown = parameters.iter().all(|byte| matches!(byte, b' '..=b'~')) && parameters.last() != Some(&b' ');
-    if is_whole && is_shown { Ok(()) } else { Err(TypedError::Form(content_type.escape_ascii().to_string())) }
+    let has_valid_essence = names.clone().count() == 2 && names.all(is_token);
+    let is_printable = parameters.iter().all(|byte| matches!(byte, b' '..=b'~')) && parameters.last() != Some(&b' ');
+    if has_valid_essence && is_printable { Ok(()) } else { Err(TypedError::Form(content_type.escape_ascii().to_string())) }
 }
 
 /// True for a token of RFC 9110, section 5.6.2.
@@ -118,10 +118,10 @@ mod tests {
     fn typed_value_round_trips() {
         check("typed bytes", 1_000, (content_type(), any::<Vec<u8>>()), |(content_type, bytes)| {
             let typed = Typed::new(&content_type, &bytes).expect("a content type");
-            let again = Typed::from_packed(typed.as_packed().clone()).expect("a valid encoding");
-            prop_assert_eq!((again.content_type(), &again.bytes()[..]), (content_type.as_str(), &bytes[..]));
-            prop_assert_eq!(again.as_packed().len(), 1 + content_type.len() + bytes.len());
-            prop_assert_eq!(again, typed.clone());
+            let decoded = Typed::from_packed(typed.as_packed().clone()).expect("a valid encoding");
+            prop_assert_eq!((decoded.content_type(), &decoded.bytes()[..]), (content_type.as_str(), &bytes[..]));
+            prop_assert_eq!(decoded.as_packed().len(), 1 + content_type.len() + bytes.len());
+            prop_assert_eq!(decoded, typed.clone());
             for end in 0..=content_type.len() {
                 prop_assert_eq!(Typed::from_packed(typed.as_packed().slice(..end)), Err(TypedError::Truncated));
             }
@@ -131,25 +131,25 @@ mod tests {
 
     #[test]
     fn mutated_input_is_rejected_or_has_a_printable_content_type() {
-        let valid = (content_type(), any::<Vec<u8>>()).prop_map(|(one, bytes)| Typed::new(&one, &bytes).unwrap().0);
-        let refused = std::cell::Cell::new(0);
+        let valid = (content_type(), any::<Vec<u8>>()).prop_map(|(media_type, bytes)| Typed::new(&media_type, &bytes).unwrap().0);
+        let rejected = std::cell::Cell::new(0);
         check("mangled typed bytes", 10_000, mangled(valid), |bytes| {
             match Typed::from_packed(bytes.into()) {
                 Ok(typed) => {
-                    let said = typed.content_type();
-                    prop_assert!(said.len() <= CONTENT_TYPE_BYTES_MAX && said.bytes().all(|byte| matches!(byte, b' '..=b'~')));
-                    prop_assert_eq!(Typed::new(said, &typed.bytes()), Ok(typed.clone()));
+                    let parsed = typed.content_type();
+                    prop_assert!(parsed.len() <= CONTENT_TYPE_BYTES_MAX && parsed.bytes().all(|byte| matches!(byte, b' '..=b'~')));
+                    prop_assert_eq!(Typed::new(parsed, &typed.bytes()), Ok(typed.clone()));
                 }
-                Err(_) => refused.set(refused.get() + 1),
+                Err(_) => rejected.set(rejected.get() + 1),
             }
             Ok(())
         });
-        assert!(refused.get() > 1_000, "only {} were refused", refused.get());
+        assert!(rejected.get() > 1_000, "only {} were refused", rejected.get());
     }
 
     #[test]
     fn malformed_content_types_are_rejected_and_unusual_ones_accepted() {
-        for kept in [
+        for valid in [
             "image/png",
             "Text/HTML;Charset=\"utf-8\"",
             "text/html ; charset=utf-8",
@@ -159,9 +159,9 @@ mod tests {
             "multipart/form-data; boundary=----a/b?c",
             "x/y",
         ] {
-            assert_eq!(Typed::new(kept, b"").expect(kept).content_type(), kept);
+            assert_eq!(Typed::new(valid, b"").expect(valid).content_type(), valid);
         }
-        for wrong in [
+        for invalid in [
             "image",
             "/",
             "image/",
@@ -177,7 +177,7 @@ mod tests {
             "a/b\r\nX: y",
             "ä/b",
         ] {
-            assert!(matches!(Typed::new(wrong, b""), Err(TypedError::Form(_))), "{wrong}");
+            assert!(matches!(Typed::new(invalid, b""), Err(TypedError::Form(_))), "{invalid}");
         }
         for length in [127, 128, 300] {
             let long = format!("a/{}", "b".repeat(length - 2));

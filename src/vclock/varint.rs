@@ -8,33 +8,33 @@ pub(super) fn put(out: &mut Vec<u8>, value: u64) {
     if value < 0x80 {
         return out.push(value as u8);
     }
-    let (spelled, bytes) = spell(value);
-    out.extend_from_slice(&spelled[..bytes]);
+    let (encoded, bytes) = encode(value);
+    out.extend_from_slice(&encoded[..bytes]);
 }
 
 /// Returns the encoding and its length. Dot counters take nine bytes, so the bits are spread in parallel rather than in a loop.
 #[inline]
-pub(super) fn spell(value: u64) -> ([u8; 10], usize) {
-    let bytes = bytes_of(value);
+pub(super) fn encode(value: u64) -> ([u8; 10], usize) {
+    let bytes = encoded_len(value);
     // Halve the low 56 bits three times, leaving seven in each byte.
     let mut low = value & 0x0fff_ffff | (value & 0x00ff_ffff_f000_0000) << 4;
     low = low & 0x0000_3fff_0000_3fff | (low & 0x0fff_c000_0fff_c000) << 2;
     low = low & 0x007f_007f_007f_007f | (low & 0x3f80_3f80_3f80_3f80) << 1;
     // Set the continuation bits.
-    low |= TOPS.checked_shr(64 - 8 * (bytes as u32 - 1).min(8)).unwrap_or(0);
-    let mut spelled = [0; 10];
-    spelled[..8].copy_from_slice(&low.to_le_bytes());
-    spelled[8] = (value >> 56) as u8 & 0x7f | if bytes > 9 { 0x80 } else { 0 };
-    spelled[9] = (value >> 63) as u8;
-    (spelled, bytes)
+    low |= CONTINUATION_BITS.checked_shr(64 - 8 * (bytes as u32 - 1).min(8)).unwrap_or(0);
+    let mut encoded = [0; 10];
+    encoded[..8].copy_from_slice(&low.to_le_bytes());
+    encoded[8] = (value >> 56) as u8 & 0x7f | if bytes > 9 { 0x80 } else { 0 };
+    encoded[9] = (value >> 63) as u8;
+    (encoded, bytes)
 }
 
 /// The top bit of each of eight bytes.
-const TOPS: u64 = 0x8080_8080_8080_8080;
+const CONTINUATION_BITS: u64 = 0x8080_8080_8080_8080;
 
 /// How many bytes [`put`] appends for a number.
 #[inline]
-pub(super) fn bytes_of(value: u64) -> usize {
+pub(super) fn encoded_len(value: u64) -> usize {
     (64 - (value | 1).leading_zeros()).div_ceil(7) as usize
 }
 
@@ -53,31 +53,31 @@ pub(super) fn take(bytes: &mut &[u8]) -> Result<u64, PackError> {
 /// Decodes a multi-byte varint.
 fn take_long(bytes: &mut &[u8]) -> Result<u64, PackError> {
     let mut padded = [0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 1];
-    let spelled = match bytes.first_chunk() {
-        Some(spelled) => spelled,
+    let encoded = match bytes.first_chunk() {
+        Some(encoded) => encoded,
         // A truncated varint runs into the padding and fails the length check below.
         None => {
             padded[..bytes.len()].copy_from_slice(bytes);
             &padded
         }
     };
-    let (value, used) = read(spelled).ok_or(PackError::Number)?;
+    let (value, used) = decode(encoded).ok_or(PackError::Number)?;
     *bytes = bytes.get(used..).ok_or(PackError::Truncated)?;
     Ok(value)
 }
 
 /// Returns the value and its encoded length; `None` if it is non-minimal or overflows.
 #[inline]
-fn read(spelled: &[u8; 10]) -> Option<(u64, usize)> {
-    let low = u64::from_le_bytes(*spelled.first_chunk()?);
-    let ends = !low & TOPS;
+fn decode(encoded: &[u8; 10]) -> Option<(u64, usize)> {
+    let low = u64::from_le_bytes(*encoded.first_chunk()?);
+    let ends = !low & CONTINUATION_BITS;
     if ends != 0 {
         let bytes = ends.trailing_zeros() / 8 + 1;
         let kept = low & u64::MAX >> (64 - 8 * bytes);
-        return (bytes == 1 || kept >> (8 * bytes - 8) != 0).then_some((gathered(kept), bytes as usize));
+        return (bytes == 1 || kept >> (8 * bytes - 8) != 0).then_some((pack_septets(kept), bytes as usize));
     }
-    let value = gathered(low) | u64::from(spelled[8] & 0x7f) << 56;
-    match (spelled[8], spelled[9]) {
+    let value = pack_septets(low) | u64::from(encoded[8] & 0x7f) << 56;
+    match (encoded[8], encoded[9]) {
         (1..0x80, _) => Some((value, 9)),
         (0x80.., 1) => Some((value | 1 << 63, 10)),
         _ => None,
@@ -86,7 +86,7 @@ fn read(spelled: &[u8; 10]) -> Option<(u64, usize)> {
 
 /// Concatenates the low seven bits of each byte.
 #[inline]
-fn gathered(low: u64) -> u64 {
+fn pack_septets(low: u64) -> u64 {
     let pairs = low & 0x007f_007f_007f_007f | (low & 0x7f00_7f00_7f00_7f00) >> 1;
     let fours = pairs & 0x0000_3fff_0000_3fff | (pairs & 0x3fff_0000_3fff_0000) >> 2;
     fours & 0x0fff_ffff | (fours & 0x0fff_ffff_0000_0000) >> 4
@@ -96,8 +96,8 @@ fn gathered(low: u64) -> u64 {
 /// allocations by the input size.
 pub(super) fn take_count(bytes: &mut &[u8], bytes_each: usize) -> Result<usize, PackError> {
     let count = take(bytes)?;
-    let most = bytes.len() / bytes_each;
-    usize::try_from(count).ok().filter(|count| *count <= most).ok_or(PackError::Truncated)
+    let max_count = bytes.len() / bytes_each;
+    usize::try_from(count).ok().filter(|count| *count <= max_count).ok_or(PackError::Truncated)
 }
 
 /// Consumes `count` bytes.
@@ -127,7 +127,7 @@ mod tests {
             let mut out = Vec::new();
             put(&mut out, number);
             prop_assert_eq!(out.len(), (64 - number.leading_zeros()).max(1).div_ceil(7) as usize);
-            prop_assert_eq!(out.len(), bytes_of(number));
+            prop_assert_eq!(out.len(), encoded_len(number));
             prop_assert_eq!(take(&mut out.as_slice()), Ok(number));
             Ok(())
         });

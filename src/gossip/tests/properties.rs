@@ -4,7 +4,7 @@ use crate::gossip::testing::record;
 use crate::gossip::{MemberState, View};
 use crate::message::{EndedActor, MemberRecord, Rank};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
@@ -13,60 +13,63 @@ const MEMBERS: u128 = 3;
 
 /// An update about a member.
 #[derive(Clone, Debug)]
-enum Heard {
+enum Update {
     Record(MemberRecord),
     Claim(u128, MemberState, Rank),
 }
 
-fn heard() -> impl Strategy<Value = Heard> {
-    let rank =
-        (0..2_u16, 0..3_u32, 0..3_u32).prop_map(|(actors, start, incarnation)| Rank { actors, start: Start(start), incarnation });
+fn any_update() -> impl Strategy<Value = Update> {
+    let rank = (0..2_u16, 0..3_u32, 0..3_u32).prop_map(|(actors, generation, incarnation)| Rank {
+        actors,
+        start: Generation(generation),
+        incarnation,
+    });
     let state = prop_oneof![Just(MemberState::Alive), Just(MemberState::Suspect), Just(MemberState::Dead)];
     (1..=MEMBERS, rank, state, 0..3_u8).prop_map(|(member, rank, state, kind)| match kind {
-        0 => Heard::Claim(member, state, rank),
+        0 => Update::Claim(member, state, rank),
         _ => {
-            let ended = (0..rank.actors).map(|actor| EndedActor { actor: Actor(u64::from(actor)), last: Start(1) }).collect();
+            let ended = (0..rank.actors).map(|actor| EndedActor { actor: Actor(u64::from(actor)), last: Generation(1) }).collect();
             // Two processes with the same identity may publish different records at one rank.
             let address = format!("twin {kind}");
-            Heard::Record(MemberRecord { ended, address, ..record(member, rank.start.0, rank.incarnation) })
+            Update::Record(MemberRecord { ended, address, ..record(member, rank.start.0, rank.incarnation) })
         }
     })
 }
 
-fn fresh() -> View {
+fn new_view() -> View {
     let mut view = View::default();
     (1..=MEMBERS).for_each(|member| view.insert(MemberId(member), 0));
     view
 }
 
-fn hear(view: &mut View, heard: &Heard) {
-    match heard {
-        Heard::Record(record) => drop(view.merge_record(record, 1)),
-        Heard::Claim(member, state, rank) => drop(view.merge_claim(MemberId(*member), *state, *rank, 1)),
+fn merge(view: &mut View, update: &Update) {
+    match update {
+        Update::Record(record) => drop(view.merge_record(record, 1)),
+        Update::Claim(member, state, rank) => drop(view.merge_claim(MemberId(*member), *state, *rank, 1)),
     }
 }
 
-type Seen = Vec<(Option<(MemberState, Rank)>, Option<MemberRecord>)>;
+type Snapshot = Vec<(Option<(MemberState, Rank)>, Option<MemberRecord>)>;
 
-fn seen(view: &View) -> Seen {
+fn snapshot(view: &View) -> Snapshot {
     let member = |id| (view.state(MemberId(id)), view.record(MemberId(id)).cloned());
     (1..=MEMBERS).map(member).collect()
 }
 
-fn run<S: Strategy>(strategy: &S, law: impl Fn(S::Value) -> Result<(), TestCaseError>) {
+fn run<S: Strategy>(strategy: &S, property: impl Fn(S::Value) -> Result<(), TestCaseError>) {
     let config = Config { cases: 400, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
-    runner.run(strategy, law).expect("the property holds");
+    runner.run(strategy, property).expect("the property holds");
 }
 
 #[test]
 fn views_and_digests_converge_despite_reordering_and_duplicates() {
-    let orders = vec(heard(), 0..12).prop_flat_map(|all| (Just(all.clone()), Just(all).prop_shuffle()));
+    let orders = vec(any_update(), 0..12).prop_flat_map(|updates| (Just(updates.clone()), Just(updates).prop_shuffle()));
     run(&orders, |(one, other)| {
-        let (mut a, mut b) = (fresh(), fresh());
-        one.iter().for_each(|heard| hear(&mut a, heard));
-        other.iter().chain(&one).for_each(|heard| hear(&mut b, heard));
-        prop_assert_eq!(seen(&a), seen(&b));
+        let (mut a, mut b) = (new_view(), new_view());
+        one.iter().for_each(|update| merge(&mut a, update));
+        other.iter().chain(&one).for_each(|update| merge(&mut b, update));
+        prop_assert_eq!(snapshot(&a), snapshot(&b));
         prop_assert_eq!(a.digest(), b.digest());
         Ok(())
     });
@@ -74,12 +77,12 @@ fn views_and_digests_converge_despite_reordering_and_duplicates() {
 
 #[test]
 fn merging_is_monotonic_and_idempotent() {
-    run(&vec(heard(), 0..20), |all| {
-        let mut view = fresh();
-        for heard in &all {
-            let before = (seen(&view), view.digest());
-            hear(&mut view, heard);
-            let after = seen(&view);
+    run(&vec(any_update(), 0..20), |updates| {
+        let mut view = new_view();
+        for update in &updates {
+            let before = (snapshot(&view), view.digest());
+            merge(&mut view, update);
+            let after = snapshot(&view);
             for ((old_state, old_record), (new_state, new_record)) in before.0.iter().zip(&after) {
                 let order = |state: &Option<(MemberState, Rank)>| state.map(|(state, rank)| (rank, state));
                 prop_assert!(order(new_state) >= order(old_state));
@@ -93,8 +96,8 @@ fn merging_is_monotonic_and_idempotent() {
                 );
             }
             let again = {
-                hear(&mut view, heard);
-                seen(&view)
+                merge(&mut view, update);
+                snapshot(&view)
             };
             prop_assert_eq!(again, after, "merging is idempotent");
         }
@@ -104,19 +107,19 @@ fn merging_is_monotonic_and_idempotent() {
 
 #[test]
 fn digest_reflects_records_and_deaths_but_not_suspicions() {
-    run(&(vec(heard(), 0..6), vec(heard(), 0..6)), |(one, other)| {
-        let (mut a, mut b) = (fresh(), fresh());
-        one.iter().for_each(|heard| hear(&mut a, heard));
-        other.iter().for_each(|heard| hear(&mut b, heard));
-        let agreed = |view: &View| {
+    run(&(vec(any_update(), 0..6), vec(any_update(), 0..6)), |(one, other)| {
+        let (mut a, mut b) = (new_view(), new_view());
+        one.iter().for_each(|update| merge(&mut a, update));
+        other.iter().for_each(|update| merge(&mut b, update));
+        let digest_input = |view: &View| {
             let dead = |(state, rank)| (state == MemberState::Dead).then_some(rank);
             // Records are compared by rank only. Duplicate processes, whose records differ at one rank, are rejected elsewhere.
             let member = |(state, record): (Option<(MemberState, Rank)>, Option<MemberRecord>)| {
                 (state.and_then(dead), record.map(|record| record.rank()))
             };
-            seen(view).into_iter().map(member).collect::<Vec<_>>()
+            snapshot(view).into_iter().map(member).collect::<Vec<_>>()
         };
-        prop_assert_eq!(a.digest() == b.digest(), agreed(&a) == agreed(&b));
+        prop_assert_eq!(a.digest() == b.digest(), digest_input(&a) == digest_input(&b));
         Ok(())
     });
 }

@@ -4,7 +4,7 @@ use crate::gossip::testing::{Net, record};
 use crate::gossip::{Event, MemberState};
 use crate::message::{EndedActor, Gossip, MemberRecord, News};
 use crate::ring::MemberId;
-use crate::vclock::{Actor, Start};
+use crate::vclock::{Actor, Generation};
 
 const SECOND: u64 = 1_000;
 
@@ -19,24 +19,24 @@ fn healthy_cluster_converges_without_false_positives() {
     assert!(net.events.is_empty(), "{:?}", net.events);
     // One probe and one ack per peer per second.
     assert!((990..=1_010).contains(&net.sent), "{} messages while idle", net.sent);
-    assert!((1..=5).all(|id| net.swim(id).wall_offset_ms(MemberId(id % 5 + 1), net.moment()).is_some_and(|ms| ms.abs() <= 1)));
+    assert!((1..=5).all(|id| net.swim(id).wall_offset_ms(MemberId(id % 5 + 1), net.now()).is_some_and(|ms| ms.abs() <= 1)));
 }
 
 #[test]
 fn isolated_peer_is_declared_dead_and_recovers() {
     let mut net = Net::new(5);
     net.run(2 * SECOND);
-    net.silence(4);
+    net.isolate(4);
     net.run(20 * SECOND);
     for at in [1, 2, 3, 5] {
         assert!(net.is_dead_to(4, at));
-        let mine = |event: &&(u64, u128, Event)| event.1 == at;
-        assert_eq!(net.events.iter().filter(mine).map(|event| &event.2).collect::<Vec<_>>(), [&Event::Died(MemberId(4))]);
+        let is_local = |event: &&(u64, u128, Event)| event.1 == at;
+        assert_eq!(net.events.iter().filter(is_local).map(|event| &event.2).collect::<Vec<_>>(), [&Event::Died(MemberId(4))]);
     }
     assert!(net.agree([1, 2, 3, 5]));
     // The isolated peer kept running, and has declared others dead.
     assert!([1, 2, 3, 5].into_iter().any(|id| net.is_dead_to(id, 4)));
-    net.cut.clear();
+    net.blocked.clear();
     net.run(5 * SECOND);
     for at in 1..=5 {
         assert!((1..=5).all(|id| !net.is_dead_to(id, at)));
@@ -49,10 +49,10 @@ fn isolated_peer_is_declared_dead_and_recovers() {
 fn indirect_probes_mask_a_single_broken_link() {
     let mut net = Net::new(5);
     net.run(2 * SECOND);
-    net.cut.extend([(1, 2), (2, 1)]);
+    net.blocked.extend([(1, 2), (2, 1)]);
     net.run(60 * SECOND);
     assert!(net.events.is_empty(), "{:?}", net.events);
-    net.cut.clear();
+    net.blocked.clear();
     // The same without a link.
     net.unlink(1, 2);
     net.run(60 * SECOND);
@@ -66,7 +66,7 @@ fn a_suspicion_is_refuted_by_a_higher_incarnation_in_time() {
     net.run(2 * SECOND);
     let rank = net.swim(3).own_record().rank();
     let suspect = News::Suspect { member: MemberId(3), rank, from: MemberId(9) };
-    net.tell(1, |swim, now, out| swim.on_message(now, MemberId(2), Gossip::Tell { news: vec![suspect] }, out));
+    net.drive(1, |swim, now, out| swim.on_message(now, MemberId(2), Gossip::Tell { news: vec![suspect] }, out));
     assert_eq!(net.swim(1).view().state(MemberId(3)).map(|state| state.0), Some(MemberState::Suspect));
     assert!(!net.is_dead_to(3, 1), "suspected is not dead");
     net.run(2 * SECOND);
@@ -84,17 +84,17 @@ fn paused_peer_drops_its_suspicions() {
         // Pause peer 1 while it has a suspicion and is waiting for a response.
         let rank = net.swim(3).own_record().rank();
         let suspect = News::Suspect { member: MemberId(3), rank, from: MemberId(1) };
-        net.cut.insert((1, 3));
-        net.tell(1, |swim, now, out| swim.on_message(now, MemberId(2), Gossip::Tell { news: vec![suspect] }, out));
+        net.blocked.insert((1, 3));
+        net.drive(1, |swim, now, out| swim.on_message(now, MemberId(2), Gossip::Tell { news: vec![suspect] }, out));
         net.paused.insert(1, net.now_ms + pause);
         net.run(pause - SECOND);
-        net.cut.clear();
+        net.blocked.clear();
         net.events.clear();
         net.run(SECOND + 500);
         assert!(net.swim(1).local_health() > 0, "the pause worsens local health");
         net.run(20 * SECOND);
-        let said_by_1: Vec<_> = net.events.iter().filter(|event| event.1 == 1 && matches!(event.2, Event::Died(_))).collect();
-        assert!(said_by_1.is_empty(), "{said_by_1:?}");
+        let declared_by_1: Vec<_> = net.events.iter().filter(|event| event.1 == 1 && matches!(event.2, Event::Died(_))).collect();
+        assert!(declared_by_1.is_empty(), "{declared_by_1:?}");
         assert!((1..=5).all(|at| (1..=5).all(|id| !net.is_dead_to(id, at))));
         assert!(net.agree(1..=5));
     }
@@ -103,17 +103,17 @@ fn paused_peer_drops_its_suspicions() {
 #[test]
 fn pause_causes_false_positives_without_local_health() {
     let mut net = Net::new(2);
-    net.pace.local_health = false;
-    (1..=2).for_each(|id| net.start(record(id, 1, 0), 2));
+    net.config.local_health = false;
+    (1..=2).for_each(|id| net.start_peer(record(id, 1, 0), 2));
     net.link(1, 2);
     net.run(2 * SECOND);
     // Nothing arrives during the pause, and timers fire before messages on resume.
     let rank = net.swim(2).own_record().rank();
     let suspect = News::Suspect { member: MemberId(2), rank, from: MemberId(1) };
-    net.tell(1, |swim, now, out| swim.on_message(now, MemberId(2), Gossip::Tell { news: vec![suspect] }, out));
-    net.mail.clear();
+    net.drive(1, |swim, now, out| swim.on_message(now, MemberId(2), Gossip::Tell { news: vec![suspect] }, out));
+    net.in_flight.clear();
     net.now_ms += 60 * SECOND;
-    net.tell(1, |swim, now, out| swim.on_wake(now, out));
+    net.drive(1, |swim, now, out| swim.on_wake(now, out));
     assert!(net.is_dead_to(2, 1));
 }
 
@@ -122,11 +122,11 @@ fn restarted_peer_is_alive_immediately_and_its_new_address_propagates() {
     let mut net = Net::new(5);
     net.run(2 * SECOND);
     net.swims.remove(&4);
-    [1, 2, 3, 5].into_iter().for_each(|other| net.tell(other, |swim, now, out| swim.on_link_down(now, MemberId(4), out)));
+    [1, 2, 3, 5].into_iter().for_each(|other| net.drive(other, |swim, now, out| swim.on_link_down(now, MemberId(4), out)));
     net.run(30 * SECOND);
     assert!(net.is_dead_to(4, 1));
     let moved = MemberRecord { address: "10.0.9.9:7400".into(), ..record(4, 2, 0) };
-    net.start(moved.clone(), 5);
+    net.start_peer(moved.clone(), 5);
     net.link(4, 2);
     assert!(!net.is_dead_to(4, 2), "its link is up");
     net.run(3 * SECOND);
@@ -143,7 +143,7 @@ fn digest_mismatch_recovers_missed_broadcasts() {
     let mut net = Net::new(5);
     net.run(2 * SECOND);
     (2..=5).for_each(|other| net.unlink(1, other));
-    net.tell(3, |swim, now, _| swim.set_incomplete(now, 7));
+    net.drive(3, |swim, now, _| swim.set_incomplete(now, 7));
     net.run(60 * SECOND);
     assert!(!net.agree(1..=5));
     net.link(1, 2);
@@ -160,49 +160,49 @@ fn stale_or_duplicate_data_directory_is_detected() {
         Event::Copy(reason) => Some((event.1, reason.clone())),
         _ => None,
     };
-    for (other, word) in [(record(4, 1, 0), "second copy"), (MemberRecord { nonce: 1, ..record(4, 2, 5) }, "second copy")] {
+    for (other, expected) in [(record(4, 1, 0), "second copy"), (MemberRecord { nonce: 1, ..record(4, 2, 5) }, "second copy")] {
         let mut net = Net::new(5);
-        net.start(MemberRecord { nonce: 2, ..record(4, 2, 9) }, 5);
+        net.start_peer(MemberRecord { nonce: 2, ..record(4, 2, 9) }, 5);
         net.link_all(4);
         net.run(2 * SECOND);
-        net.start(other, 5);
+        net.start_peer(other, 5);
         net.events.clear();
         net.link(4, 1);
         net.run(5 * SECOND);
         let copies: Vec<_> = net.events.iter().filter_map(copy).collect();
         let (id, reason) = copies.first().expect("the copy is detected");
         assert_eq!(*id, 4);
-        assert!(reason.contains(word) && reason.contains("10.0.0.4:7400"), "{reason}");
+        assert!(reason.contains(expected) && reason.contains("10.0.0.4:7400"), "{reason}");
     }
 }
 
 #[test]
 fn new_actor_supersedes_the_old_one_regardless_of_generation() {
     // An older generation, the same one with a lower and an equal incarnation, and a newer one.
-    for (start, incarnation) in [(2, 0), (9, 0), (9, 3), (10, 0)] {
+    for (generation, incarnation) in [(2, 0), (9, 0), (9, 3), (10, 0)] {
         let mut net = Net::new(5);
         net.run(2 * SECOND);
-        net.start(record(4, 9, 3), 5);
+        net.start_peer(record(4, 9, 3), 5);
         net.link_all(4);
         net.run(2 * SECOND);
-        let fresh = MemberRecord { actor: Actor(7), ..record(4, start, incarnation) };
-        net.start(fresh, 5);
+        let fresh = MemberRecord { actor: Actor(7), ..record(4, generation, incarnation) };
+        net.start_peer(fresh, 5);
         net.link_all(4);
         net.run(5 * SECOND);
-        let ended = vec![EndedActor { actor: Actor(1_004), last: Start(9) }];
+        let ended = vec![EndedActor { actor: Actor(1_004), last: Generation(9) }];
         for at in [1, 2, 3, 5] {
             let record = net.swim(at).view().record(MemberId(4)).expect("the record has propagated");
-            assert_eq!((record.actor, record.start, &record.ended), (Actor(7), Start(start), &ended));
+            assert_eq!((record.actor, record.start, &record.ended), (Actor(7), Generation(generation), &ended));
         }
         net.events.clear();
-        net.start(record(4, 11, 0), 5);
+        net.start_peer(record(4, 11, 0), 5);
         net.link_all(4);
         net.run(SECOND);
-        let said = net.events.iter().find_map(|event| match &event.2 {
+        let error = net.events.iter().find_map(|event| match &event.2 {
             Event::Copy(reason) if event.1 == 4 => Some(reason.as_str()),
             _ => None,
         });
-        assert!(said.is_some_and(|said| said.contains("which is retired")), "{said:?}");
+        assert!(error.is_some_and(|error| error.contains("which is retired")), "{error:?}");
     }
 }
 
@@ -211,8 +211,8 @@ fn fifty_peers_converge_without_false_positives() {
     let mut net = Net::new(50);
     net.run(5 * SECOND);
     assert!(net.agree(1..=50));
-    net.silence(17);
-    net.tell(3, |swim, now, _| swim.set_incomplete(now, 7));
+    net.isolate(17);
+    net.drive(3, |swim, now, _| swim.set_incomplete(now, 7));
     net.run(30 * SECOND);
     let others = || (1..=50).filter(|id| *id != 17);
     assert!(others().all(|at| net.is_dead_to(17, at)));
@@ -225,11 +225,11 @@ fn fifty_peers_converge_without_false_positives() {
 fn sole_member_never_wakes_and_disconnected_peer_wakes_once_per_period() {
     let mut net = Net::new(1);
     assert_eq!(net.swim(1).next_wake(), None);
-    net.start(record(1, 1, 0), 3);
+    net.start_peer(record(1, 1, 0), 3);
     let mut wakes = 0;
     while let Some(at_ms) = net.swim(1).next_wake().filter(|at_ms| *at_ms < 101 * SECOND) {
         net.now_ms = at_ms;
-        net.tell(1, |swim, now, out| swim.on_wake(now, out));
+        net.drive(1, |swim, now, out| swim.on_wake(now, out));
         wakes += 1;
     }
     assert!(wakes <= 110, "{wakes} wake-ups in 100 seconds");

@@ -38,47 +38,47 @@ pub(super) fn parse(text: &[u8], depth: usize) -> Result<Parsed, DocumentError> 
     if text.len() > DOCUMENT_BYTES_MAX {
         return Err(DocumentError::TooLarge { bytes: text.len() });
     }
-    let mut reader = Reader { text, at: 0, texts: Vec::with_capacity(text.len()), depth };
+    let mut parser = Parser { text, offset: 0, texts: Vec::with_capacity(text.len()), depth };
     if let Err(error) = std::str::from_utf8(text) {
-        reader.at = error.valid_up_to();
-        return Err(reader.wrong("bytes that are not UTF-8"));
+        parser.offset = error.valid_up_to();
+        return Err(parser.syntax_error("bytes that are not UTF-8"));
     }
-    let root = reader.value()?;
-    match reader.peek() {
-        None => Ok(Parsed { root, texts: reader.texts.into() }),
-        Some(_) => Err(reader.wrong("trailing characters after the value")),
+    let root = parser.value()?;
+    match parser.peek() {
+        None => Ok(Parsed { root, texts: parser.texts.into() }),
+        Some(_) => Err(parser.syntax_error("trailing characters after the value")),
     }
 }
 
-struct Reader<'a> {
+struct Parser<'a> {
     text: &'a [u8],
-    at: usize,
+    offset: usize,
     /// Output buffer for the text of scalars and arrays.
     texts: Vec<u8>,
     /// Current nesting depth.
     depth: usize,
 }
 
-impl Reader<'_> {
+impl Parser<'_> {
     /// Parses the next value. The document depth limit bounds the recursion.
     fn value(&mut self) -> Result<Json, DocumentError> {
-        let begin = self.texts.len();
+        let start = self.texts.len();
         match self.peek() {
             Some(b'{') => {
                 let mut members = Vec::new();
-                self.members(|reader, name| {
-                    members.push((name, reader.value()?));
+                self.members(|parser, name| {
+                    members.push((name, parser.value()?));
                     Ok(())
                 })?;
-                Ok(Json::Object(last_of_each_name(members)))
+                Ok(Json::Object(sort_and_dedup(members)))
             }
             Some(b'[') => {
                 self.array_text()?;
-                Ok(Json::Array(begin..self.texts.len()))
+                Ok(Json::Array(start..self.texts.len()))
             }
             _ => {
                 self.scalar_text()?;
-                Ok(Json::Scalar(begin..self.texts.len()))
+                Ok(Json::Scalar(start..self.texts.len()))
             }
         }
     }
@@ -93,17 +93,17 @@ impl Reader<'_> {
     }
 
     fn object_text(&mut self) -> Result<(), DocumentError> {
-        let begin = self.texts.len();
+        let start = self.texts.len();
         let mut members = Vec::new();
-        self.members(|reader, name| {
-            let value = reader.texts.len() - begin;
-            reader.text()?;
-            members.push((name, value..reader.texts.len() - begin));
+        self.members(|parser, name| {
+            let value = parser.texts.len() - start;
+            parser.text()?;
+            members.push((name, value..parser.texts.len() - start));
             Ok(())
         })?;
-        let values = self.texts.split_off(begin);
+        let values = self.texts.split_off(start);
         self.texts.push(b'{');
-        for (index, (name, value)) in last_of_each_name(members).into_iter().enumerate() {
+        for (index, (name, value)) in sort_and_dedup(members).into_iter().enumerate() {
             if index > 0 {
                 self.texts.push(b',');
             }
@@ -124,9 +124,9 @@ impl Reader<'_> {
                 match self.peek() {
                     Some(b',') => self.texts.push(b','),
                     Some(b']') => break,
-                    _ => return Err(self.wrong("expected `,` or `]` after an array element")),
+                    _ => return Err(self.syntax_error("expected `,` or `]` after an array element")),
                 }
-                self.at += 1;
+                self.offset += 1;
             }
         }
         self.texts.push(b']');
@@ -140,19 +140,19 @@ impl Reader<'_> {
         if self.peek() != Some(b'}') {
             loop {
                 if self.peek() != Some(b'"') {
-                    return Err(self.wrong("expected a quoted member name"));
+                    return Err(self.syntax_error("expected a quoted member name"));
                 }
                 let token = self.string_token()?;
-                let name = self.decoded(token)?;
+                let name = self.decode_string(token)?;
                 if self.peek() != Some(b':') {
-                    return Err(self.wrong("expected `:` after a member name"));
+                    return Err(self.syntax_error("expected `:` after a member name"));
                 }
-                self.at += 1;
+                self.offset += 1;
                 member(self, name)?;
                 match self.peek() {
-                    Some(b',') => self.at += 1,
+                    Some(b',') => self.offset += 1,
                     Some(b'}') => break,
-                    _ => return Err(self.wrong("expected `,` or `}` after an object member")),
+                    _ => return Err(self.syntax_error("expected `,` or `}` after an object member")),
                 }
             }
         }
@@ -162,26 +162,26 @@ impl Reader<'_> {
 
     fn open(&mut self) -> Result<(), DocumentError> {
         if self.depth == DOCUMENT_DEPTH_MAX {
-            let (line, column) = self.place();
+            let (line, column) = self.line_and_column();
             return Err(DocumentError::TooDeep { line, column });
         }
         self.depth += 1;
-        self.at += 1;
+        self.offset += 1;
         Ok(())
     }
 
     fn close(&mut self) {
         self.depth -= 1;
-        self.at += 1;
+        self.offset += 1;
     }
 
     fn scalar_text(&mut self) -> Result<(), DocumentError> {
         match self.peek() {
-            None => Err(self.wrong("unexpected end of input")),
+            None => Err(self.syntax_error("unexpected end of input")),
             Some(b'"') => {
                 let token = self.string_token()?;
                 if self.text[token.clone()].contains(&b'\\') {
-                    let string = self.decoded(token)?;
+                    let string = self.decode_string(token)?;
                     write_string(&string, &mut self.texts);
                 } else {
                     self.texts.extend(&self.text[token]);
@@ -190,11 +190,11 @@ impl Reader<'_> {
             }
             Some(b'-' | b'0'..=b'9') => self.number_text(),
             Some(_) => {
-                let rest = &self.text[self.at..];
-                let word = [&b"true"[..], b"false", b"null"].into_iter().find(|word| rest.starts_with(word));
-                let word = word.ok_or_else(|| self.wrong("expected a value"))?;
-                self.at += word.len();
-                self.texts.extend(word);
+                let rest = &self.text[self.offset..];
+                let literal = [&b"true"[..], b"false", b"null"].into_iter().find(|literal| rest.starts_with(literal));
+                let literal = literal.ok_or_else(|| self.syntax_error("expected a value"))?;
+                self.offset += literal.len();
+                self.texts.extend(literal);
                 Ok(())
             }
         }
@@ -202,10 +202,10 @@ impl Reader<'_> {
 
     /// Parses an optional `-`, an integer without leading zeros, and an optional fraction and exponent.
     fn number_text(&mut self) -> Result<(), DocumentError> {
-        let begin = self.at;
+        let start = self.offset;
         self.skip(|byte| byte == b'-', 1);
         match self.byte() {
-            Some(b'0') => self.at += 1,
+            Some(b'0') => self.offset += 1,
             _ => self.digits()?,
         }
         if self.skip(|byte| byte == b'.', 1) == 1 {
@@ -216,60 +216,60 @@ impl Reader<'_> {
             self.digits()?;
         }
         if self.byte().is_some_and(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'+' | b'-' | b'_')) {
-            return Err(self.wrong("invalid number"));
+            return Err(self.syntax_error("invalid number"));
         }
-        self.texts.extend(&self.text[begin..self.at]);
+        self.texts.extend(&self.text[start..self.offset]);
         Ok(())
     }
 
     fn digits(&mut self) -> Result<(), DocumentError> {
         match self.skip(|byte| byte.is_ascii_digit(), usize::MAX) {
-            0 => Err(self.wrong("expected a digit")),
+            0 => Err(self.syntax_error("expected a digit")),
             _ => Ok(()),
         }
     }
 
     /// Consumes a string and returns its range, including the quotes.
     fn string_token(&mut self) -> Result<Range<usize>, DocumentError> {
-        let begin = self.at;
-        self.at += 1;
+        let start = self.offset;
+        self.offset += 1;
         loop {
             self.skip(|byte| !matches!(byte, b'"' | b'\\' | 0..0x20), usize::MAX);
             match self.byte() {
                 Some(b'"') => break,
-                Some(b'\\') => self.at = (self.at + 2).min(self.text.len()),
-                Some(_) => return Err(self.wrong("unescaped control character in a string")),
+                Some(b'\\') => self.offset = (self.offset + 2).min(self.text.len()),
+                Some(_) => return Err(self.syntax_error("unescaped control character in a string")),
                 None => {
-                    self.at = begin;
-                    return Err(self.wrong("unterminated string"));
+                    self.offset = start;
+                    return Err(self.syntax_error("unterminated string"));
                 }
             }
         }
-        self.at += 1;
-        Ok(begin..self.at)
+        self.offset += 1;
+        Ok(start..self.offset)
     }
 
-    fn decoded(&mut self, token: Range<usize>) -> Result<String, DocumentError> {
+    fn decode_string(&mut self, token: Range<usize>) -> Result<String, DocumentError> {
         let inner = &self.text[token.start + 1..token.end - 1];
         if !inner.contains(&b'\\') {
             return Ok(String::from_utf8_lossy(inner).into_owned());
         }
         serde_json::from_slice(&self.text[token.clone()]).map_err(|error| {
             // A string has no line breaks, so serde_json's column is a byte offset into it.
-            self.at = (token.start + error.column()).saturating_sub(1).clamp(token.start, token.end);
-            self.wrong("invalid escape in a string")
+            self.offset = (token.start + error.column()).saturating_sub(1).clamp(token.start, token.end);
+            self.syntax_error("invalid escape in a string")
         })
     }
 
-    /// Consumes up to `most` matching bytes and returns their count.
-    fn skip(&mut self, wanted: impl Fn(u8) -> bool, most: usize) -> usize {
-        let count = self.text[self.at..].iter().take(most).take_while(|byte| wanted(**byte)).count();
-        self.at += count;
+    /// Consumes up to `limit` matching bytes and returns their count.
+    fn skip(&mut self, predicate: impl Fn(u8) -> bool, limit: usize) -> usize {
+        let count = self.text[self.offset..].iter().take(limit).take_while(|byte| predicate(**byte)).count();
+        self.offset += count;
         count
     }
 
     fn byte(&self) -> Option<u8> {
-        self.text.get(self.at).copied()
+        self.text.get(self.offset).copied()
     }
 
     /// Skips whitespace and returns the next byte without consuming it.
@@ -278,22 +278,22 @@ impl Reader<'_> {
         self.byte()
     }
 
-    fn wrong(&self, what: &'static str) -> DocumentError {
-        let (line, column) = self.place();
+    fn syntax_error(&self, what: &'static str) -> DocumentError {
+        let (line, column) = self.line_and_column();
         DocumentError::Syntax { what, line, column }
     }
 
     /// The current line and column (in characters), both 1-based.
-    fn place(&self) -> (usize, usize) {
-        let before = &self.text[..self.at];
-        let line = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+    fn line_and_column(&self) -> (usize, usize) {
+        let before = &self.text[..self.offset];
+        let line = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |offset| offset + 1);
         let characters = before[line..].iter().filter(|byte| **byte & 0xc0 != 0x80).count();
         (before.iter().filter(|byte| **byte == b'\n').count() + 1, characters + 1)
     }
 }
 
 /// Sorts members by name; the last duplicate wins.
-fn last_of_each_name<T>(mut members: Vec<(String, T)>) -> Vec<(String, T)> {
+fn sort_and_dedup<T>(mut members: Vec<(String, T)>) -> Vec<(String, T)> {
     members.sort_by(|a, b| a.0.cmp(&b.0));
     // The sort is stable and `dedup_by` keeps the first of each run, so reverse around it.
     members.reverse();

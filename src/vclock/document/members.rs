@@ -9,7 +9,7 @@ pub struct Members(Bytes);
 
 impl Members {
     /// Encodes the members in the order given.
-    pub fn of<M: AsRef<[u8]>>(members: impl IntoIterator<Item = M>) -> Members {
+    pub fn new<M: AsRef<[u8]>>(members: impl IntoIterator<Item = M>) -> Members {
         let mut packed = Vec::new();
         for member in members {
             let member = member.as_ref();
@@ -37,8 +37,8 @@ impl Members {
     pub fn iter(&self) -> impl Iterator<Item = Bytes> {
         let mut rest = &self.0[..];
         std::iter::from_fn(move || {
-            let (member, behind) = split(rest)?;
-            rest = behind;
+            let (member, tail) = split(rest)?;
+            rest = tail;
             Some(self.0.slice_ref(member))
         })
     }
@@ -69,20 +69,20 @@ mod tests {
     #[test]
     fn members_round_trip_and_truncated_input_is_rejected() {
         check("members of a set", 1_000, any::<Vec<Vec<u8>>>(), |members| {
-            let packed = Members::of(&members).as_packed().clone();
-            let again = Members::from_packed(packed.clone()).expect("a valid encoding");
-            prop_assert_eq!(again.len(), members.len());
-            prop_assert_eq!(again.is_empty(), members.is_empty());
-            prop_assert!(again.iter().eq(members.iter().map(|member| Bytes::copy_from_slice(member))));
+            let packed = Members::new(&members).as_packed().clone();
+            let decoded = Members::from_packed(packed.clone()).expect("a valid encoding");
+            prop_assert_eq!(decoded.len(), members.len());
+            prop_assert_eq!(decoded.is_empty(), members.is_empty());
+            prop_assert!(decoded.iter().eq(members.iter().map(|member| Bytes::copy_from_slice(member))));
             for end in (0..packed.len()).filter(|end| Members::from_packed(packed.slice(..*end)).is_some()) {
-                let whole: Vec<usize> = members
+                let boundaries: Vec<usize> = members
                     .iter()
                     .scan(0, |at, member| {
                         *at += 4 + member.len();
                         Some(*at)
                     })
                     .collect();
-                prop_assert!(end == 0 || whole.contains(&end));
+                prop_assert!(end == 0 || boundaries.contains(&end));
             }
             Ok(())
         });

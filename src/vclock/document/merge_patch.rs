@@ -1,7 +1,7 @@
 //! Partial document updates (set a path, delete a path, RFC 7396 merge patch), and the leaves that each writes and supersedes.
 
 use super::json::{self, Json};
-use super::{DocumentError, Growing, Leaf, leaves_from_json};
+use super::{DocumentError, Leaf, LeafBuilder, leaves_from_json};
 use crate::broken::mutant;
 use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::vclock::{Dot, Entry, Kind, Path, PathError, Version, element_name};
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// One step of an update. Steps apply in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Change {
+pub enum DocumentEdit {
     /// Replaces the subtree at `path`, and any leaves at its ancestors.
     Set {
         /// The root of the subtree.
@@ -42,7 +42,7 @@ pub enum Change {
 
 /// An update prepared against a view of the document.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Draft {
+pub struct PreparedEdit {
     /// The leaves to write, sorted by path, without duplicates. Each needs a dot.
     pub leaves: Vec<Leaf>,
     /// The dots of the superseded versions in the view, in (path, dot) order.
@@ -56,45 +56,45 @@ pub struct Draft {
 }
 
 /// Replaces the subtree at `path` with a JSON value.
-pub fn set(path: Path, json: &[u8]) -> Result<Vec<Change>, DocumentError> {
+pub fn set(path: Path, json: &[u8]) -> Result<Vec<DocumentEdit>, DocumentError> {
     let leaves = leaves_from_json(json, &path)?;
-    Ok(vec![Change::Set { path, leaves }])
+    Ok(vec![DocumentEdit::Set { path, leaves }])
 }
 
 /// Deletes the subtree at `path`. The root path deletes the whole value.
-pub fn remove(path: Path) -> Vec<Change> {
-    vec![Change::Remove { path }]
+pub fn remove(path: Path) -> Vec<DocumentEdit> {
+    vec![DocumentEdit::Remove { path }]
 }
 
 /// Removes members from the set at `set`, then adds others.
-pub fn elements(set: &Path, add: &[Bytes], remove: &[Bytes]) -> Result<Vec<Change>, PathError> {
-    let gone = remove.iter().map(|member| Ok(Change::Discard { path: set.push(&element_name(member))? }));
-    let new = add.iter().map(|member| Ok(Change::Add { path: set.push(&element_name(member))? }));
-    gone.chain(new).collect()
+pub fn elements(set: &Path, add: &[Bytes], remove: &[Bytes]) -> Result<Vec<DocumentEdit>, PathError> {
+    let discards = remove.iter().map(|member| Ok(DocumentEdit::Discard { path: set.push(&element_name(member))? }));
+    let new = add.iter().map(|member| Ok(DocumentEdit::Add { path: set.push(&element_name(member))? }));
+    discards.chain(new).collect()
 }
 
 /// Translates an RFC 7396 merge patch for a whole document into steps: `null` deletes, an object merges recursively (replacing a
 /// non-object), and anything else is set. A patch that is not an object replaces the document.
-pub fn merge_patch(text: &[u8]) -> Result<Vec<Change>, DocumentError> {
+pub fn merge_patch(text: &[u8]) -> Result<Vec<DocumentEdit>, DocumentError> {
     let parsed = json::parse(text, 0)?;
     let Json::Object(_) = &parsed.root else {
         return set(Path::ROOT, text);
     };
-    let mut steps = Steps { growing: Growing::new(&Path::ROOT), places: Vec::new() };
+    let mut steps = Steps { builder: LeafBuilder::new(&Path::ROOT), items: Vec::new() };
     steps.add(&parsed.root, &parsed.texts)?;
-    let paths = Bytes::from(steps.growing.paths);
-    let change = |(place, step)| {
-        let path = Path::from_checked(paths.slice(place));
+    let paths = Bytes::from(steps.builder.paths);
+    let change = |(path_range, step)| {
+        let path = Path::from_checked(paths.slice(path_range));
         match step {
-            Step::Object => Change::Object { path },
-            Step::Remove => Change::Remove { path },
+            Step::Object => DocumentEdit::Object { path },
+            Step::Remove => DocumentEdit::Remove { path },
             Step::Set(kind, value) => {
                 let leaves = vec![Leaf { path: path.clone(), kind, value: parsed.texts.slice(value) }];
-                Change::Set { path, leaves }
+                DocumentEdit::Set { path, leaves }
             }
         }
     };
-    Ok(steps.places.into_iter().map(change).collect())
+    Ok(steps.items.into_iter().map(change).collect())
 }
 
 enum Step {
@@ -104,8 +104,8 @@ enum Step {
 }
 
 struct Steps {
-    growing: Growing,
-    places: Vec<(std::ops::Range<usize>, Step)>,
+    builder: LeafBuilder,
+    items: Vec<(std::ops::Range<usize>, Step)>,
 }
 
 impl Steps {
@@ -116,15 +116,15 @@ impl Steps {
             Json::Scalar(value) => Step::Set(Kind::Scalar, value.clone()),
             Json::Array(value) => Step::Set(Kind::Array, value.clone()),
         };
-        if self.places.len() == DOCUMENT_LEAVES_MAX {
+        if self.items.len() == DOCUMENT_LEAVES_MAX {
             return Err(DocumentError::TooManyLeaves);
         }
-        self.places.push((self.growing.place()?, step));
+        self.items.push((self.builder.store_path()?, step));
         let Json::Object(members) = json else { return Ok(()) };
         for (name, member) in members {
-            let above = self.growing.enter(name)?;
+            let parent_len = self.builder.enter(name)?;
             self.add(member, texts)?;
-            self.growing.leave(above);
+            self.builder.leave(parent_len);
         }
         Ok(())
     }
@@ -137,56 +137,56 @@ impl Steps {
 /// * Deleting a path supersedes its subtree but no ancestor's value. If that leaves the parent object empty at the end of the
 ///   update, an empty map is written: deleting `a.x` from `{"a":{"x":1}}` gives `{"a":{}}`.
 /// * Expired versions still in the view get no special treatment.
-pub fn draft(view: &Entry, changes: &[Change]) -> Draft {
-    let mut sketch = Sketch::new(view);
+pub fn prepare_edit(view: &Entry, changes: &[DocumentEdit]) -> PreparedEdit {
+    let mut editor = Editor::new(view);
     for change in changes {
         match change {
-            Change::Set { path, leaves } => sketch.set(path, leaves),
-            Change::Remove { path } => sketch.remove(path),
-            Change::Add { path } => sketch.add(path),
-            Change::Discard { path } => {
-                sketch.clear(path);
+            DocumentEdit::Set { path, leaves } => editor.set(path, leaves),
+            DocumentEdit::Remove { path } => editor.remove(path),
+            DocumentEdit::Add { path } => editor.add(path),
+            DocumentEdit::Discard { path } => {
+                editor.clear(path);
             }
-            Change::Object { path } => sketch.object(path),
+            DocumentEdit::Object { path } => editor.object(path),
         }
     }
-    sketch.write_empty_maps();
-    let paths_of = |wanted: fn(&Change) -> Option<&Path>| {
-        let paths: BTreeSet<&Path> = changes.iter().filter_map(wanted).collect();
+    editor.write_empty_maps();
+    let paths_of = |select: fn(&DocumentEdit) -> Option<&Path>| {
+        let paths: BTreeSet<&Path> = changes.iter().filter_map(select).collect();
         paths.into_iter().cloned().collect()
     };
-    Draft {
-        covers: sketch
+    PreparedEdit {
+        covers: editor
             .versions
             .iter()
-            .zip(&sketch.covered)
-            .filter(|(_, covered)| **covered)
+            .zip(&editor.superseded)
+            .filter(|(_, superseded)| **superseded)
             .map(|(version, _)| version.dot)
             .collect(),
-        leaves: sketch.writes.into_values().collect(),
-        paths: paths_of(|change| if let Change::Set { path, .. } = change { Some(path) } else { None }),
+        leaves: editor.writes.into_values().collect(),
+        paths: paths_of(|change| if let DocumentEdit::Set { path, .. } = change { Some(path) } else { None }),
         removed: paths_of(|change| match change {
-            Change::Remove { path } | Change::Add { path } | Change::Discard { path } => Some(path),
+            DocumentEdit::Remove { path } | DocumentEdit::Add { path } | DocumentEdit::Discard { path } => Some(path),
             _ => None,
         }),
-        objects: paths_of(|change| if let Change::Object { path } = change { Some(path) } else { None }),
+        objects: paths_of(|change| if let DocumentEdit::Object { path } = change { Some(path) } else { None }),
     }
 }
 
-/// Working state of `draft`: the view's surviving versions plus pending writes.
-struct Sketch<'a> {
+/// Working state of `prepare_edit`: the view's surviving versions plus pending writes.
+struct Editor<'a> {
     versions: &'a [Version],
     /// For each version, whether it is superseded.
-    covered: Vec<bool>,
+    superseded: Vec<bool>,
     writes: BTreeMap<Path, Leaf>,
     /// Paths that must end up as objects, even if empty.
     objects: BTreeSet<Path>,
 }
 
-impl<'a> Sketch<'a> {
-    fn new(view: &'a Entry) -> Sketch<'a> {
+impl<'a> Editor<'a> {
+    fn new(view: &'a Entry) -> Editor<'a> {
         let versions = view.versions();
-        Sketch { versions, covered: vec![false; versions.len()], writes: BTreeMap::new(), objects: BTreeSet::new() }
+        Editor { versions, superseded: vec![false; versions.len()], writes: BTreeMap::new(), objects: BTreeSet::new() }
     }
 
     fn set(&mut self, path: &Path, leaves: &[Leaf]) {
@@ -208,21 +208,21 @@ impl<'a> Sketch<'a> {
     }
 
     fn object(&mut self, path: &Path) {
-        let is_no_map = |kind| kind != Kind::EmptyMap;
-        self.clear_leaf(path, is_no_map);
-        path.ancestors().for_each(|ancestor| self.clear_leaf(&ancestor, is_no_map));
+        let is_not_map = |kind| kind != Kind::EmptyMap;
+        self.clear_leaf(path, is_not_map);
+        path.ancestors().for_each(|ancestor| self.clear_leaf(&ancestor, is_not_map));
         self.objects.insert(path.clone());
     }
 
     /// Supersedes the subtree at `path`. Returns true if it was non-empty.
     fn clear(&mut self, path: &Path) -> bool {
         let mut found = false;
-        for index in self.from(path)..self.versions.len() {
+        for index in self.lower_bound(path)..self.versions.len() {
             if !path.contains(&self.versions[index].path) {
-                mutant!(PatchBeside, self.covered[index] = true);
+                mutant!(PatchBeside, self.superseded[index] = true);
                 break;
             }
-            found |= !std::mem::replace(&mut self.covered[index], true);
+            found |= !std::mem::replace(&mut self.superseded[index], true);
         }
         let writes: Vec<Path> =
             self.writes.range(path..).map(|write| write.0).take_while(|at| path.contains(at)).cloned().collect();
@@ -236,16 +236,16 @@ impl<'a> Sketch<'a> {
         found | !writes.is_empty() | !objects.is_empty()
     }
 
-    /// Supersedes versions of the `unwanted` kinds at exactly `path`.
-    fn clear_leaf(&mut self, path: &Path, unwanted: impl Fn(Kind) -> bool) {
-        for index in self.from(path)..self.versions.len() {
+    /// Supersedes versions at exactly `path` whose kind satisfies `should_clear`.
+    fn clear_leaf(&mut self, path: &Path, should_clear: impl Fn(Kind) -> bool) {
+        for index in self.lower_bound(path)..self.versions.len() {
             let version = &self.versions[index];
             if version.path != *path {
                 break;
             }
-            self.covered[index] |= unwanted(version.kind);
+            self.superseded[index] |= should_clear(version.kind);
         }
-        if self.writes.get(path).is_some_and(|leaf| unwanted(leaf.kind)) {
+        if self.writes.get(path).is_some_and(|leaf| should_clear(leaf.kind)) {
             self.writes.remove(path);
         }
     }
@@ -264,17 +264,18 @@ impl<'a> Sketch<'a> {
 
     /// True if a surviving version or pending write implies an object at `path`.
     fn is_object(&self, path: &Path) -> bool {
-        let left = self.from(path)..self.versions.len();
-        let mut left =
-            left.map(|index| (&self.versions[index], self.covered[index])).take_while(|(version, _)| path.contains(&version.path));
-        let says_so = |at: &Path, kind: Kind| at != path || kind == Kind::EmptyMap;
+        let existing = self.lower_bound(path)..self.versions.len();
+        let mut existing = existing
+            .map(|index| (&self.versions[index], self.superseded[index]))
+            .take_while(|(version, _)| path.contains(&version.path));
+        let implies_object = |at: &Path, kind: Kind| at != path || kind == Kind::EmptyMap;
         let mut written = self.writes.range(path..).take_while(|(at, _)| path.contains(at));
-        left.any(|(version, covered)| !covered && says_so(&version.path, version.kind))
-            || written.any(|(at, leaf)| says_so(at, leaf.kind))
+        existing.any(|(version, superseded)| !superseded && implies_object(&version.path, version.kind))
+            || written.any(|(at, leaf)| implies_object(at, leaf.kind))
     }
 
     /// The index of the first version that sorts at or after `path`.
-    fn from(&self, path: &Path) -> usize {
+    fn lower_bound(&self, path: &Path) -> usize {
         self.versions.partition_point(|version| version.path < *path)
     }
 }

@@ -20,7 +20,7 @@ mod tests;
 
 pub use json::strip_bom;
 pub use members::Members;
-pub use merge_patch::{Change, Draft, draft, elements, merge_patch, remove, set};
+pub use merge_patch::{DocumentEdit, PreparedEdit, elements, merge_patch, prepare_edit, remove, set};
 pub use render::{Conflict, Rendered, Value, render};
 
 use super::path::push_segment;
@@ -103,22 +103,22 @@ impl Leaf {
 /// `at`.
 pub fn leaves_from_json(text: &[u8], at: &Path) -> Result<Vec<Leaf>, DocumentError> {
     let parsed = json::parse(text, at.depth())?;
-    let mut growing = Growing::new(at);
-    growing.add(&parsed.root)?;
-    Ok(growing.into_leaves(&parsed))
+    let mut builder = LeafBuilder::new(at);
+    builder.add(&parsed.root)?;
+    Ok(builder.into_leaves(&parsed))
 }
 
 /// Collects leaves, storing all their paths in one allocation.
-struct Growing {
+struct LeafBuilder {
     /// The current path.
     path: Vec<u8>,
     paths: Vec<u8>,
     leaves: Vec<(Range<usize>, Kind, Range<usize>)>,
 }
 
-impl Growing {
-    fn new(at: &Path) -> Growing {
-        Growing { path: at.as_bytes().to_vec(), paths: Vec::new(), leaves: Vec::new() }
+impl LeafBuilder {
+    fn new(at: &Path) -> LeafBuilder {
+        LeafBuilder { path: at.as_bytes().to_vec(), paths: Vec::new(), leaves: Vec::new() }
     }
 
     fn add(&mut self, json: &Json) -> Result<(), DocumentError> {
@@ -128,9 +128,9 @@ impl Growing {
             Json::Object(members) if members.is_empty() => self.add_leaf(Kind::EmptyMap, 0..0),
             // The parser's depth limit bounds this recursion.
             Json::Object(members) => members.iter().try_for_each(|(name, member)| {
-                let above = self.enter(name)?;
+                let parent_len = self.enter(name)?;
                 self.add(member)?;
-                self.leave(above);
+                self.leave(parent_len);
                 Ok(())
             }),
         }
@@ -138,36 +138,36 @@ impl Growing {
 
     /// Descends into a member. Pass the result to `leave` to return to the parent.
     fn enter(&mut self, name: &str) -> Result<usize, DocumentError> {
-        let above = self.path.len();
+        let parent_len = self.path.len();
         push_segment(&mut self.path, name);
         if self.path.len() > PATH_BYTES_MAX {
             let beginning = Path::from_checked(Bytes::copy_from_slice(&self.path)).to_text().chars().take(40).collect();
             return Err(DocumentError::PathTooLong { beginning });
         }
-        Ok(above)
+        Ok(parent_len)
     }
 
-    fn leave(&mut self, above: usize) {
-        self.path.truncate(above);
+    fn leave(&mut self, parent_len: usize) {
+        self.path.truncate(parent_len);
     }
 
     fn add_leaf(&mut self, kind: Kind, value: Range<usize>) -> Result<(), DocumentError> {
-        let place = self.place()?;
+        let path_range = self.store_path()?;
         if self.leaves.len() == DOCUMENT_LEAVES_MAX {
             return Err(DocumentError::TooManyLeaves);
         }
-        self.leaves.push((place, kind, value));
+        self.leaves.push((path_range, kind, value));
         Ok(())
     }
 
     /// Appends the current path to `paths` and returns its range.
-    fn place(&mut self) -> Result<Range<usize>, DocumentError> {
-        let begin = self.paths.len();
-        if begin + self.path.len() > DOCUMENT_PATH_BYTES_MAX {
+    fn store_path(&mut self) -> Result<Range<usize>, DocumentError> {
+        let start = self.paths.len();
+        if start + self.path.len() > DOCUMENT_PATH_BYTES_MAX {
             return Err(DocumentError::PathsTooLong);
         }
         self.paths.extend(&self.path);
-        Ok(begin..self.paths.len())
+        Ok(start..self.paths.len())
     }
 
     fn into_leaves(self, parsed: &Parsed) -> Vec<Leaf> {

@@ -3,7 +3,7 @@
 use super::json::write_string;
 use super::members::Members;
 use crate::vclock::path::segment_name;
-use crate::vclock::{Dot, Dots, Entry, Kind, Path, Timestamp, Typed, Version, element_member, expiry_among};
+use crate::vclock::{Dot, Dots, Entry, Kind, Path, Timestamp, Typed, Version, effective_expiry, element_member};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::smallvec;
@@ -65,7 +65,7 @@ pub struct Rendered {
 ///   The losing versions are counted in `hidden` and no conflicts are listed.
 pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> Option<Rendered> {
     let versions = entry.versions();
-    let expiry_of = |version: &Version| expiry_among(versions, version);
+    let expiry_of = |version: &Version| effective_expiry(versions, version);
     let is_live = |version: &Version| expiry_of(version) == 0 || expiry_of(version) > now_ms;
     if let [version] = versions
         && matches!(version.kind, Kind::Bytes | Kind::Typed)
@@ -81,15 +81,15 @@ pub fn render(entry: &Entry, at: &Path, now_ms: u64, last_writer_wins: bool) -> 
     let below = versions[from..].iter().take_while(|version| at.contains(&version.path));
     let arrays: Vec<&Version> = versions[..from].iter().filter(|version| version.is_array_above(at) && is_live(version)).collect();
     let elements = array_elements(&arrays, at, last_writer_wins);
-    let mut shown: Vec<&Version> = elements.iter().chain(below.filter(|version| is_live(version))).collect();
-    let dots = shown.iter().map(|version| version.dot).collect();
-    shown.retain(|version| version.kind != Kind::Term);
-    if shown.is_empty() {
+    let mut visible: Vec<&Version> = elements.iter().chain(below.filter(|version| is_live(version))).collect();
+    let dots = visible.iter().map(|version| version.dot).collect();
+    visible.retain(|version| version.kind != Kind::Term);
+    if visible.is_empty() {
         return None;
     }
-    let mut painter = Painter { versions, ..Painter::default() };
-    let value = painter.value_at(&shown, at.as_bytes().len(), last_writer_wins);
-    Some(Rendered { value, conflicts: painter.conflicts, hidden: painter.hidden, dots, expiry_ms: painter.expiry_ms })
+    let mut renderer = Renderer { versions, ..Renderer::default() };
+    let value = renderer.value_at(&visible, at.as_bytes().len(), last_writer_wins);
+    Some(Rendered { value, conflicts: renderer.conflicts, hidden: renderer.hidden, dots, expiry_ms: renderer.expiry_ms })
 }
 
 /// The values that sibling arrays have at a path, as if each were a leaf there.
@@ -102,7 +102,7 @@ fn array_elements(arrays: &[&Version], at: &Path, last_writer_wins: bool) -> Vec
 }
 
 /// A candidate value for a path. Multiple candidates are siblings.
-struct Contender<'a> {
+struct Candidate<'a> {
     shape: Shape,
     /// Non-empty, in (path, dot) order.
     versions: Vec<&'a Version>,
@@ -113,14 +113,14 @@ enum Shape {
     /// Versions of equal kind and value.
     Leaf,
     /// Counter increments.
-    Sum,
+    Counter,
     /// Set elements.
     Set,
     /// Descendant leaves and empty maps.
     Map,
 }
 
-impl Contender<'_> {
+impl Candidate<'_> {
     fn newest(&self) -> (Timestamp, Dot) {
         self.versions.iter().map(|version| (version.time, version.dot)).max().expect("a candidate has a version")
     }
@@ -131,7 +131,7 @@ impl Contender<'_> {
 }
 
 /// Fast path: returns the subtree's only version if it is a scalar or array that can be emitted as is.
-fn lone_leaf<'a>(versions: &[&'a Version], depth: usize) -> Option<&'a Version> {
+fn single_leaf<'a>(versions: &[&'a Version], depth: usize) -> Option<&'a Version> {
     match versions {
         [version] if version.path.as_bytes().len() == depth && matches!(version.kind, Kind::Scalar | Kind::Array) => Some(version),
         _ => None,
@@ -139,8 +139,8 @@ fn lone_leaf<'a>(versions: &[&'a Version], depth: usize) -> Option<&'a Version> 
 }
 
 /// Groups a subtree's versions into candidates, ordered by lowest dot. `depth` is the encoded length of the subtree's path.
-fn contenders<'a>(versions: &[&'a Version], depth: usize) -> Vec<Contender<'a>> {
-    let mut contenders: Vec<Contender<'a>> = Vec::new();
+fn candidates<'a>(versions: &[&'a Version], depth: usize) -> Vec<Candidate<'a>> {
+    let mut candidates: Vec<Candidate<'a>> = Vec::new();
     for version in versions {
         let below = &version.path.as_bytes()[depth..];
         let is_child = below.iter().position(|byte| *byte == 0) == below.len().checked_sub(1);
@@ -148,26 +148,26 @@ fn contenders<'a>(versions: &[&'a Version], depth: usize) -> Vec<Contender<'a>> 
             Kind::Element if !below.is_empty() && is_child => Shape::Set,
             Kind::EmptyMap => Shape::Map,
             _ if !below.is_empty() => Shape::Map,
-            Kind::Amount => Shape::Sum,
+            Kind::Amount => Shape::Counter,
             Kind::Bytes | Kind::Scalar | Kind::Array | Kind::Element | Kind::Term | Kind::Typed => Shape::Leaf,
         };
-        let same = |old: &&mut Contender<'_>| {
+        let same = |old: &&mut Candidate<'_>| {
             let first = old.versions[0];
             old.shape == shape && (shape != Shape::Leaf || (first.kind, &first.value) == (version.kind, &version.value))
         };
-        match contenders.iter_mut().find(same) {
+        match candidates.iter_mut().find(same) {
             Some(old) => old.versions.push(version),
-            None => contenders.push(Contender { shape, versions: vec![version] }),
+            None => candidates.push(Candidate { shape, versions: vec![version] }),
         }
     }
-    if contenders.len() > 1 {
-        contenders.sort_by_key(Contender::first_dot);
+    if candidates.len() > 1 {
+        candidates.sort_by_key(Candidate::first_dot);
     }
-    contenders
+    candidates
 }
 
 #[derive(Default)]
-struct Painter<'v> {
+struct Renderer<'v> {
     /// All versions of the entry.
     versions: &'v [Version],
     out: Vec<u8>,
@@ -176,69 +176,69 @@ struct Painter<'v> {
     expiry_ms: u64,
 }
 
-impl Painter<'_> {
+impl Renderer<'_> {
     /// The value at the requested path; `None` if that path is in conflict.
     fn value_at(&mut self, versions: &[&Version], depth: usize, last_writer_wins: bool) -> Option<Value> {
-        if let Some(leaf) = lone_leaf(versions, depth) {
+        if let Some(leaf) = single_leaf(versions, depth) {
             self.expiry_ms = leaf.expiry_ms;
             return Some(Value::Json(leaf.value.clone()));
         }
-        let Some(contender) = self.decide(contenders(versions, depth), depth, last_writer_wins) else {
-            self.expiry_ms = self.first_expiry(versions);
+        let Some(candidate) = self.resolve(candidates(versions, depth), depth, last_writer_wins) else {
+            self.expiry_ms = self.earliest_expiry(versions);
             return None;
         };
-        self.expiry_ms = match contender.shape {
-            Shape::Leaf => last_expiry(&contender.versions),
-            _ => self.first_expiry(&contender.versions),
+        self.expiry_ms = match candidate.shape {
+            Shape::Leaf => latest_expiry(&candidate.versions),
+            _ => self.earliest_expiry(&candidate.versions),
         };
-        Some(self.value(&contender, depth, last_writer_wins))
+        Some(self.value(&candidate, depth, last_writer_wins))
     }
 
     /// The earliest expiry among `versions`; 0 if none expires.
-    fn first_expiry(&self, versions: &[&Version]) -> u64 {
-        let expiries = versions.iter().map(|version| expiry_among(self.versions, version));
+    fn earliest_expiry(&self, versions: &[&Version]) -> u64 {
+        let expiries = versions.iter().map(|version| effective_expiry(self.versions, version));
         expiries.filter(|expiry_ms| *expiry_ms != 0).min().unwrap_or(0)
     }
 
     /// Picks the candidate to show. With several, picks the newest under last-writer-wins; otherwise records a conflict and returns
     /// `None`.
-    fn decide<'a>(&mut self, mut contenders: Vec<Contender<'a>>, depth: usize, last_writer_wins: bool) -> Option<Contender<'a>> {
-        if contenders.len() <= 1 {
-            return contenders.pop();
+    fn resolve<'a>(&mut self, mut candidates: Vec<Candidate<'a>>, depth: usize, last_writer_wins: bool) -> Option<Candidate<'a>> {
+        if candidates.len() <= 1 {
+            return candidates.pop();
         }
         if last_writer_wins {
-            let newest = (0..contenders.len()).max_by_key(|index| contenders[*index].newest())?;
-            let chosen = contenders.swap_remove(newest);
-            let hidden: usize = contenders.iter().map(|contender| contender.versions.len()).sum();
+            let newest = (0..candidates.len()).max_by_key(|index| candidates[*index].newest())?;
+            let chosen = candidates.swap_remove(newest);
+            let hidden: usize = candidates.iter().map(|candidate| candidate.versions.len()).sum();
             self.hidden = self.hidden.saturating_add(u32::try_from(hidden).unwrap_or(u32::MAX));
             return Some(chosen);
         }
-        let path = Path::from_checked(Bytes::copy_from_slice(&contenders[0].versions[0].path.as_bytes()[..depth]));
+        let path = Path::from_checked(Bytes::copy_from_slice(&candidates[0].versions[0].path.as_bytes()[..depth]));
         let at = self.conflicts.len();
         self.conflicts.push(Conflict { path: path.to_text(), values: Vec::new() });
         // Nested conflicts are listed after this one. The client must see them, because the response's context includes their dots.
-        self.conflicts[at].values = contenders.iter().map(|contender| self.value(contender, depth, false)).collect();
+        self.conflicts[at].values = candidates.iter().map(|candidate| self.value(candidate, depth, false)).collect();
         None
     }
 
-    fn value(&mut self, contender: &Contender<'_>, depth: usize, last_writer_wins: bool) -> Value {
-        let first = contender.versions[0];
-        match (contender.shape, first.kind) {
+    fn value(&mut self, candidate: &Candidate<'_>, depth: usize, last_writer_wins: bool) -> Value {
+        let first = candidate.versions[0];
+        match (candidate.shape, first.kind) {
             (Shape::Leaf, Kind::Bytes | Kind::Typed) if depth == 0 => bytes_value(first),
             (Shape::Leaf, Kind::Scalar | Kind::Array) => Value::Json(first.value.clone()),
-            (Shape::Sum, _) => Value::Counter(sum(&contender.versions).to_string().into()),
-            (Shape::Set, _) => Value::Set(Members::of(paths_once(&contender.versions).map(last_member))),
+            (Shape::Counter, _) => Value::Counter(sum(&candidate.versions).to_string().into()),
+            (Shape::Set, _) => Value::Set(Members::new(distinct_paths(&candidate.versions).map(last_member))),
             _ => {
                 let before = std::mem::take(&mut self.out);
-                self.write(contender, depth, last_writer_wins);
+                self.write(candidate, depth, last_writer_wins);
                 Value::Json(std::mem::replace(&mut self.out, before).into())
             }
         }
     }
 
-    fn write(&mut self, contender: &Contender<'_>, depth: usize, last_writer_wins: bool) {
-        let first = contender.versions[0];
-        match (contender.shape, first.kind) {
+    fn write(&mut self, candidate: &Candidate<'_>, depth: usize, last_writer_wins: bool) {
+        let first = candidate.versions[0];
+        match (candidate.shape, first.kind) {
             (Shape::Leaf, Kind::Bytes) => write_string(&bytes_text(&first.value), &mut self.out),
             (Shape::Leaf, Kind::Typed) => match bytes_value(first) {
                 Value::Typed(typed) => write_string(&bytes_text(&typed.bytes()), &mut self.out),
@@ -246,14 +246,14 @@ impl Painter<'_> {
             },
             (Shape::Leaf, Kind::Element) => write_string(&bytes_text(&last_member(&first.path)), &mut self.out),
             (Shape::Leaf, _) => self.out.extend(&first.value),
-            (Shape::Sum, _) => self.out.extend(sum(&contender.versions).to_string().bytes()),
-            (Shape::Set, _) => self.write_set(&contender.versions),
-            (Shape::Map, _) => self.write_map(&contender.versions, depth, last_writer_wins),
+            (Shape::Counter, _) => self.out.extend(sum(&candidate.versions).to_string().bytes()),
+            (Shape::Set, _) => self.write_set(&candidate.versions),
+            (Shape::Map, _) => self.write_map(&candidate.versions, depth, last_writer_wins),
         }
     }
 
     fn write_set(&mut self, elements: &[&Version]) {
-        for (index, path) in paths_once(elements).enumerate() {
+        for (index, path) in distinct_paths(elements).enumerate() {
             self.out.push(if index == 0 { b'[' } else { b',' });
             write_string(&bytes_text(&last_member(path)), &mut self.out);
         }
@@ -267,12 +267,12 @@ impl Painter<'_> {
         for member in versions[members..].chunk_by(|a, b| segment(a, depth) == segment(b, depth)) {
             let segment = segment(member[0], depth);
             let below = depth + segment.len();
-            if let Some(leaf) = lone_leaf(member, below) {
+            if let Some(leaf) = single_leaf(member, below) {
                 self.write_name(segment);
                 self.out.extend(&leaf.value);
-            } else if let Some(contender) = self.decide(contenders(member, below), below, last_writer_wins) {
+            } else if let Some(candidate) = self.resolve(candidates(member, below), below, last_writer_wins) {
                 self.write_name(segment);
-                self.write(&contender, below, last_writer_wins);
+                self.write(&candidate, below, last_writer_wins);
             }
         }
         self.out.push(b'}');
@@ -296,7 +296,7 @@ fn segment(version: &Version, depth: usize) -> &[u8] {
 }
 
 /// The distinct paths of versions sorted by (path, dot).
-fn paths_once<'a>(versions: &[&'a Version]) -> impl Iterator<Item = &'a Path> {
+fn distinct_paths<'a>(versions: &[&'a Version]) -> impl Iterator<Item = &'a Path> {
     versions.chunk_by(|a, b| a.path == b.path).map(|same| &same[0].path)
 }
 
@@ -306,7 +306,7 @@ fn last_member(path: &Path) -> Bytes {
 }
 
 /// The latest expiry among equal siblings; 0 if any never expires.
-fn last_expiry(versions: &[&Version]) -> u64 {
+fn latest_expiry(versions: &[&Version]) -> u64 {
     let expiries = || versions.iter().map(|version| version.expiry_ms);
     if expiries().any(|expiry_ms| expiry_ms == 0) { 0 } else { expiries().max().unwrap_or(0) }
 }

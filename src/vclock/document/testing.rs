@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::vclock::testing::name;
-use crate::vclock::{Actor, Entry, Seen, pack, unpack};
+use crate::vclock::{Actor, DotSet, Entry, pack, unpack};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -29,17 +29,17 @@ impl Doc {
     }
 
     /// An equivalent unnormalized text: reversed and duplicate members, whitespace and redundant escapes.
-    pub(super) fn sloppy_text(&self) -> String {
+    pub(super) fn unnormalized_text(&self) -> String {
         match self {
             Scalar(text) => format!(" {}\t", text.replace('a', "\\u0061").replace("f\\u0061lse", "false")),
-            Array(items) => format!("[\n{} ]", items.iter().map(Doc::sloppy_text).collect::<Vec<_>>().join(" ,")),
+            Array(items) => format!("[\n{} ]", items.iter().map(Doc::unnormalized_text).collect::<Vec<_>>().join(" ,")),
             Object(members) => {
                 let mut parts: Vec<String> = members
                     .iter()
                     .rev()
-                    .map(|(name, doc)| format!("{} : {}", quoted(name).replace('a', "\\u0061"), doc.sloppy_text()))
+                    .map(|(name, doc)| format!("{} : {}", quoted(name).replace('a', "\\u0061"), doc.unnormalized_text()))
                     .collect();
-                parts.extend(members.first_key_value().map(|(name, doc)| format!("{}:{}", quoted(name), doc.sloppy_text())));
+                parts.extend(members.first_key_value().map(|(name, doc)| format!("{}:{}", quoted(name), doc.unnormalized_text())));
                 parts.splice(0..0, members.first_key_value().map(|(name, _)| format!("{}:[{{\"lost\":0}}]", quoted(name))));
                 format!("{{ {}\r\n}}", parts.join(",\n"))
             }
@@ -70,10 +70,10 @@ impl Doc {
 
     /// Sets a path, creating intermediate objects.
     pub(super) fn set(target: Option<Doc>, path: &[String], value: Doc) -> Doc {
-        let Some((name, below)) = path.split_first() else { return value };
+        let Some((name, rest)) = path.split_first() else { return value };
         let mut members = if let Some(Object(members)) = target { members } else { BTreeMap::new() };
         let member = members.remove(name);
-        members.insert(name.clone(), Doc::set(member, below, value));
+        members.insert(name.clone(), Doc::set(member, rest, value));
         Object(members)
     }
 
@@ -82,7 +82,7 @@ impl Doc {
         let Object(members) = self else { return };
         match path {
             [name] => drop(members.remove(name)),
-            [name, below @ ..] => members.get_mut(name).into_iter().for_each(|member| member.remove(below)),
+            [name, rest @ ..] => members.get_mut(name).into_iter().for_each(|member| member.remove(rest)),
             [] => {}
         }
     }
@@ -140,19 +140,19 @@ pub(super) fn patch() -> impl Strategy<Value = Doc> {
 
 /// A single-key store whose one writer has seen every version.
 #[derive(Clone, Default)]
-pub(super) struct Key {
+pub(super) struct TestKey {
     pub(super) entry: Entry,
     pub(super) actor: u64,
     pub(super) counter: u64,
 }
 
-impl Key {
-    pub(super) fn change(&mut self, changes: &[Change]) -> Draft {
-        let draft = draft(&self.entry, changes);
-        let covers: Seen = draft.covers.iter().copied().collect();
-        self.entry.cover(&covers);
-        self.write(draft.leaves.clone());
-        draft
+impl TestKey {
+    pub(super) fn change(&mut self, changes: &[DocumentEdit]) -> PreparedEdit {
+        let prepared = prepare_edit(&self.entry, changes);
+        let superseded: DotSet = prepared.covers.iter().copied().collect();
+        self.entry.supersede(&superseded);
+        self.write(prepared.leaves.clone());
+        prepared
     }
 
     /// Adds leaves without superseding anything.
@@ -170,8 +170,8 @@ impl Key {
         self.entry = unpack(&pack(&Entry::new(versions, context))).unwrap();
     }
 
-    pub(super) fn with(text: &str) -> Key {
-        let mut key = Key::default();
+    pub(super) fn with(text: &str) -> TestKey {
+        let mut key = TestKey::default();
         key.change(&set(Path::ROOT, text.as_bytes()).unwrap());
         key
     }
@@ -192,7 +192,7 @@ impl Key {
     }
 
     /// The value, and the conflicts as (path, values).
-    pub(super) fn shown(&self, at: &str) -> (Option<String>, Vec<(String, Vec<String>)>) {
+    pub(super) fn value_and_conflicts(&self, at: &str) -> (Option<String>, Vec<(String, Vec<String>)>) {
         let rendered = self.read(at, false).unwrap();
         let conflicts = rendered.conflicts.into_iter().map(|it| (it.path, it.values.into_iter().map(text_of).collect()));
         (rendered.value.map(text_of), conflicts.collect())

@@ -4,7 +4,7 @@ use super::{BLOCK_LEAVES, EXPIRY, KIND, LEAVES, LOGICAL, PackError, ROW_FOLLOWS,
 use crate::limits::DOCUMENT_PATH_BYTES_MAX;
 use crate::vclock::path::check_encoded;
 use crate::vclock::varint::{take, take_array, take_bytes, take_count};
-use crate::vclock::{Actor, Dot, Entry, Kind, Path, Seen, Start, Timestamp, Version, decode_seen};
+use crate::vclock::{Actor, Dot, DotSet, Entry, Generation, Kind, Path, Timestamp, Version, decode_dot_set};
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -14,31 +14,31 @@ const LEAF_BYTES_MIN: usize = 5;
 /// Minimum encoded size of an actor: id, count, one generation and its lowest sequence number.
 const ACTOR_BYTES_MIN: usize = 11;
 /// Minimum encoded size of a generation.
-const START_BYTES_MIN: usize = 2;
+const GENERATION_BYTES_MIN: usize = 2;
 /// Memory limit for an entry's decoded paths, against input crafted to exhaust memory. Allows four concurrent documents of maximum
 /// size.
 const PATHS_BYTES_MAX: usize = 4 * DOCUMENT_PATH_BYTES_MAX;
 
 /// A row of the author table.
-struct Row {
+struct AuthorRow {
     actor: Actor,
-    start: Start,
-    least: u32,
+    generation: Generation,
+    min_sequence: u32,
 }
 
 /// The decoded header.
-struct Head<'a> {
+struct Header<'a> {
     count: usize,
-    context: Seen,
-    rows: Vec<Row>,
-    lowest_ms: u64,
+    context: DotSet,
+    rows: Vec<AuthorRow>,
+    min_time_ms: u64,
     /// Offsets of all blocks except the first.
     table: &'a [[u8; 4]],
     /// The leaf blocks, up to the end of the input.
-    area: &'a [u8],
+    body: &'a [u8],
 }
 
-/// A decoded leaf. Its path is in `Walk::path`.
+/// A decoded leaf. Its path is in `Cursor::path`.
 struct Leaf {
     dot: Dot,
     row: usize,
@@ -46,85 +46,86 @@ struct Leaf {
     kind: Kind,
     time: Timestamp,
     expiry_ms: u64,
-    /// Range within `Head::area`.
+    /// Range within `Header::body`.
     value: Range<usize>,
 }
 
-fn head(packed: &[u8]) -> Result<Head<'_>, PackError> {
+fn header(packed: &[u8]) -> Result<Header<'_>, PackError> {
     let mut rest = packed;
     let [tag] = take_array(&mut rest)?;
     if tag != LEAVES {
         return Err(PackError::Form(tag));
     }
     let count = take_count(&mut rest, LEAF_BYTES_MIN)?;
-    let context = decode_seen(&mut rest)?;
+    let context = decode_dot_set(&mut rest)?;
     let rows = take_rows(&mut rest)?;
     if count == 0 {
-        return Ok(Head { count, context, rows, lowest_ms: 0, table: &[], area: rest });
+        return Ok(Header { count, context, rows, min_time_ms: 0, table: &[], body: rest });
     }
-    let lowest_ms = take(&mut rest)?;
+    let min_time_ms = take(&mut rest)?;
     let table = take_bytes(&mut rest, 4 * (count.div_ceil(BLOCK_LEAVES) - 1))?;
-    Ok(Head { count, context, rows, lowest_ms, table: table.as_chunks().0, area: rest })
+    Ok(Header { count, context, rows, min_time_ms, table: table.as_chunks().0, body: rest })
 }
 
-fn take_rows(rest: &mut &[u8]) -> Result<Vec<Row>, PackError> {
-    let mut rows: Vec<Row> = Vec::new();
+fn take_rows(rest: &mut &[u8]) -> Result<Vec<AuthorRow>, PackError> {
+    let mut rows: Vec<AuthorRow> = Vec::new();
     for _ in 0..take_count(rest, ACTOR_BYTES_MIN)? {
         let actor = Actor(u64::from_be_bytes(take_array(rest)?));
-        let starts = take_count(rest, START_BYTES_MIN)?;
-        if starts == 0 || rows.last().is_some_and(|before| before.actor >= actor) {
+        let generations = take_count(rest, GENERATION_BYTES_MIN)?;
+        if generations == 0 || rows.last().is_some_and(|previous| previous.actor >= actor) {
             return Err(PackError::Order);
         }
-        let mut before: Option<u64> = None;
-        for _ in 0..starts {
-            let base = before.map_or(0, |before| before + 1);
-            let start = u32::try_from(take(rest)?.checked_add(base).ok_or(PackError::Number)?).map_err(|_| PackError::Number)?;
-            let least = u32::try_from(take(rest)?).map_err(|_| PackError::Number)?;
-            rows.push(Row { actor, start: Start(start), least });
-            before = Some(u64::from(start));
+        let mut previous: Option<u64> = None;
+        for _ in 0..generations {
+            let base = previous.map_or(0, |previous| previous + 1);
+            let generation =
+                u32::try_from(take(rest)?.checked_add(base).ok_or(PackError::Number)?).map_err(|_| PackError::Number)?;
+            let min_sequence = u32::try_from(take(rest)?).map_err(|_| PackError::Number)?;
+            rows.push(AuthorRow { actor, generation: Generation(generation), min_sequence });
+            previous = Some(u64::from(generation));
         }
     }
     Ok(rows)
 }
 
-impl<'a> Head<'a> {
+impl<'a> Header<'a> {
     fn blocks(&self) -> usize {
         self.count.div_ceil(BLOCK_LEAVES)
     }
 
-    /// A block's offset in `area`.
-    fn begin(&self, block: usize) -> Result<usize, PackError> {
-        let begin = block.checked_sub(1).map_or(0, |row| u32::from_le_bytes(self.table[row]) as usize);
-        if begin <= self.area.len() { Ok(begin) } else { Err(PackError::Truncated) }
+    /// A block's offset in `body`.
+    fn block_offset(&self, block: usize) -> Result<usize, PackError> {
+        let start = block.checked_sub(1).map_or(0, |row| u32::from_le_bytes(self.table[row]) as usize);
+        if start <= self.body.len() { Ok(start) } else { Err(PackError::Truncated) }
     }
 
     /// A block's first path, which is stored uncompressed.
     fn first_path(&self, block: usize) -> Result<&'a [u8], PackError> {
-        let mut rest = &self.area[self.begin(block)?..];
+        let mut rest = &self.body[self.block_offset(block)?..];
         let length = take_count(&mut rest, 1)?;
         take_bytes(&mut rest, length)
     }
 
     /// A cursor at the start of a block.
-    fn walk(&self, block: usize) -> Result<Walk<'_, 'a>, PackError> {
-        Ok(Walk { head: self, rest: &self.area[self.begin(block)?..], index: block * BLOCK_LEAVES, path: Vec::new() })
+    fn cursor(&self, block: usize) -> Result<Cursor<'_, 'a>, PackError> {
+        Ok(Cursor { header: self, rest: &self.body[self.block_offset(block)?..], index: block * BLOCK_LEAVES, path: Vec::new() })
     }
 
     /// A cursor at the last block boundary that precedes all leaves at or after `path`.
-    fn walk_to(&self, path: &[u8]) -> Result<Walk<'_, 'a>, PackError> {
+    fn seek(&self, path: &[u8]) -> Result<Cursor<'_, 'a>, PackError> {
         // Find the first block that starts at or after `path`. The previous block may also contain that path.
         let (mut low, mut high) = (0, self.blocks());
         while low < high {
             let middle = low + (high - low) / 2;
             if self.first_path(middle)? < path { low = middle + 1 } else { high = middle }
         }
-        self.walk(low.saturating_sub(1))
+        self.cursor(low.saturating_sub(1))
     }
 }
 
 /// A cursor over the leaves.
-struct Walk<'h, 'a> {
-    head: &'h Head<'a>,
+struct Cursor<'h, 'a> {
+    header: &'h Header<'a>,
     rest: &'a [u8],
     /// Index of the next leaf.
     index: usize,
@@ -132,22 +133,22 @@ struct Walk<'h, 'a> {
     path: Vec<u8>,
 }
 
-impl Walk<'_, '_> {
-    fn at(&self) -> usize {
-        self.head.area.len() - self.rest.len()
+impl Cursor<'_, '_> {
+    fn offset(&self) -> usize {
+        self.header.body.len() - self.rest.len()
     }
 
     /// Decodes the next leaf and compares its path with the previous one (initially the root). `None` at the end.
     fn next(&mut self) -> Result<Option<(Leaf, Ordering)>, PackError> {
-        if self.index >= self.head.count {
+        if self.index >= self.header.count {
             return Ok(None);
         }
-        let order = if self.index.is_multiple_of(BLOCK_LEAVES) { self.next_whole_path()? } else { self.next_path()? };
+        let order = if self.index.is_multiple_of(BLOCK_LEAVES) { self.next_full_path()? } else { self.next_path()? };
         self.index += 1;
         Ok(Some((self.next_leaf()?, order)))
     }
 
-    fn next_whole_path(&mut self) -> Result<Ordering, PackError> {
+    fn next_full_path(&mut self) -> Result<Ordering, PackError> {
         let length = take_count(&mut self.rest, 1)?;
         let path = take_bytes(&mut self.rest, length)?;
         let order = path.cmp(self.path.as_slice());
@@ -184,49 +185,55 @@ impl Walk<'_, '_> {
         if row == ROW_FOLLOWS {
             row = usize::try_from(take(rest)?).ok().and_then(|more| more.checked_add(row)).ok_or(PackError::Number)?;
         }
-        let author = self.head.rows.get(row).ok_or(PackError::Number)?;
+        let author = self.header.rows.get(row).ok_or(PackError::Number)?;
         let offset = u32::try_from(take(rest)?).map_err(|_| PackError::Number)?;
-        let n = author.least.checked_add(offset).ok_or(PackError::Number)?;
-        let wall_ms = take(rest)?.checked_add(self.head.lowest_ms).filter(|ms| ms >> 48 == 0).ok_or(PackError::Number)?;
-        let logical = if flags & LOGICAL == 0 { 0 } else { stated(rest)? };
+        let n = author.min_sequence.checked_add(offset).ok_or(PackError::Number)?;
+        let wall_ms = take(rest)?.checked_add(self.header.min_time_ms).filter(|ms| ms >> 48 == 0).ok_or(PackError::Number)?;
+        let logical = if flags & LOGICAL == 0 { 0 } else { take_nonzero(rest)? };
         if logical > 0xffff {
             return Err(PackError::Number);
         }
-        let expiry_ms = if flags & EXPIRY == 0 { 0 } else { stated(rest)? };
+        let expiry_ms = if flags & EXPIRY == 0 { 0 } else { take_nonzero(rest)? };
         let length = take_count(rest, 1)?;
-        let begin = self.head.area.len() - rest.len();
+        let start = self.header.body.len() - rest.len();
         take_bytes(rest, length)?;
-        let dot = Dot { actor: author.actor, counter: author.start.base() | u64::from(n) };
+        let dot = Dot { actor: author.actor, counter: author.generation.base() | u64::from(n) };
         let time = Timestamp(wall_ms << 16 | logical);
-        Ok(Leaf { dot, row, n, kind, time, expiry_ms, value: begin..begin + length })
+        Ok(Leaf { dot, row, n, kind, time, expiry_ms, value: start..start + length })
     }
 }
 
 /// Decodes an optional field whose flag is set. Zero is not canonical.
-fn stated(rest: &mut &[u8]) -> Result<u64, PackError> {
+fn take_nonzero(rest: &mut &[u8]) -> Result<u64, PackError> {
     let number = take(rest)?;
     if number == 0 { Err(PackError::Spelling) } else { Ok(number) }
 }
 
 /// Collects leaves into versions. Paths share one allocation, so they are attached at the end.
-struct Gathered<'a> {
+struct Collector<'a> {
     packed: &'a Bytes,
     /// Offset of the blocks in `packed`.
-    area: usize,
+    body: usize,
     paths: Vec<u8>,
     /// Each version's range in `paths`.
-    places: Vec<Range<usize>>,
+    path_ranges: Vec<Range<usize>>,
     versions: Vec<Version>,
 }
 
-impl<'a> Gathered<'a> {
-    fn new(packed: &'a Bytes, head: &Head<'_>) -> Gathered<'a> {
-        Gathered { packed, area: packed.len() - head.area.len(), paths: Vec::new(), places: Vec::new(), versions: Vec::new() }
+impl<'a> Collector<'a> {
+    fn new(packed: &'a Bytes, header: &Header<'_>) -> Collector<'a> {
+        Collector {
+            packed,
+            body: packed.len() - header.body.len(),
+            paths: Vec::new(),
+            path_ranges: Vec::new(),
+            versions: Vec::new(),
+        }
     }
 
-    fn push(&mut self, path: &[u8], same_as_before: bool, leaf: Leaf) -> Result<(), PackError> {
-        let place = match self.places.last() {
-            Some(place) if same_as_before => place.clone(),
+    fn push(&mut self, path: &[u8], is_same_path: bool, leaf: Leaf) -> Result<(), PackError> {
+        let path_range = match self.path_ranges.last() {
+            Some(path_range) if is_same_path => path_range.clone(),
             _ => {
                 self.paths.extend(path);
                 self.paths.len() - path.len()..self.paths.len()
@@ -235,17 +242,17 @@ impl<'a> Gathered<'a> {
         if self.paths.len() > PATHS_BYTES_MAX {
             return Err(PackError::TooLarge);
         }
-        self.places.push(place);
+        self.path_ranges.push(path_range);
         let Leaf { dot, kind, time, expiry_ms, value, .. } = leaf;
-        let value = self.packed.slice(self.area + value.start..self.area + value.end);
+        let value = self.packed.slice(self.body + value.start..self.body + value.end);
         self.versions.push(Version { dot, path: Path::ROOT, kind, value, time, expiry_ms });
         Ok(())
     }
 
     fn into_versions(mut self) -> Vec<Version> {
         let paths = Bytes::from(self.paths);
-        for (version, place) in self.versions.iter_mut().zip(self.places) {
-            version.path = Path::from_checked(paths.slice(place));
+        for (version, path_range) in self.versions.iter_mut().zip(self.path_ranges) {
+            version.path = Path::from_checked(paths.slice(path_range));
         }
         self.versions
     }
@@ -253,67 +260,72 @@ impl<'a> Gathered<'a> {
 
 /// Decodes the whole entry, accepting only the canonical encoding.
 pub(super) fn unpack_general(packed: &Bytes) -> Result<Entry, PackError> {
-    let head = head(packed)?;
-    let mut gathered = Gathered::new(packed, &head);
-    let mut walk = head.walk(0)?;
-    let mut lowest_ms = u64::MAX;
-    let mut least: Vec<Option<u32>> = vec![None; head.rows.len()];
-    let mut dots = Vec::with_capacity(head.count);
-    while walk.index < head.count {
-        if walk.index.is_multiple_of(BLOCK_LEAVES) && walk.at() != head.begin(walk.index / BLOCK_LEAVES)? {
+    let header = header(packed)?;
+    let mut collector = Collector::new(packed, &header);
+    let mut cursor = header.cursor(0)?;
+    let mut min_time_ms = u64::MAX;
+    let mut min_sequence: Vec<Option<u32>> = vec![None; header.rows.len()];
+    let mut dots = Vec::with_capacity(header.count);
+    while cursor.index < header.count {
+        if cursor.index.is_multiple_of(BLOCK_LEAVES) && cursor.offset() != header.block_offset(cursor.index / BLOCK_LEAVES)? {
             return Err(PackError::Spelling);
         }
-        let Some((leaf, order)) = walk.next()? else { break };
+        let Some((leaf, order)) = cursor.next()? else { break };
         // The first leaf is compared with the root path and may equal it.
-        let in_order = match (order, gathered.versions.last()) {
+        let in_order = match (order, collector.versions.last()) {
             (Ordering::Greater, _) | (Ordering::Equal, None) => true,
-            (Ordering::Equal, Some(before)) => before.dot < leaf.dot,
+            (Ordering::Equal, Some(previous)) => previous.dot < leaf.dot,
             (Ordering::Less, _) => false,
         };
         if !in_order {
             return Err(PackError::Order);
         }
-        lowest_ms = lowest_ms.min(leaf.time.wall_ms());
-        least[leaf.row] = Some(least[leaf.row].map_or(leaf.n, |n| n.min(leaf.n)));
+        min_time_ms = min_time_ms.min(leaf.time.wall_ms());
+        min_sequence[leaf.row] = Some(min_sequence[leaf.row].map_or(leaf.n, |n| n.min(leaf.n)));
         dots.push(leaf.dot);
-        gathered.push(&walk.path, order == Ordering::Equal, leaf)?;
+        collector.push(&cursor.path, order == Ordering::Equal, leaf)?;
     }
-    if !walk.rest.is_empty() {
+    if !cursor.rest.is_empty() {
         return Err(PackError::Trailing);
     }
     dots.sort_unstable();
     if dots.windows(2).any(|pair| pair[0] == pair[1]) {
         return Err(PackError::Duplicate);
     }
-    let is_plain = gathered.versions.len() == 1 && gathered.paths.is_empty();
-    let rows_are_least = head.rows.iter().zip(&least).all(|(row, least)| *least == Some(row.least));
-    if is_plain || !rows_are_least || (head.count > 0 && lowest_ms != head.lowest_ms) {
+    let is_plain = collector.versions.len() == 1 && collector.paths.is_empty();
+    let rows_are_minimal = header.rows.iter().zip(&min_sequence).all(|(row, min_sequence)| *min_sequence == Some(row.min_sequence));
+    if is_plain || !rows_are_minimal || (header.count > 0 && min_time_ms != header.min_time_ms) {
         return Err(PackError::Spelling);
     }
-    Ok(Entry::new(gathered.into_versions(), head.context))
+    Ok(Entry::new(collector.into_versions(), header.context))
 }
 
 /// Decodes only the blocks that hold the ancestors and subtree of `path`.
 pub(super) fn select_general(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
-    let head = head(packed)?;
-    let mut gathered = Gathered::new(packed, &head);
+    let header = header(packed)?;
+    let mut collector = Collector::new(packed, &header);
     for ancestor in path.ancestors() {
         let target = ancestor.as_bytes();
-        gather(&head, target, |path| path == target, &mut gathered)?;
+        collect_run(&header, target, |path| path == target, &mut collector)?;
     }
     let target = path.as_bytes();
-    gather(&head, target, |path| path.starts_with(target), &mut gathered)?;
-    Ok(Entry::new(gathered.into_versions(), head.context))
+    collect_run(&header, target, |path| path.starts_with(target), &mut collector)?;
+    Ok(Entry::new(collector.into_versions(), header.context))
 }
 
-/// Collects the contiguous run of `wanted` leaves that starts at or after `from`.
-fn gather(head: &Head<'_>, from: &[u8], wanted: impl Fn(&[u8]) -> bool, gathered: &mut Gathered<'_>) -> Result<(), PackError> {
-    let mut walk = head.walk_to(from)?;
+/// Collects the contiguous run of selected leaves that starts at or after `from`.
+fn collect_run(
+    header: &Header<'_>,
+    from: &[u8],
+    is_selected: impl Fn(&[u8]) -> bool,
+    collector: &mut Collector<'_>,
+) -> Result<(), PackError> {
+    let mut cursor = header.seek(from)?;
     let mut first = true;
-    while let Some((leaf, order)) = walk.next()? {
-        match (wanted(&walk.path), walk.path.as_slice() < from) {
+    while let Some((leaf, order)) = cursor.next()? {
+        match (is_selected(&cursor.path), cursor.path.as_slice() < from) {
             (true, _) => {
-                gathered.push(&walk.path, order == Ordering::Equal && !first, leaf)?;
+                collector.push(&cursor.path, order == Ordering::Equal && !first, leaf)?;
                 first = false;
             }
             (false, true) => {}

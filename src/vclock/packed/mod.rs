@@ -1,7 +1,7 @@
 //! The binary encoding of an entry, used both on the wire and in the WAL.
 //!
-//! Integers are varints unless a width in bytes is given; see `dot_set_codec` for contexts. The encoding is canonical: any input that
-//! decodes re-encodes to the same bytes. The first byte selects one of three forms.
+//! Integers are varints unless a width in bytes is given; see `dot_set_codec` for contexts. The encoding is canonical: any input
+//! that decodes re-encodes to the same bytes. The first byte selects one of three forms.
 //!
 //! **A plain entry** (one version at the root path, empty explicit context) has a fixed-layout header, so a put can inspect it
 //! without decoding. Tag `2X` adds a length-prefixed context before the value.
@@ -37,7 +37,7 @@ mod plain;
 #[cfg(test)]
 mod tests;
 
-pub use plain::{Plain, WithoutContext, pack_plain, plain, plain_with_context, without_context};
+pub use plain::{PlainHeader, WithoutContext, pack_plain, plain, plain_with_context, without_context};
 
 use super::{Entry, Kind, Path, PathError};
 use bytes::Bytes;
@@ -96,26 +96,26 @@ pub fn pack(entry: &Entry) -> Bytes {
 }
 
 /// Encodes an entry with all values empty, keeping dots, paths, kinds, times and the context.
-pub fn pack_bare(entry: &Entry) -> Bytes {
+pub fn pack_without_values(entry: &Entry) -> Bytes {
     pack_as(entry, true)
 }
 
 /// Encodes an entry of one version, which must be at the root path, without copying its context.
 pub(crate) fn pack_single(version: &super::Version, context: &super::Seen) -> Bytes {
-    short::pack_short(version, context, false)
+    plain::pack_root_version(version, context, false)
 }
 
-fn pack_as(entry: &Entry, bare: bool) -> Bytes {
+fn pack_as(entry: &Entry, omit_values: bool) -> Bytes {
     match entry.versions() {
-        [version] if version.path.is_root() => plain::pack_short(version, entry.context(), bare),
-        _ => encode::pack_general(entry, bare),
+        [version] if version.path.is_root() => plain::pack_root_version(version, entry.context(), omit_values),
+        _ => encode::pack_general(entry, omit_values),
     }
 }
 
 /// Decodes an entry. Its values are slices of `packed` and keep it alive; its paths share one allocation.
 pub fn unpack(packed: &Bytes) -> Result<Entry, PackError> {
     match packed.first().ok_or(PackError::Truncated)? & FORM {
-        PLAIN | PLAIN_CONTEXT => plain::unpack_short(packed),
+        PLAIN | PLAIN_CONTEXT => plain::unpack_root_version(packed),
         _ => decode::unpack_general(packed),
     }
 }
@@ -124,7 +124,7 @@ pub fn unpack(packed: &Bytes) -> Result<Entry, PackError> {
 /// input must be fully unpacked once.
 pub fn select(packed: &Bytes, path: &Path) -> Result<Entry, PackError> {
     match packed.first().ok_or(PackError::Truncated)? & FORM {
-        PLAIN | PLAIN_CONTEXT => plain::unpack_short(packed),
+        PLAIN | PLAIN_CONTEXT => plain::unpack_root_version(packed),
         _ => decode::select_general(packed, path),
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::vclock::testing::{check, entry, mangled, path, version};
-use crate::vclock::{Actor, Dot, Interval, Seen, Timestamp, Version, draft, leaves_from_json, render, set};
+use crate::vclock::{Actor, Dot, DotSet, Interval, Timestamp, Version, leaves_from_json, prepare_edit, render, set};
 use proptest::prelude::*;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -14,7 +14,7 @@ fn same(a: &Entry, b: &Entry) -> bool {
     a == b && a.context() == b.context()
 }
 
-fn bare(entry: &Entry) -> Entry {
+fn without_values(entry: &Entry) -> Entry {
     let (mut versions, context) = entry.clone().into_parts();
     versions.iter_mut().for_each(|version| version.value = Bytes::new());
     Entry::new(versions, context)
@@ -22,24 +22,24 @@ fn bare(entry: &Entry) -> Entry {
 
 #[test]
 fn entry_round_trips() {
-    let (plain_ones, contexts) = (Cell::new(0), Cell::new(0));
+    let (plain_count, contexts) = (Cell::new(0), Cell::new(0));
     check("packed entries", 4_000, entry(), |entry| {
         let packed = pack(&entry);
         let unpacked = unpack(&packed).unwrap();
         prop_assert!(same(&unpacked, &entry));
         prop_assert_eq!(pack(&unpacked), packed);
-        prop_assert!(same(&unpack(&pack_bare(&entry)).unwrap(), &bare(&entry)));
-        plain_ones.set(plain_ones.get() + u32::from(entry.versions().len() == 1 && entry.versions()[0].path.is_root()));
+        prop_assert!(same(&unpack(&pack_without_values(&entry)).unwrap(), &without_values(&entry)));
+        plain_count.set(plain_count.get() + u32::from(entry.versions().len() == 1 && entry.versions()[0].path.is_root()));
         contexts.set(contexts.get() + u32::from(!entry.context().is_empty()));
         Ok(())
     });
-    println!("  {} with one version at the root, {} with a context", plain_ones.get(), contexts.get());
+    println!("  {} with one version at the root, {} with a context", plain_count.get(), contexts.get());
 }
 
 #[test]
 fn only_canonical_encodings_are_accepted() {
     let accepted = Cell::new(0u32);
-    let law = |bytes: Bytes, path: Path| {
+    let property = |bytes: Bytes, path: Path| {
         // These must not panic on any input.
         let (peeked, selected) = (plain(&bytes), select(&bytes, &path));
         if let Ok(entry) = unpack(&bytes) {
@@ -54,14 +54,14 @@ fn only_canonical_encodings_are_accepted() {
         Ok(())
     };
     check("mangled packed entries", 40_000, (mangled(entry().prop_map(|entry| pack(&entry))), path()), |(bytes, path)| {
-        law(bytes.into(), path)
+        property(bytes.into(), path)
     });
-    let beginnings = (
+    let random_inputs = (
         prop::sample::select(vec![PLAIN, PLAIN_CONTEXT, LEAVES]),
         prop::collection::vec(prop_oneof![3 => 0u8..4, 1 => any::<u8>()], 0..60),
     );
-    check("random packed entries", 20_000, (beginnings, path()), |((tag, rest), path)| {
-        law([&[tag][..], &rest].concat().into(), path)
+    check("random packed entries", 20_000, (random_inputs, path()), |((tag, rest), path)| {
+        property([&[tag][..], &rest].concat().into(), path)
     });
     println!("  {} of them were accepted", accepted.get());
     assert!(accepted.get() > 5_000);
@@ -74,33 +74,33 @@ fn truncation_or_bit_flip_never_decodes_to_the_same_entry() {
     for end in 0..packed.len() {
         assert!(unpack(&packed.slice(..end)).is_err(), "truncated at {end}");
     }
-    let mut refused = 0;
+    let mut rejected = 0;
     for bit in 0..packed.len() * 8 {
         let mut bytes = packed.to_vec();
         bytes[bit / 8] ^= 1 << (bit % 8);
         match unpack(&bytes.into()) {
             Ok(other) => assert!(!same(&other, &entry), "bit {bit}"),
-            Err(_) => refused += 1,
+            Err(_) => rejected += 1,
         }
     }
-    println!("{} truncations, {} bit flips, {refused} flips rejected", packed.len(), packed.len() * 8);
+    println!("{} truncations, {} bit flips, {rejected} flips rejected", packed.len(), packed.len() * 8);
 }
 
 #[test]
 fn plain_header_matches_the_entry() {
     check("plain entries", 4_000, (version(Just(Path::ROOT)), entry()), |(version, other)| {
-        let packed = pack(&Entry::new(vec![version.clone()], Seen::new()));
+        let packed = pack(&Entry::new(vec![version.clone()], DotSet::new()));
         let with_context = pack(&Entry::new(vec![version.clone()], other.context().clone()));
-        let mut context = Seen::new();
-        let head = plain_with_context(&with_context, |interval| context.insert_interval(interval)).unwrap();
-        let bare = without_context(&with_context, &head).pieces().concat();
-        prop_assert_eq!((&bare[..], &context), (&packed[..], other.context()));
+        let mut context = DotSet::new();
+        let header = plain_with_context(&with_context, |interval| context.insert_interval(interval)).unwrap();
+        let stripped = without_context(&with_context, &header).pieces().concat();
+        prop_assert_eq!((&stripped[..], &context), (&packed[..], other.context()));
         if version.expiry_ms == 0 {
-            let mut at_once = vec![1, 2, 3];
-            let says = pack_plain((version.dot, version.time), version.kind, &version.value, &context, &mut at_once);
-            prop_assert_eq!((&at_once[..], says), (&with_context[..], head));
+            let mut buffer = vec![1, 2, 3];
+            let packed_header = pack_plain((version.dot, version.time), version.kind, &version.value, &context, &mut buffer);
+            prop_assert_eq!((&buffer[..], packed_header), (&with_context[..], header));
         }
-        let Plain { dot, kind, time, expiry_ms, value } = plain(&packed).unwrap();
+        let PlainHeader { dot, kind, time, expiry_ms, value } = plain(&packed).unwrap();
         let value = packed.slice(value);
         prop_assert_eq!(Version { dot, path: Path::ROOT, kind, value, time, expiry_ms }, version);
         let is_plain = matches!(other.versions(), [version] if version.path.is_root()) && other.context().is_empty();
@@ -119,11 +119,11 @@ fn select_matches_filtering_the_full_entry() {
             path = entry.versions()[which.index(entry.versions().len())].path.clone();
             (0..up).for_each(|_| path = path.parent().unwrap_or_default());
         }
-        let wanted: Vec<Version> =
+        let expected: Vec<Version> =
             entry.versions().iter().filter(|v| path.contains(&v.path) || v.path.contains(&path)).cloned().collect();
-        found.set(found.get() + u32::from(!wanted.is_empty()));
+        found.set(found.get() + u32::from(!expected.is_empty()));
         let selected = select(&pack(&entry), &path).unwrap();
-        prop_assert!(same(&selected, &Entry::new(wanted, entry.context().clone())));
+        prop_assert!(same(&selected, &Entry::new(expected, entry.context().clone())));
         Ok(())
     });
     println!("  {} of them found something", found.get());
@@ -141,7 +141,7 @@ fn selecting_finds_siblings_that_fill_more_than_a_block() {
     };
     let versions =
         (1..=20).map(|n| version(n, "a")).chain((21..=90).map(|n| version(n, "b.c"))).chain([version(91, "b.d"), version(92, "c")]);
-    let packed = pack(&Entry::new(versions.collect::<Vec<_>>(), Seen::new()));
+    let packed = pack(&Entry::new(versions.collect::<Vec<_>>(), DotSet::new()));
     for (path, count) in
         [("a", 20), ("b", 71), ("b.c", 70), ("b.c.x", 70), ("b.d", 1), ("b.e", 0), ("c.x.y", 1), ("0", 0), ("d", 0), ("", 92)]
     {
@@ -160,7 +160,7 @@ fn duplicate_dot_is_rejected() {
         expiry_ms: 0,
     };
     // `Entry::new` removes duplicates, so forge one: decrementing the right byte turns dot 6 into dot 5.
-    let packed = pack(&Entry::new(vec![version("a", 5), version("b", 9), version("c", 6)], Seen::new()));
+    let packed = pack(&Entry::new(vec![version("a", 5), version("b", 9), version("c", 6)], DotSet::new()));
     let forged = (0..packed.len()).map(|at| {
         let mut bytes = packed.to_vec();
         bytes[at] = bytes[at].wrapping_sub(1);
@@ -186,7 +186,7 @@ fn oversized_counts_and_paths_are_rejected() {
         time: Timestamp(0),
         expiry_ms: 0,
     };
-    let packed = pack(&Entry::new((0..leaves).map(version).collect::<Vec<_>>(), Seen::new()));
+    let packed = pack(&Entry::new((0..leaves).map(version).collect::<Vec<_>>(), DotSet::new()));
     assert_eq!(unpack(&packed).unwrap_err(), PackError::TooLarge);
 }
 
@@ -194,8 +194,8 @@ fn oversized_counts_and_paths_are_rejected() {
 #[test]
 fn all_three_forms_match_golden_bytes() {
     let hex = |bytes: Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let version = |path: &str, actor, start: u64, n, ms: u64, logical, value: &'static str| Version {
-        dot: Dot { actor: Actor(actor), counter: start << 32 | n },
+    let version = |path: &str, actor, generation: u64, n, ms: u64, logical, value: &'static str| Version {
+        dot: Dot { actor: Actor(actor), counter: generation << 32 | n },
         path: Path::parse(path).unwrap(),
         kind: Kind::Scalar,
         value: Bytes::from_static(value.as_bytes()),
@@ -204,15 +204,15 @@ fn all_three_forms_match_golden_bytes() {
     };
     let plain = Version { kind: Kind::Bytes, ..version("", 0xaa, 0x68f0_0000, 7, 0x0199_0000_0000, 0, "hi") };
     let plain_hex = ["00000000000000aa", "68f0000000000007", "0199000000000000", "6869"].concat();
-    assert_eq!(hex(pack(&Entry::new(vec![plain.clone()], Seen::new()))), ["10", &plain_hex].concat());
+    assert_eq!(hex(pack(&Entry::new(vec![plain.clone()], DotSet::new()))), ["10", &plain_hex].concat());
 
-    let mut context = Seen::new();
+    let mut context = DotSet::new();
     context.insert_interval(Interval { actor: Actor(0xbb), first: 3, last: 5 });
     context.insert_interval(Interval { actor: Actor(0xbb), first: 9, last: 9 });
     let context_hex = ["01", "00000000000000bb", "02", "0302", "0200"].concat();
     let expiring = Version { expiry_ms: 1, ..plain };
-    let (head, value) = plain_hex.split_at(48);
-    let expected = ["28", head, "0000000000000001", "0e", &context_hex, value].concat();
+    let (header, value) = plain_hex.split_at(48);
+    let expected = ["28", header, "0000000000000001", "0e", &context_hex, value].concat();
     assert_eq!(hex(pack(&Entry::new(vec![expiring], context.clone()))), expected);
 
     let leaves = vec![
@@ -233,12 +233,12 @@ fn all_three_forms_match_golden_bytes() {
 /// A nested document with `leaves` leaves, all written by one actor.
 fn document(leaves: usize, seed: u64) -> Entry {
     let text: Vec<String> = (0..leaves).map(|leaf| format!(r#""field{:03}":{{"value":{}}}"#, leaf, seed + leaf as u64)).collect();
-    written(&format!("{{{}}}", text.join(",")), seed)
+    entry_from_json(&format!("{{{}}}", text.join(",")), seed)
 }
 
 /// A document written whole by one actor.
-fn written(text: &str, seed: u64) -> Entry {
-    let written = leaves_from_json(text.as_bytes(), &Path::ROOT).unwrap();
+fn entry_from_json(text: &str, seed: u64) -> Entry {
+    let leaves = leaves_from_json(text.as_bytes(), &Path::ROOT).unwrap();
     let version = |(n, leaf): (u64, crate::vclock::Leaf)| {
         leaf.into_version(
             Dot { actor: Actor(seed << 48 | 0xabcd), counter: 1_760_000_000 << 32 | (n + 1) },
@@ -246,48 +246,48 @@ fn written(text: &str, seed: u64) -> Entry {
             0,
         )
     };
-    Entry::new((0..).zip(written).map(version).collect::<Vec<_>>(), Seen::new())
+    Entry::new((0..).zip(leaves).map(version).collect::<Vec<_>>(), DotSet::new())
 }
 
 /// Version metadata must stay within 12 bytes per leaf, regardless of the number of updates.
 #[test]
 fn version_data_stays_below_twelve_bytes_a_leaf_after_a_thousand_updates() {
     for leaves in [20, 1_000] {
-        let mut random = ChaCha8Rng::seed_from_u64(leaves as u64);
+        let mut rng = ChaCha8Rng::seed_from_u64(leaves as u64);
         let mut entry = document(leaves, 1);
         let mut now_ms = 1_760_000_000_000u64;
         // Actor, generation and sequence number. The sequence is shared with the partition's other keys.
-        let mut actors: Vec<(u64, u64, u64)> = (0..3).map(|_| (random.random(), now_ms / 1_000, 0)).collect();
-        let mut starts = 3;
+        let mut actors: Vec<(u64, u64, u64)> = (0..3).map(|_| (rng.random(), now_ms / 1_000, 0)).collect();
+        let mut generations = 3;
         let mut worst = 0.0f64;
         for update in 0..=1_000 {
             let packed = pack(&entry);
             assert!(same(&unpack(&packed).unwrap(), &entry));
             // Metadata is everything except the values and the prefix-compressed paths.
-            let valueless = pack_bare(&entry).len();
+            let valueless = pack_without_values(&entry).len();
             let per_leaf = (valueless - path_bytes(&entry)) as f64 / leaves as f64;
             worst = worst.max(per_leaf);
             if update == 1_000 {
                 println!(
-                    "{leaves} leaves, 3 actors, {starts} generations, 1,000 updates: \
+                    "{leaves} leaves, 3 actors, {generations} generations, 1,000 updates: \
                      {per_leaf:.2} bytes per leaf (peak {worst:.2}); {} bytes in total",
                     packed.len()
                 );
                 break;
             }
-            now_ms += random.random_range(1..20_000);
-            let actor = &mut actors[random.random_range(0..3)];
-            if random.random_ratio(1, 15) {
+            now_ms += rng.random_range(1..20_000);
+            let actor = &mut actors[rng.random_range(0..3)];
+            if rng.random_ratio(1, 15) {
                 (actor.1, actor.2) = (now_ms / 1_000, 0);
-                starts += 1;
+                generations += 1;
             }
-            actor.2 += random.random_range(1..50);
+            actor.2 += rng.random_range(1..50);
             let dot = Dot { actor: Actor(actor.0), counter: actor.1 << 32 | actor.2 };
-            let path = entry.versions()[random.random_range(0..leaves)].path.clone();
-            let draft = draft(&entry, &set(path, update.to_string().as_bytes()).unwrap());
+            let path = entry.versions()[rng.random_range(0..leaves)].path.clone();
+            let prepared = prepare_edit(&entry, &set(path, update.to_string().as_bytes()).unwrap());
             let (mut versions, context) = entry.into_parts();
-            versions.retain(|version| !draft.covers.contains(&version.dot));
-            versions.extend(draft.leaves.into_iter().map(|leaf| leaf.into_version(dot, Timestamp(now_ms << 16), 0)));
+            versions.retain(|version| !prepared.covers.contains(&version.dot));
+            versions.extend(prepared.leaves.into_iter().map(|leaf| leaf.into_version(dot, Timestamp(now_ms << 16), 0)));
             entry = Entry::new(versions, context);
         }
         assert!(worst <= 12.0, "{worst}");
@@ -296,14 +296,14 @@ fn version_data_stays_below_twelve_bytes_a_leaf_after_a_thousand_updates() {
 
 /// The encoded size of the paths, including their length fields.
 fn path_bytes(entry: &Entry) -> usize {
-    let mut before: &[u8] = &[];
+    let mut previous: &[u8] = &[];
     let mut bytes = 0;
     for (index, version) in entry.versions().iter().enumerate() {
         let path = version.path.as_bytes();
-        let shared = before.iter().zip(path).take_while(|(a, b)| a == b).count();
+        let shared = previous.iter().zip(path).take_while(|(a, b)| a == b).count();
         assert!(path.len() < 128, "lengths of one byte each");
         bytes += if index % BLOCK_LEAVES == 0 { 1 + path.len() } else { 2 + path.len() - shared };
-        before = path;
+        previous = path;
     }
     bytes
 }
@@ -311,7 +311,7 @@ fn path_bytes(entry: &Entry) -> usize {
 #[test]
 fn the_largest_document_packs_and_unpacks() {
     let text: Vec<String> = (0..DOCUMENT_LEAVES_MAX).map(|leaf| format!(r#""{leaf}":{}"#, leaf % 10)).collect();
-    let entry = written(&format!("{{{}}}", text.join(",")), 1);
+    let entry = entry_from_json(&format!("{{{}}}", text.join(",")), 1);
     let packed = pack(&entry);
     assert!(same(&unpack(&packed).unwrap(), &entry));
     let at = Path::parse("777").unwrap();

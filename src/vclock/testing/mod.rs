@@ -2,33 +2,34 @@
 
 pub(super) mod model;
 
-use super::{Actor, Dot, Entry, Interval, Kind, Path, Seen, Timestamp, Version};
+use super::{Actor, Dot, DotSet, Entry, Interval, Kind, Path, Timestamp, Version};
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};
 use std::cell::Cell;
 
 /// Checks a property on `cases` inputs from a fixed seed, and prints how many ran.
-pub(super) fn check<S: Strategy>(what: &str, cases: u32, strategy: S, law: impl Fn(S::Value) -> Result<(), TestCaseError>) {
+pub(super) fn check<S: Strategy>(label: &str, cases: u32, strategy: S, property: impl Fn(S::Value) -> Result<(), TestCaseError>) {
     let config = Config { cases, failure_persistence: None, max_shrink_iters: 4_000, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let ran = Cell::new(0u32);
     let result = runner.run(&strategy, |case| {
         ran.set(ran.get() + 1);
-        law(case)
+        property(case)
     });
     if let Err(error) = result {
-        panic!("{what}: {error}");
+        panic!("{label}: {error}");
     }
-    assert!(ran.get() >= cases, "{what}: only {} cases ran", ran.get());
-    println!("{what}: {} cases", ran.get());
+    assert!(ran.get() >= cases, "{label}: only {} cases ran", ran.get());
+    println!("{label}: {} cases", ran.get());
 }
 
 /// Member names: mostly from a small set so that documents overlap, plus JSON edge cases.
 pub(super) fn name() -> impl Strategy<Value = String> {
     prop_oneof![
         6 => prop::sample::select(vec!["a", "b", "c", "ab", "abc", "name"]).prop_map(str::to_owned),
-        3 => prop::sample::select(vec!["", "a.b", ".", "\\", "\\e", "\0", "\u{1}", "\0\u{1}a", "\"", "é", "名前", "\u{1F5FF}", " ", "\n",
+        3 => prop::sample::select(vec!["", "a.b", ".", "\\", "\\e", "\0", "\u{1}", "\0\u{1}a", "\"",
+            "é", "名前", "\u{1F5FF}", " ", "\n",
             "$serde_json::private::Number", "$serde_json::private::RawValue"]).prop_map(str::to_owned),
         1 => "\\PC{0,12}",
     ]
@@ -41,23 +42,23 @@ pub(super) fn path() -> impl Strategy<Value = Path> {
 
 /// Dots from a few actors and generations, and occasionally arbitrary ones.
 pub(super) fn dot() -> impl Strategy<Value = Dot> {
-    let usual = (1u64..4, 0u64..3, 1u64..200).prop_map(|(actor, start, n)| Dot {
+    let typical = (1u64..4, 0u64..3, 1u64..200).prop_map(|(actor, generation, n)| Dot {
         actor: Actor(actor * 0x1234_5678_9abc_def1),
-        counter: ((1_760_000_000 + start * 977) << 32) + n,
+        counter: ((1_760_000_000 + generation * 977) << 32) + n,
     });
-    let odd = (any::<u64>(), any::<u64>()).prop_map(|(actor, counter)| Dot { actor: Actor(actor), counter });
-    prop_oneof![9 => usual, 1 => odd]
+    let arbitrary = (any::<u64>(), any::<u64>()).prop_map(|(actor, counter)| Dot { actor: Actor(actor), counter });
+    prop_oneof![9 => typical, 1 => arbitrary]
 }
 
 /// An arbitrary dot set.
-pub(super) fn seen() -> impl Strategy<Value = Seen> {
+pub(super) fn dot_set() -> impl Strategy<Value = DotSet> {
     let run = (dot(), prop_oneof![3 => 0u64..5, 1 => any::<u64>()]);
     prop::collection::vec(run, 0..12).prop_map(|runs| {
-        let mut seen = Seen::new();
+        let mut set = DotSet::new();
         for (dot, length) in runs {
-            seen.insert_interval(Interval { actor: dot.actor, first: dot.counter, last: dot.counter.saturating_add(length) });
+            set.insert_interval(Interval { actor: dot.actor, first: dot.counter, last: dot.counter.saturating_add(length) });
         }
-        seen
+        set
     })
 }
 
@@ -80,7 +81,7 @@ pub(super) fn version(path: impl Strategy<Value = Path>) -> impl Strategy<Value 
 
 /// Any entry: empty ones, plain ones, plain ones with a context, documents of up to 60 leaves, siblings.
 pub(super) fn entry() -> impl Strategy<Value = Entry> {
-    let context = || prop_oneof![2 => Just(Seen::new()), 3 => seen()];
+    let context = || prop_oneof![2 => Just(DotSet::new()), 3 => dot_set()];
     let plain = (version(Just(Path::ROOT)), context()).prop_map(|(version, context)| Entry::new(vec![version], context));
     let leaves = (prop::collection::vec(version(path()), 0..60), context()).prop_map(|(mut versions, context)| {
         versions.sort_by_key(|version| version.dot);
@@ -93,32 +94,33 @@ pub(super) fn entry() -> impl Strategy<Value = Entry> {
 /// Mutated valid encodings, and occasionally random bytes.
 pub(super) fn mangled(valid: impl Strategy<Value = Bytes>) -> impl Strategy<Value = Vec<u8>> {
     #[derive(Clone, Debug)]
-    enum Harm {
+    enum Corruption {
         Flip(prop::sample::Index, u8),
         Put(prop::sample::Index, u8),
-        Cut(prop::sample::Index),
+        Truncate(prop::sample::Index),
         Drop(prop::sample::Index),
         Insert(prop::sample::Index, u8),
         Extend(Vec<u8>),
     }
-    use Harm::*;
-    let place = any::<prop::sample::Index>;
-    let harm = prop_oneof![
-        4 => (place(), 0u8..8).prop_map(|(at, bit)| Flip(at, bit)),
-        3 => (place(), prop_oneof![Just(0), Just(1), Just(0x7f), Just(0x80), Just(0xff), any::<u8>()]).prop_map(|(at, byte)| Put(at, byte)),
-        1 => place().prop_map(Cut),
-        1 => place().prop_map(Drop),
-        1 => (place(), any::<u8>()).prop_map(|(at, byte)| Insert(at, byte)),
+    use Corruption::*;
+    let index = any::<prop::sample::Index>;
+    let corruption = prop_oneof![
+        4 => (index(), 0u8..8).prop_map(|(at, bit)| Flip(at, bit)),
+        3 => (index(), prop_oneof![Just(0), Just(1), Just(0x7f), Just(0x80), Just(0xff), any::<u8>()])
+            .prop_map(|(at, byte)| Put(at, byte)),
+        1 => index().prop_map(Truncate),
+        1 => index().prop_map(Drop),
+        1 => (index(), any::<u8>()).prop_map(|(at, byte)| Insert(at, byte)),
         1 => prop::collection::vec(any::<u8>(), 1..10).prop_map(Extend),
     ];
-    let harmed = (valid, prop::collection::vec(harm, 1..4)).prop_map(|(valid, harms)| {
+    let corrupted = (valid, prop::collection::vec(corruption, 1..4)).prop_map(|(valid, corruptions)| {
         let mut bytes = valid.to_vec();
-        for harm in harms {
+        for corruption in corruptions {
             let len = bytes.len().max(1);
-            match harm {
+            match corruption {
                 Flip(at, bit) => bytes.iter_mut().skip(at.index(len)).take(1).for_each(|byte| *byte ^= 1 << bit),
                 Put(at, byte) => bytes.iter_mut().skip(at.index(len)).take(1).for_each(|old| *old = byte),
-                Cut(at) => bytes.truncate(at.index(len)),
+                Truncate(at) => bytes.truncate(at.index(len)),
                 Drop(at) if !bytes.is_empty() => drop(bytes.remove(at.index(len))),
                 Drop(_) => {}
                 Insert(at, byte) => bytes.insert(at.index(len).min(bytes.len()), byte),
@@ -127,7 +129,7 @@ pub(super) fn mangled(valid: impl Strategy<Value = Bytes>) -> impl Strategy<Valu
         }
         bytes
     });
-    prop_oneof![4 => harmed, 1 => prop::collection::vec(any::<u8>(), 0..80)]
+    prop_oneof![4 => corrupted, 1 => prop::collection::vec(any::<u8>(), 0..80)]
 }
 
 /// A version of the given leaf with `number` as its value.

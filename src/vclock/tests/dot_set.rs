@@ -1,14 +1,14 @@
-//! Tests `Seen` against a `BTreeSet`, including adjacent intervals and extreme counters.
+//! Tests `DotSet` against a `BTreeSet`, including adjacent intervals and extreme counters.
 
 use super::*;
 use crate::vclock::Interval;
 use std::collections::BTreeSet;
 
-const ZONE: u64 = 24;
+const SPAN: u64 = 24;
 
 /// A counter near 0 or near `u64::MAX`.
 fn counter(n: u64, high: bool) -> u64 {
-    if high { u64::MAX - (ZONE - 1) + n } else { n }
+    if high { u64::MAX - (SPAN - 1) + n } else { n }
 }
 
 #[derive(Clone, Debug)]
@@ -20,17 +20,17 @@ enum Op {
 }
 
 fn op() -> impl Strategy<Value = Op> {
-    let insert = (0..3_u64, any::<bool>(), 0..ZONE).prop_map(|(actor, high, n)| Op::Insert(actor, high, n));
-    let interval = (0..3_u64, any::<bool>(), 0..ZONE, 0..5_u64)
-        .prop_map(|(actor, high, first, more)| Op::Interval(actor, high, first, (first + more).min(ZONE - 1)));
+    let insert = (0..3_u64, any::<bool>(), 0..SPAN).prop_map(|(actor, high, n)| Op::Insert(actor, high, n));
+    let interval = (0..3_u64, any::<bool>(), 0..SPAN, 0..5_u64)
+        .prop_map(|(actor, high, first, more)| Op::Interval(actor, high, first, (first + more).min(SPAN - 1)));
     let plain = prop_oneof![insert, interval];
     let set = prop::collection::vec(plain.clone(), 0..14);
     prop_oneof![4 => plain, 1 => set.clone().prop_map(Op::Union), 1 => set.prop_map(Op::Subtract)]
 }
 
-/// Applies the operations to a `Seen` and to the model.
-fn run(ops: &[Op]) -> (Seen, BTreeSet<Dot>) {
-    let (mut seen, mut model) = (Seen::new(), BTreeSet::new());
+/// Applies the operations to a `DotSet` and to the model.
+fn run(ops: &[Op]) -> (DotSet, BTreeSet<Dot>) {
+    let (mut seen, mut model) = (DotSet::new(), BTreeSet::new());
     for op in ops {
         match op {
             Op::Insert(actor, high, n) => {
@@ -57,11 +57,11 @@ fn run(ops: &[Op]) -> (Seen, BTreeSet<Dot>) {
 }
 
 fn every_dot() -> impl Iterator<Item = Dot> {
-    (0..3).flat_map(|actor| [false, true].into_iter().flat_map(move |high| (0..ZONE).map(move |n| dot(actor, counter(n, high)))))
+    (0..3).flat_map(|actor| [false, true].into_iter().flat_map(move |high| (0..SPAN).map(move |n| dot(actor, counter(n, high)))))
 }
 
 /// True if the intervals are sorted, non-adjacent and non-empty.
-fn is_canonical(seen: &Seen) -> bool {
+fn is_canonical(seen: &DotSet) -> bool {
     let runs: Vec<_> = seen.runs().collect();
     runs.windows(2).all(|pair| pair[0].0 < pair[1].0)
         && runs.iter().all(|(_, all)| {
@@ -75,44 +75,44 @@ proptest! {
 
     #[test]
     fn dot_set_matches_the_model(a in prop::collection::vec(op(), 0..30), b in prop::collection::vec(op(), 0..30)) {
-        let ((a, plain_a), (b, plain_b)) = (run(&a), run(&b));
-        for (seen, plain) in [(&a, &plain_a), (&b, &plain_b)] {
+        let ((a, model_a), (b, model_b)) = (run(&a), run(&b));
+        for (seen, plain) in [(&a, &model_a), (&b, &model_b)] {
             prop_assert!(is_canonical(seen), "{seen:?}");
             for dot in every_dot() {
                 prop_assert_eq!(seen.contains(dot), plain.contains(&dot), "{}", dot);
             }
-            prop_assert_eq!(seen, &plain.iter().copied().collect::<Seen>());
+            prop_assert_eq!(seen, &plain.iter().copied().collect::<DotSet>());
             prop_assert_eq!(seen.is_empty(), plain.is_empty());
             prop_assert_eq!(seen.interval_count(), seen.runs().map(|(_, all)| all.len()).sum::<usize>());
             prop_assert!((0..3).all(|actor| seen.intervals(Actor(actor)).iter().map(|i| i.last - i.first + 1).sum::<u64>()
                 == plain.iter().filter(|dot| dot.actor == Actor(actor)).count() as u64));
         }
-        prop_assert_eq!(a.is_subset_of(&b), plain_a.is_subset(&plain_b));
+        prop_assert_eq!(a.is_subset_of(&b), model_a.is_subset(&model_b));
         let mut both = a.clone();
         both.union_with(&b);
         prop_assert!(a.is_subset_of(&both) && b.is_subset_of(&both));
-        prop_assert_eq!(&both, &plain_a.union(&plain_b).copied().collect::<Seen>());
+        prop_assert_eq!(&both, &model_a.union(&model_b).copied().collect::<DotSet>());
         both.subtract(&b);
-        prop_assert_eq!(both, plain_a.difference(&plain_b).copied().collect::<Seen>());
+        prop_assert_eq!(both, model_a.difference(&model_b).copied().collect::<DotSet>());
     }
 }
 
 #[test]
 fn full_range_interval_supports_insert_and_subtract() {
-    let whole = Interval { actor: Actor(1), first: 0, last: u64::MAX };
-    let mut seen = Seen::new();
+    let full_range = Interval { actor: Actor(1), first: 0, last: u64::MAX };
+    let mut seen = DotSet::new();
     seen.insert(dot(1, u64::MAX));
     seen.insert(dot(1, 0));
-    seen.insert_interval(whole);
-    assert_eq!(seen.intervals(Actor(1)), [whole]);
-    let ends: Seen = [dot(1, 0), dot(1, u64::MAX), dot(1, 9)].into_iter().collect();
+    seen.insert_interval(full_range);
+    assert_eq!(seen.intervals(Actor(1)), [full_range]);
+    let ends: DotSet = [dot(1, 0), dot(1, u64::MAX), dot(1, 9)].into_iter().collect();
     seen.subtract(&ends);
     assert_eq!(
         seen.intervals(Actor(1)),
-        [Interval { first: 1, last: 8, ..whole }, Interval { first: 10, last: u64::MAX - 1, ..whole }]
+        [Interval { first: 1, last: 8, ..full_range }, Interval { first: 10, last: u64::MAX - 1, ..full_range }]
     );
-    let mut all = Seen::new();
-    all.insert_interval(whole);
+    let mut all = DotSet::new();
+    all.insert_interval(full_range);
     seen.subtract(&all);
     assert!(seen.is_empty());
 }
@@ -120,8 +120,8 @@ fn full_range_interval_supports_insert_and_subtract() {
 #[test]
 fn large_set_operations_are_subquadratic() {
     // Each set has every second dot of 30 actors. A quadratic implementation would take minutes.
-    let of = |odd: u64| (0..200_000_u64).map(move |n| dot(n % 30, n / 30 * 2 + odd)).rev();
-    let (mut even, odd): (Seen, Seen) = (of(0).collect(), of(1).collect());
+    let alternating = |odd: u64| (0..200_000_u64).map(move |n| dot(n % 30, n / 30 * 2 + odd)).rev();
+    let (mut even, odd): (DotSet, DotSet) = (alternating(0).collect(), alternating(1).collect());
     assert_eq!(even.interval_count(), 200_000);
     even.union_with(&odd);
     assert_eq!(even.interval_count(), 30);

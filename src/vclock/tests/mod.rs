@@ -6,7 +6,7 @@ mod mutants;
 mod properties;
 
 use super::testing::version_of;
-use super::{Actor, Dot, Entry, Seen, Timestamp, Version};
+use super::{Actor, Dot, DotSet, Entry, Timestamp, Version};
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
@@ -36,12 +36,12 @@ fn entry() -> impl Strategy<Value = Entry> {
 }
 
 /// An entry in which one dot may have different values or paths, as after a bug or corruption.
-fn broken_entry() -> impl Strategy<Value = Entry> {
+fn corrupt_entry() -> impl Strategy<Value = Entry> {
     let one = ((1..=2_u64, 1..=3_u64), 0..3_u8, 0..2_u32)
         .prop_map(|((actor, counter), leaf, number)| version_of(dot(actor, counter), leaf, number));
     (prop::collection::vec(one, 0..8), few_dots()).prop_map(|(versions, seen)| Entry::new(versions, seen.into_iter().collect()))
 }
 
-fn clock() -> impl Strategy<Value = Seen> {
+fn clock() -> impl Strategy<Value = DotSet> {
     few_dots().prop_map(|dots| dots.into_iter().collect())
 }

@@ -4,18 +4,18 @@ use super::*;
 use crate::limits::DOCUMENT_LEAVES_MAX;
 use crate::vclock::HybridClock;
 
-/// A dot's state in an entry; `Gone` means superseded.
+/// A dot's state in an entry.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum State {
     Unknown,
     Live,
-    Gone,
+    Superseded,
 }
 
 fn state(entry: &Entry, dot: Dot) -> State {
     match (entry.is_live(dot), entry.has_seen(dot)) {
         (true, _) => State::Live,
-        (false, true) => State::Gone,
+        (false, true) => State::Superseded,
         (false, false) => State::Unknown,
     }
 }
@@ -34,12 +34,12 @@ fn merged(a: &Entry, b: &Entry) -> Entry {
 fn is_in_order(entry: &Entry) -> bool {
     let mut dots: Vec<Dot> = entry.dots().collect();
     dots.sort_unstable();
-    let once = dots.windows(2).all(|pair| pair[0] < pair[1]);
-    once && entry.versions().windows(2).all(|pair| (&pair[0].path, pair[0].dot) < (&pair[1].path, pair[1].dot))
+    let is_unique = dots.windows(2).all(|pair| pair[0] < pair[1]);
+    is_unique && entry.versions().windows(2).all(|pair| (&pair[0].path, pair[0].dot) < (&pair[1].path, pair[1].dot))
 }
 
 /// An entry and a partition clock that contains its live dots.
-fn with_clock() -> impl Strategy<Value = (Entry, Seen)> {
+fn with_clock() -> impl Strategy<Value = (Entry, DotSet)> {
     (entry(), clock()).prop_map(|(mut entry, mut clock)| {
         entry.dots().for_each(|dot| clock.insert(dot));
         entry.strip(&clock);
@@ -59,7 +59,7 @@ proptest! {
     }
 
     #[test]
-    fn merge_laws_hold_when_a_dot_has_conflicting_values(a in broken_entry(), b in broken_entry(), c in broken_entry()) {
+    fn merge_laws_hold_when_a_dot_has_conflicting_values(a in corrupt_entry(), b in corrupt_entry(), c in corrupt_entry()) {
         prop_assert!(is_in_order(&a) && is_in_order(&merged(&a, &b)));
         prop_assert_eq!(merged(&a, &b), merged(&b, &a));
         prop_assert_eq!(merged(&merged(&a, &b), &c), merged(&a, &merged(&b, &c)));
@@ -77,41 +77,41 @@ proptest! {
     }
 
     #[test]
-    fn merge_with_matches_merge(a in broken_entry(), b in broken_entry(), context in clock()) {
+    fn merge_with_matches_merge(a in corrupt_entry(), b in corrupt_entry(), context in clock()) {
         // Include the fast path: the same dots, with or without values.
         let (mut versions, _) = a.clone().into_parts();
         versions.iter_mut().step_by(2).for_each(|version| version.value = Bytes::new());
         for other in [b, Entry::new(versions, context)] {
-            for (mine, theirs) in [(&a, &other), (&other, &a)] {
-                let mut here = mine.clone();
-                here.merge_with(theirs);
-                let whole = merged(mine, theirs);
-                prop_assert_eq!((here.versions(), here.context()), (whole.versions(), whole.context()));
+            for (ours, theirs) in [(&a, &other), (&other, &a)] {
+                let mut local = ours.clone();
+                local.merge_with(theirs);
+                let expected = merged(ours, theirs);
+                prop_assert_eq!((local.versions(), local.context()), (expected.versions(), expected.context()));
             }
         }
     }
 
     #[test]
-    fn take_equals_fill_merge_and_strip((mut here, mut clock) in with_clock(), incoming in entry()) {
-        let (mut filled, mut after) = (here.clone(), clock.clone());
+    fn apply_equals_fill_merge_and_strip((mut local, mut clock) in with_clock(), incoming in entry()) {
+        let (mut filled, mut after) = (local.clone(), clock.clone());
         filled.fill(&clock);
         filled.merge(incoming.clone());
         incoming.dots().for_each(|dot| after.insert(dot));
         filled.strip(&after);
-        let gone: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot) && !filled.is_live(*dot)).collect();
+        let superseded: Vec<Dot> = incoming.dots().filter(|dot| !clock.contains(*dot) && !filled.is_live(*dot)).collect();
 
-        prop_assert_eq!(here.take(incoming.clone(), &mut clock), gone);
-        prop_assert_eq!(here.versions(), filled.versions());
-        let mut stripped = here.clone();
+        prop_assert_eq!(local.apply(incoming.clone(), &mut clock), superseded);
+        prop_assert_eq!(local.versions(), filled.versions());
+        let mut stripped = local.clone();
         stripped.strip(&after);
         prop_assert_eq!(stripped.context(), filled.context());
-        prop_assert_eq!(here.context().is_empty(), filled.context().is_empty());
-        prop_assert!(here.dots().all(|dot| !here.context().contains(dot)));
+        prop_assert_eq!(local.context().is_empty(), filled.context().is_empty());
+        prop_assert!(local.dots().all(|dot| !local.context().contains(dot)));
         prop_assert_eq!(&clock, &after);
         // Mutant `add_context`: only live dots enter the clock; the rest of the context stays with the key.
-        let (before, clock_before) = (here.clone(), clock.clone());
-        prop_assert_eq!(here.take(incoming, &mut clock), vec![]);
-        prop_assert_eq!(here, before);
+        let (before, clock_before) = (local.clone(), clock.clone());
+        prop_assert_eq!(local.apply(incoming, &mut clock), vec![]);
+        prop_assert_eq!(local, before);
         prop_assert_eq!(clock, clock_before);
     }
 
@@ -128,39 +128,39 @@ proptest! {
 
     #[test]
     fn strip_preserves_the_filled_entry((entry, clock) in with_clock(), other in entry()) {
-        let says = |mut entry: Entry| { entry.fill(&clock); entry };
+        let filled = |mut entry: Entry| { entry.fill(&clock); entry };
         let mut stripped = entry.clone();
         stripped.strip(&clock);
-        prop_assert_eq!(says(stripped.clone()), says(entry.clone()));
+        prop_assert_eq!(filled(stripped.clone()), filled(entry.clone()));
         prop_assert_eq!(stripped.context().interval_count() == 0, entry.context().is_subset_of(&clock));
-        prop_assert_eq!(merged(&says(stripped), &other), merged(&says(entry), &other));
+        prop_assert_eq!(merged(&filled(stripped), &other), merged(&filled(entry), &other));
     }
 
     #[test]
-    fn cover_drops_and_returns_superseded_dots(mut here in entry(), context in clock()) {
-        let before = here.clone();
-        let covered = here.cover(&context);
-        prop_assert_eq!(covered, before.dots().filter(|dot| context.contains(*dot)).collect::<Vec<_>>());
-        prop_assert_eq!(here, merged(&before, &Entry::new(vec![], context)));
+    fn supersede_drops_and_returns_the_dots_in_the_context(mut local in entry(), context in clock()) {
+        let before = local.clone();
+        let superseded = local.supersede(&context);
+        prop_assert_eq!(superseded, before.dots().filter(|dot| context.contains(*dot)).collect::<Vec<_>>());
+        prop_assert_eq!(local, merged(&before, &Entry::new(vec![], context)));
     }
 
     #[test]
     fn hybrid_clock_is_monotonic_and_ignores_far_future_timestamps(
         steps in prop::collection::vec((0..200_u64, 0..400_u64, any::<u16>(), any::<bool>()), 1..60)) {
         let ahead_max = 100;
-        let (mut clock, mut followed, mut issued) = (HybridClock::default(), Timestamp(0), Timestamp(0));
-        let mut most = 0;
-        for (wall, other, count, follow) in steps {
-            most = wall.max(most);
-            if follow {
+        let (mut clock, mut observed, mut issued) = (HybridClock::default(), Timestamp(0), Timestamp(0));
+        let mut max_wall = 0;
+        for (wall, other, count, observe) in steps {
+            max_wall = wall.max(max_wall);
+            if observe {
                 let other = Timestamp(other << 16 | u64::from(count));
-                let follows = clock.follow(other, wall, ahead_max);
-                prop_assert_eq!(follows, other.wall_ms() <= wall + ahead_max);
-                followed = if follows { followed.max(other) } else { followed };
+                let accepted = clock.observe(other, wall, ahead_max);
+                prop_assert_eq!(accepted, other.wall_ms() <= wall + ahead_max);
+                observed = if accepted { observed.max(other) } else { observed };
             } else {
                 let next = clock.issue(wall);
-                prop_assert!(next > issued && next > followed && next >= Timestamp::from_wall_ms(wall));
-                prop_assert!(next.wall_ms() <= most + ahead_max + 1, "drift from the wall clock is bounded");
+                prop_assert!(next > issued && next > observed && next >= Timestamp::from_wall_ms(wall));
+                prop_assert!(next.wall_ms() <= max_wall + ahead_max + 1, "drift from the wall clock is bounded");
                 issued = next;
             }
         }
@@ -185,26 +185,26 @@ fn largest_document_merges_in_subquadratic_time() {
     // Dots are non-adjacent and not in path order. A linear search per leaf would take minutes.
     let leaves = DOCUMENT_LEAVES_MAX as u64;
     let document = |actor| (0..leaves).map(|n| version(dot(actor, (n * 40_503) % leaves * 2 + 1))).collect::<Vec<_>>();
-    let (mut here, mut clock) = (Entry::default(), Seen::new());
-    let old = Entry::new(document(1), Seen::new());
-    assert!(here.take(old.clone(), &mut clock).is_empty());
-    assert!(here.take(old.clone(), &mut clock).is_empty());
-    assert_eq!(here.versions().len(), DOCUMENT_LEAVES_MAX);
+    let (mut local, mut clock) = (Entry::default(), DotSet::new());
+    let old = Entry::new(document(1), DotSet::new());
+    assert!(local.apply(old.clone(), &mut clock).is_empty());
+    assert!(local.apply(old.clone(), &mut clock).is_empty());
+    assert_eq!(local.versions().len(), DOCUMENT_LEAVES_MAX);
     let new = Entry::new(document(2), old.dots().collect());
-    assert!(here.take(new.clone(), &mut clock).is_empty());
-    assert!(here.versions() == new.versions() && here.context().is_empty());
+    assert!(local.apply(new.clone(), &mut clock).is_empty());
+    assert!(local.versions() == new.versions() && local.context().is_empty());
     // The superseded document arrives late at a replica that never saw it.
-    let mut other = Seen::new();
-    let mut there = Entry::default();
-    there.take(new.clone(), &mut other);
-    assert_eq!(there.take(old, &mut other).len(), DOCUMENT_LEAVES_MAX);
-    assert!(there.context().is_empty());
+    let mut other = DotSet::new();
+    let mut remote = Entry::default();
+    remote.apply(new.clone(), &mut other);
+    assert_eq!(remote.apply(old, &mut other).len(), DOCUMENT_LEAVES_MAX);
+    assert!(remote.context().is_empty());
 }
 
 #[test]
 fn holes_in_the_clock_are_not_copied_into_each_key() {
-    let mut clock: Seen = (1..1_000).map(|n| dot(1, 2 * n)).collect();
+    let mut clock: DotSet = (1..1_000).map(|n| dot(1, 2 * n)).collect();
     let mut stored = Entry::default();
-    stored.take(Entry::new(vec![version(dot(1, 2_000))], (1..2_000).map(|n| dot(1, n)).collect()), &mut clock);
+    stored.apply(Entry::new(vec![version(dot(1, 2_000))], (1..2_000).map(|n| dot(1, n)).collect()), &mut clock);
     assert_eq!(stored.context().interval_count(), 1);
 }

@@ -11,7 +11,7 @@ fn a_value_set_inside_an_array_reads_back_and_leaves_its_neighbors_unchanged() {
         let before = around(Scalar("0".into()));
         let after = array::edit(before.as_bytes(), &path.segments_below(&Path::ROOT), Some(value.text().as_bytes()));
         let after = String::from_utf8(after.unwrap().unwrap()).unwrap();
-        prop_assert_eq!(Key::with(&after).text(&path), Some(value.text()));
+        prop_assert_eq!(TestKey::with(&after).text(&path), Some(value.text()));
         prop_assert_eq!(after, around(Doc::set(None, &names, value)));
         Ok(())
     });
@@ -20,8 +20,8 @@ fn a_value_set_inside_an_array_reads_back_and_leaves_its_neighbors_unchanged() {
 #[test]
 fn merging_into_an_element_follows_rfc_7396() {
     check("element merges", 300, (doc(), patch()), |(target, patch)| {
-        let merged = array::merge(target.text().as_bytes(), patch.sloppy_text().as_bytes());
-        let merged = merged.and_then(|json| Key::with(std::str::from_utf8(&json).unwrap()).text(&Path::ROOT));
+        let merged = array::merge(target.text().as_bytes(), patch.unnormalized_text().as_bytes());
+        let merged = merged.and_then(|json| TestKey::with(std::str::from_utf8(&json).unwrap()).text(&Path::ROOT));
         prop_assert_eq!(merged, (patch.text() != "null").then(|| Doc::merge_patch(Some(target), &patch).text()));
         Ok(())
     });

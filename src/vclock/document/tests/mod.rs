@@ -9,7 +9,7 @@ use super::testing::Doc::{Array, Object, Scalar};
 use super::testing::*;
 use super::*;
 use crate::vclock::testing::{check, name, path};
-use crate::vclock::{Actor, Entry, Seen};
+use crate::vclock::{Actor, DotSet, Entry};
 use proptest::prelude::*;
 use std::cell::Cell;
 use std::collections::BTreeMap;

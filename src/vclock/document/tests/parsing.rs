@@ -6,22 +6,22 @@ use super::*;
 fn documents_and_their_subtrees_round_trip() {
     let (leaves_seen, largest) = (Cell::new(0), Cell::new(0));
     check("documents", 3_000, (doc(), path()), |(doc, at)| {
-        for text in [doc.text(), doc.sloppy_text()] {
-            let mut key = Key::default();
-            let draft = key.change(&set(at.clone(), text.as_bytes()).unwrap());
-            prop_assert_eq!(draft.leaves.len(), doc.leaf_count());
-            prop_assert!(draft.leaves.is_sorted_by(|a, b| a.path < b.path));
+        for text in [doc.text(), doc.unnormalized_text()] {
+            let mut key = TestKey::default();
+            let prepared = key.change(&set(at.clone(), text.as_bytes()).unwrap());
+            prop_assert_eq!(prepared.leaves.len(), doc.leaf_count());
+            prop_assert!(prepared.leaves.is_sorted_by(|a, b| a.path < b.path));
             prop_assert_eq!(key.text(&at), Some(doc.text()));
-            leaves_seen.set(leaves_seen.get() + draft.leaves.len());
-            largest.set(largest.get().max(draft.leaves.len()));
+            leaves_seen.set(leaves_seen.get() + prepared.leaves.len());
+            largest.set(largest.get().max(prepared.leaves.len()));
             if let Object(members) = &doc {
                 for (name, member) in members {
                     prop_assert_eq!(key.text(&at.push(name).unwrap()), Some(member.text()));
                 }
             }
-            for above in at.ancestors() {
-                let ending = doc.text() + &"}".repeat(at.depth() - above.depth());
-                prop_assert!(key.text(&above).unwrap().ends_with(&ending));
+            for ancestor in at.ancestors() {
+                let ending = doc.text() + &"}".repeat(at.depth() - ancestor.depth());
+                prop_assert!(key.text(&ancestor).unwrap().ends_with(&ending));
             }
         }
         Ok(())
@@ -32,11 +32,11 @@ fn documents_and_their_subtrees_round_trip() {
 #[test]
 fn rendered_text_is_valid_json() {
     check("documents as serde_json reads them", 1_000, doc(), |doc| {
-        let text = Key::with(&doc.sloppy_text()).text(&Path::ROOT).unwrap();
+        let text = TestKey::with(&doc.unnormalized_text()).text(&Path::ROOT).unwrap();
         prop_assert!(serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok());
         if !text.contains("$serde_json") {
             let (ours, theirs): (serde_json::Value, serde_json::Value) =
-                (serde_json::from_str(&text).unwrap(), serde_json::from_str(&doc.sloppy_text()).unwrap());
+                (serde_json::from_str(&text).unwrap(), serde_json::from_str(&doc.unnormalized_text()).unwrap());
             prop_assert_eq!(ours, theirs);
         }
         Ok(())
@@ -52,8 +52,8 @@ fn serde_json_private_keys_are_ordinary_members() {
         r#"{"a":[{"$serde_json::private::Number":"12"}]}"#,
         r#"{"$serde_json::private::RawValue":"{"}"#,
     ] {
-        assert_eq!(Key::with(text).text(&Path::ROOT).as_deref(), Some(text));
-        let mut key = Key::default();
+        assert_eq!(TestKey::with(text).text(&Path::ROOT).as_deref(), Some(text));
+        let mut key = TestKey::default();
         key.change(&merge_patch(text.as_bytes()).unwrap());
         assert_eq!(key.text(&Path::ROOT).as_deref(), Some(text));
     }
@@ -110,8 +110,8 @@ fn invalid_json_is_rejected_with_line_and_column() {
 #[test]
 fn parser_accepts_the_same_inputs_as_serde_json() {
     let accepted = Cell::new(0u32);
-    let texts = crate::vclock::testing::mangled(doc().prop_map(|doc| doc.sloppy_text().into()));
-    let pieces = prop::sample::select(vec![
+    let texts = crate::vclock::testing::mangled(doc().prop_map(|doc| doc.unnormalized_text().into()));
+    let tokens = prop::sample::select(vec![
         "{",
         "}",
         "[",
@@ -129,8 +129,8 @@ fn parser_accepts_the_same_inputs_as_serde_json() {
         "\\",
         "\"",
     ]);
-    let made_up = prop::collection::vec(pieces, 0..8).prop_map(|pieces| pieces.concat().into_bytes());
-    check("mangled JSON", 20_000, prop_oneof![texts, made_up], |text| {
+    let random = prop::collection::vec(tokens, 0..8).prop_map(|tokens| tokens.concat().into_bytes());
+    check("mangled JSON", 20_000, prop_oneof![texts, random], |text| {
         let ours = leaves_from_json(&text, &Path::ROOT);
         // `IgnoredAny` accepts lone surrogates and `Value` special-cases the private keys, so neither can be the reference.
         let theirs = serde_json::from_slice::<Strict>(&text);
@@ -189,7 +189,7 @@ fn a_document_over_a_limit_is_refused() {
     let nested = |depth: usize| format!("{}1{}", r#"{"a":"#.repeat(depth), "}".repeat(depth));
     let arrays = |depth: usize| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
     for text in [nested(DOCUMENT_DEPTH_MAX), arrays(DOCUMENT_DEPTH_MAX)] {
-        assert_eq!(Key::with(&text).text(&Path::ROOT), Some(text.clone()));
+        assert_eq!(TestKey::with(&text).text(&Path::ROOT), Some(text.clone()));
         let error = leaves_from_json(text.as_bytes(), &Path::parse("x").unwrap()).unwrap_err();
         assert!(matches!(error, DocumentError::TooDeep { line: 1, .. }));
     }

@@ -9,7 +9,7 @@ pub(super) fn has_siblings(entry: &Entry) -> bool {
 }
 
 impl World {
-    pub(super) fn judge(&mut self) -> Option<String> {
+    pub(super) fn check(&mut self) -> Option<String> {
         let owners = self.owners();
         let first = &self.peers[owners[0]].store;
         for (owner, key) in owners[1..].iter().flat_map(|owner| (0..KEYS).map(move |key| (*owner, key))) {
@@ -22,10 +22,10 @@ impl World {
             let entry = first.explicit(key);
             siblings |= has_siblings(&entry);
             for leaf in [0, 1] {
-                let left =
+                let survivors =
                     entry.versions().iter().map(leaf_and_number).filter(|version| version.0 == leaf).map(|version| version.1);
-                if let Some(bad) = self.judge_leaf(key, leaf, &left.collect()) {
-                    return Some(bad);
+                if let Some(violation) = self.check_leaf(key, leaf, &survivors.collect()) {
+                    return Some(violation);
                 }
             }
         }
@@ -34,32 +34,32 @@ impl World {
     }
 
     /// Checks one leaf's surviving writes for loss, resurrection and false siblings.
-    fn judge_leaf(&self, key: u8, leaf: u8, left: &BTreeSet<u32>) -> Option<String> {
+    fn check_leaf(&self, key: u8, leaf: u8, survivors: &BTreeSet<u32>) -> Option<String> {
         let all = || (0..).zip(&self.writes).filter(|(_, write)| (write.key, write.leaf) == (key, leaf));
         let past = |number: u32| &self.writes[number as usize].past;
-        let mut covered = Past::default();
-        left.iter().for_each(|number| covered.add(*number));
-        left.iter().for_each(|number| covered.add_all(past(*number)));
-        all().filter(|(_, write)| write.delete).for_each(|(_, write)| covered.add_all(&write.past));
+        let mut superseded = CausalPast::default();
+        survivors.iter().for_each(|number| superseded.add(*number));
+        survivors.iter().for_each(|number| superseded.add_all(past(*number)));
+        all().filter(|(_, write)| write.delete).for_each(|(_, write)| superseded.add_all(&write.past));
         for (number, write) in all().filter(|(_, write)| write.acks >= self.quorum) {
-            if !write.delete && !covered.contains(number) {
-                return Some(format!("LOST acked write {number} of {key}.{leaf}, left {left:?}"));
+            if !write.delete && !superseded.contains(number) {
+                return Some(format!("LOST acked write {number} of {key}.{leaf}, left {survivors:?}"));
             }
-            if write.delete && left.iter().any(|other| write.past.contains(*other)) {
-                return Some(format!("RESURRECTED a version of {key}.{leaf}, deleted by {number}, left {left:?}"));
+            if write.delete && survivors.iter().any(|other| write.past.contains(*other)) {
+                return Some(format!("RESURRECTED a version of {key}.{leaf}, deleted by {number}, left {survivors:?}"));
             }
         }
-        if let Some(older) = left.iter().find(|older| left.iter().any(|newer| past(*newer).contains(**older)))
-            && self.disasters == 0
+        if let Some(older) = survivors.iter().find(|older| survivors.iter().any(|newer| past(*newer).contains(**older)))
+            && self.disk_faults == 0
         {
-            return Some(format!("false siblings in {key}.{leaf}: {older} among {left:?}"));
+            return Some(format!("false siblings in {key}.{leaf}: {older} among {survivors:?}"));
         }
         None
     }
 
     /// Seals all clock gaps and reports any remaining explicit context. A deleted key must use no space.
-    pub(in crate::vclock) fn leftover(&mut self) -> Option<String> {
-        self.close_everything();
+    pub(in crate::vclock) fn check_no_tombstones(&mut self) -> Option<String> {
+        self.seal_all_gaps();
         for owner in self.owners() {
             for (key, entry) in &self.peers[owner].store.entries {
                 if !entry.context().is_empty() || entry.versions().is_empty() {
@@ -71,7 +71,7 @@ impl World {
     }
 
     /// The number of keys that were written or deleted and now have no entry.
-    pub(in crate::vclock) fn absent(&self) -> usize {
+    pub(in crate::vclock) fn deleted_keys(&self) -> usize {
         let store = &self.peers[self.owners()[0]].store;
         let written: BTreeSet<u8> = self.writes.iter().map(|write| write.key).collect();
         written.into_iter().filter(|key| !store.entries.contains_key(key)).count()

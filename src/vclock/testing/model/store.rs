@@ -7,23 +7,23 @@ use crate::vclock::Interval;
 #[derive(Clone)]
 pub(super) struct Store {
     pub id: u64,
-    broken: Option<Rule>,
+    mutant: Option<Mutant>,
     pub entries: BTreeMap<u8, Entry>,
     /// Each key's previous record, which may still be in the WAL.
     pub old: BTreeMap<u8, Entry>,
-    pub clock: Seen,
+    pub clock: DotSet,
 }
 
 /// Counters `first..=last` of an actor.
-pub(super) fn range(actor: Actor, first: u64, last: u64) -> Seen {
-    let mut seen = Seen::new();
+pub(super) fn range(actor: Actor, first: u64, last: u64) -> DotSet {
+    let mut seen = DotSet::new();
     seen.insert_interval(Interval { actor, first, last });
     seen
 }
 
 impl Store {
-    pub fn new(id: u64, broken: Option<Rule>) -> Store {
-        Store { id, broken, entries: BTreeMap::new(), old: BTreeMap::new(), clock: Seen::new() }
+    pub fn new(id: u64, mutant: Option<Mutant>) -> Store {
+        Store { id, mutant, entries: BTreeMap::new(), old: BTreeMap::new(), clock: DotSet::new() }
     }
 
     pub fn explicit(&self, key: u8) -> Entry {
@@ -40,11 +40,11 @@ impl Store {
         self.entries.get(&key).into_iter().flat_map(Entry::dots).collect()
     }
 
-    pub fn take(&mut self, key: u8, incoming: &Entry) {
+    pub fn apply(&mut self, key: u8, incoming: &Entry) {
         let mut entry = self.explicit(key);
-        entry.take(incoming.clone(), &mut self.clock);
+        entry.apply(incoming.clone(), &mut self.clock);
         self.put(key, entry);
-        if self.broken == Some(Rule::AddContext) {
+        if self.mutant == Some(Mutant::AddContext) {
             self.clock.union_with(incoming.context());
         }
     }
@@ -56,7 +56,7 @@ impl Store {
         self.put(key, entry);
     }
 
-    pub fn take_clock(&mut self, clock: &Seen) {
+    pub fn merge_clock(&mut self, clock: &DotSet) {
         self.clock.union_with(clock);
         for (key, mut entry) in self.entries.clone() {
             entry.strip(&self.clock);

@@ -1,0 +1,29 @@
+//! Deprecated aliases of renamed items.
+
+use super::*;
+use crate::message::{OperationId, Position};
+use crate::ring::MemberId;
+
+#[doc(hidden)]
+#[deprecated = "renamed to `Delivery`"]
+pub type Payment = Delivery;
+
+impl Handoff {
+    #[doc(hidden)]
+    #[deprecated = "renamed to `delivery`"]
+    pub fn payment(&self, id: OperationId) -> Option<&Delivery> {
+        self.delivery(id)
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "renamed to `on_delivered`"]
+    pub fn on_paid(&mut self, id: OperationId, from: MemberId) -> Option<Delivery> {
+        self.on_delivered(id, from)
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "renamed to `next_cursor`"]
+    pub fn turn(&mut self, now_ms: u64, member: MemberId) -> Option<Position> {
+        self.next_cursor(now_ms, member)
+    }
+}
