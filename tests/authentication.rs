@@ -1,8 +1,8 @@
 //! With a secret, input that precedes the sender's proof affects only its own connection.
 
+use crate::errors::Raw;
 use crate::harness::{Folder, PATIENCE, Peer, free_ports, henge, says, until};
-use crate::old_copy::copy_folder;
-use crate::refusals::Raw;
+use crate::stale_data_dir::copy_folder;
 use bytes::BytesMut;
 use henge::client::{Client, ClientError, Connection, Options};
 use henge::message::{Reply, Request, Status};

@@ -2,7 +2,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod comparing;
+mod exchange;
 mod fence;
 mod gossip;
 mod peer;
@@ -11,7 +11,7 @@ mod request;
 mod why;
 
 #[doc(hidden)]
-pub use comparing::{
+pub use exchange::{
     Compare, Compared, Comparing, Declined, Entries, FetchEntries, KeyContext, Prefix, Step, Walk, Walked, seen_bytes_about,
 };
 #[doc(hidden)]

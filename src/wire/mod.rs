@@ -12,9 +12,9 @@
 mod body_reader;
 mod body_writer;
 mod codec;
-mod comparing;
 mod contents;
 mod error;
+mod exchange;
 mod fence;
 mod frame;
 mod front_coded;
@@ -46,6 +46,6 @@ pub use reply::{decode_reply, encode_reply};
 pub use request::{decode_request, encode_request};
 
 #[cfg(test)]
-mod samples;
+mod testing;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@ use super::body_writer::{BodyWriter, DOT_BYTES};
 use super::contents::Contents;
 use super::fence::{ActorBody, FenceAskBody, FencePromiseBody};
 use super::frame::write_frame;
-use super::{Frame, Kind, WireError, comparing, fence, gossip, positional, reply, request};
+use super::{Frame, Kind, WireError, exchange, fence, gossip, positional, reply, request};
 use crate::broken::{Rule, is_broken};
 use crate::message::{
     Agreed, Applied, Apply, Confirm, Confirmed, Fetch, FetchMode, Fetched, Forward, Forwarded, Holding, Message, Naming,
@@ -87,7 +87,7 @@ pub fn decode_message(frame: &Frame) -> Result<Message, WireError> {
         Kind::FencePromise => Message::FencePromise(contents.read_positional::<FencePromiseBody>()?.under(operation)),
         Kind::ActorAsk => Message::ActorAsk(contents.read_positional::<ActorBody>()?.asked()),
         Kind::ActorDenial => Message::ActorDenial(contents.read_positional::<ActorBody>()?.denied()),
-        _ => match comparing::read(operation, &contents)? {
+        _ => match exchange::read(operation, &contents)? {
             Some(comparing) => Message::Comparing(Box::new(comparing)),
             None => return Err(contents.unexpected(EXPECTED)),
         },
@@ -111,7 +111,7 @@ fn head(message: &Message) -> (Kind, OperationId) {
         Message::ScanPage(page) => (Kind::ScanPage, page.operation),
         Message::Forward(forward) => (Kind::Forward, forward.operation),
         Message::Forwarded(forwarded) => (Kind::Forwarded, forwarded.operation),
-        Message::Comparing(comparing) => (comparing::kind_of(comparing), comparing.pull()),
+        Message::Comparing(comparing) => (exchange::kind_of(comparing), comparing.pull()),
         Message::Gossip(said) => gossip::head(said),
         Message::FenceAsk(ask) => (Kind::FenceAsk, ask.operation),
         Message::FencePromise(promise) => (Kind::FencePromise, promise.operation),
@@ -208,7 +208,7 @@ fn write_body(message: &Message, out: &mut BytesMut) {
             wrap(out, reply::reply_kind(&forwarded.reply));
             reply::write_body(&forwarded.reply, out);
         }
-        Message::Comparing(comparing) => comparing::write_body(comparing, out),
+        Message::Comparing(comparing) => exchange::write_body(comparing, out),
         Message::Gossip(said) => BodyWriter::write(out, |out| gossip::write(said, out)),
     }
 }

@@ -1,6 +1,6 @@
 //! Codec tests: round trips, golden bytes and malformed input.
 
-use super::samples::{self, Said, decode, encode};
+use super::testing::{self, Said, decode, encode};
 use super::*;
 use crate::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use crate::message::{Body, Put, Quorum, Reply, Request};
@@ -32,7 +32,7 @@ fn hex(bytes: &[u8]) -> String {
 
 #[test]
 fn every_sample_round_trips() {
-    for said in samples::all() {
+    for said in testing::all() {
         let frame = frame_of(encode(&said));
         assert_eq!(decode(&frame).expect("what we write we read"), said);
     }
@@ -40,7 +40,7 @@ fn every_sample_round_trips() {
 
 #[test]
 fn frames_decode_in_order_for_any_chunk_size() {
-    let all = samples::one_of_each();
+    let all = testing::one_of_each();
     let stream: Vec<u8> = all.iter().flat_map(|said| encode(said).to_vec()).collect();
     for step in [1, 2, 3, 7, 16, 17, 18, 100, stream.len()] {
         let mut buffer = BytesMut::new();
@@ -59,16 +59,16 @@ fn frames_decode_in_order_for_any_chunk_size() {
 #[test]
 fn every_kind_matches_the_golden_file() {
     let golden = include_str!("../../tests/golden/frames.txt");
-    let now: Vec<String> = samples::one_of_each()
+    let now: Vec<String> = testing::one_of_each()
         .iter()
-        .chain(&samples::typed())
+        .chain(&testing::typed())
         .map(|said| {
             let bytes = encode(said);
             let kind = Kind::from_number(bytes[4]).expect("a kind");
             format!("{} {} {}", kind as u8, kind.name(), hex(&bytes))
         })
         .collect();
-    let kinds: Vec<u8> = samples::one_of_each().iter().map(|said| encode(said)[4]).collect();
+    let kinds: Vec<u8> = testing::one_of_each().iter().map(|said| encode(said)[4]).collect();
     assert_eq!(kinds, Kind::ALL.iter().map(|kind| *kind as u8).collect::<Vec<u8>>(), "one sample of each kind");
     let golden: Vec<&str> = golden.lines().filter(|line| !line.starts_with('#')).collect();
     assert_eq!(golden, now, "the protocol has changed. If it was meant to: a new version, and\n{}", now.join("\n"));
@@ -184,7 +184,7 @@ fn unknown_kinds_and_malformed_bodies_are_recoverable() {
 
 #[test]
 fn invalid_content_types_are_rejected_on_decode() {
-    let [put, found, _] = &samples::typed()[..] else { panic!("three") };
+    let [put, found, _] = &testing::typed()[..] else { panic!("three") };
     for said in [put, found] {
         let frame = frame_of(encode(said));
         assert_eq!(&decode(&frame).expect("what we write we read"), said);
@@ -204,7 +204,7 @@ fn invalid_content_types_are_rejected_on_decode() {
 
 #[test]
 fn appended_fields_are_ignored_in_every_kind() {
-    for said in samples::all() {
+    for said in testing::all() {
         let frame = frame_of(encode(&said));
         let body = frame.body();
         let mut rest = body;
@@ -223,7 +223,7 @@ fn appended_fields_are_ignored_in_every_kind() {
 
 #[test]
 fn a_missing_field_is_an_error_in_every_kind() {
-    for said in samples::one_of_each() {
+    for said in testing::one_of_each() {
         let frame = frame_of(encode(&said));
         let mut rest = frame.body();
         let fields = rmp::decode::read_array_len(&mut rest).expect("every body is an array");
@@ -277,7 +277,7 @@ fn deep_nesting_is_refused_or_skipped_without_a_deep_stack() {
 fn a_claimed_count_is_refused_before_anything_is_allocated() {
     // Each declares an array, byte string, string or map of length `u32::MAX`, inserted at every offset of every kind.
     for claim in [&b"\xdd\xff\xff\xff\xff"[..], b"\xc6\xff\xff\xff\xff", b"\xdb\xff\xff\xff\xff", b"\xdf\xff\xff\xff\xff"] {
-        for said in samples::one_of_each() {
+        for said in testing::one_of_each() {
             let frame = frame_of(encode(&said));
             for at in 0..frame.body().len() {
                 let body = [&frame.body()[..at], claim, &frame.body()[at..]].concat();
@@ -292,7 +292,7 @@ fn a_claimed_count_is_refused_before_anything_is_allocated() {
 #[test]
 fn mutated_frames_are_rejected_or_round_trip() {
     let corpus: Vec<Vec<u8>> =
-        samples::all().iter().map(|said| encode(said).to_vec()).filter(|bytes| bytes.len() < 5_000).collect();
+        testing::all().iter().map(|said| encode(said).to_vec()).filter(|bytes| bytes.len() < 5_000).collect();
     let mut random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     let mut draw = |below: usize| rand_below(&mut random, below);
     let (mut understood, mut malformed, mut cut) = (0u32, 0u32, 0u32);

@@ -1,9 +1,9 @@
 //! Sample frames for tests: a typical one of each kind, plus edge cases.
 
-mod odd;
+mod edge_cases;
 mod peers;
 
-pub(super) use odd::{all, typed};
+pub(super) use edge_cases::{all, typed};
 
 use super::*;
 use crate::message::*;
