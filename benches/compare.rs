@@ -6,7 +6,7 @@
 mod two_owners;
 
 use std::time::Instant;
-use two_owners::{TwoOwners, counted, scattered};
+use two_owners::{TwoOwners, random_key, sequential_key};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -17,16 +17,16 @@ fn main() {
         "{:<10} {:>12} {:>12} {:>8} {:>10}   of {keys} keys in one partition",
         "keys", "differences", "bytes", "frames", "ms of CPU"
     );
-    for (kind, name) in [("counted", counted as fn(u64) -> String), ("scattered", scattered)] {
+    for (kind, name) in [("counted", sequential_key as fn(u64) -> String), ("scattered", random_key)] {
         let mut owners = TwoOwners::new(&format!("bench-compare-{kind}"));
         owners.fill((0..keys).map(name));
         for count in [0, 10, 100, 1_000, 10_000].into_iter().filter(|count| *count <= keys) {
             if count > 0 {
-                owners.differ(count, keys, name);
+                owners.diverge(count, keys, name);
             }
-            let begin = Instant::now();
+            let started = Instant::now();
             let cost = owners.pull(0);
-            let ms = begin.elapsed().as_secs_f64() * 1_000.0;
+            let ms = started.elapsed().as_secs_f64() * 1_000.0;
             assert!(owners.are_equal(), "{count} differences were not all found");
             println!("{kind:<10} {count:>12} {:>12} {:>8} {ms:>10.2}", cost.bytes, cost.frames);
         }

@@ -6,7 +6,7 @@
 //!
 //! Run with `cargo bench --bench log`. `HENGE_BENCH_DIR` selects the directory in which a scratch directory is created.
 
-use henge::message::Position;
+use henge::message::Lsn;
 use henge::server::file_disk::FileDisk;
 use henge::storage::{Disk, DiskDone, DiskJob, Log, Mode, OpenFiles, OpenOptions, PrepareSegment, Record, execute, open};
 use std::path::PathBuf;
@@ -33,16 +33,16 @@ fn main() {
         let mut rounds = Vec::new();
         for round in 0..=ROUNDS {
             let with_log = log_round(&mut log, &mut threads, waiters);
-            let without = raw.round(&disk, waiters);
+            let baseline = raw.round(&disk, waiters);
             // Round 0 is a warm-up.
             if round > 0 {
-                rounds.push((with_log, without));
+                rounds.push((with_log, baseline));
             }
         }
         let with_log = median(rounds.iter().map(|(with_log, _)| *with_log));
-        let without = median(rounds.iter().map(|(_, without)| *without));
-        let ratio = median(rounds.iter().map(|(with_log, without)| with_log / without));
-        println!("{waiters:7}   {with_log:13.0}   {without:13.0}   {ratio:5.2}");
+        let baseline = median(rounds.iter().map(|(_, baseline)| *baseline));
+        let ratio = median(rounds.iter().map(|(with_log, baseline)| with_log / baseline));
+        println!("{waiters:7}   {with_log:13.0}   {baseline:13.0}   {ratio:5.2}");
         drop(threads);
     }
     let _ = std::fs::remove_dir_all(&root);
@@ -52,10 +52,10 @@ fn wall_ms() -> u64 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-fn median(figures: impl Iterator<Item = f64>) -> f64 {
-    let mut figures: Vec<f64> = figures.collect();
-    figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
+fn median(samples: impl Iterator<Item = f64>) -> f64 {
+    let mut samples: Vec<f64> = samples.collect();
+    samples.sort_by(f64::total_cmp);
+    samples[samples.len() / 2]
 }
 
 /// The WAL writer and segment preparation threads, with a shared completion queue.
@@ -69,14 +69,14 @@ struct Threads {
 
 impl Threads {
     fn new(disk: &Arc<FileDisk>) -> Threads {
-        let (into, done) = channel();
+        let (done_tx, done) = channel();
         let start = || {
             let (jobs, queue) = channel::<DiskJob>();
-            let (disk, into) = (disk.clone(), into.clone());
+            let (disk, done_tx) = (disk.clone(), done_tx.clone());
             std::thread::spawn(move || {
                 let mut files = OpenFiles::default();
                 while let Ok(job) = queue.recv() {
-                    if into.send(execute(&*disk, &mut files, job)).is_err() {
+                    if done_tx.send(execute(&*disk, &mut files, job)).is_err() {
                         break;
                     }
                 }
@@ -87,9 +87,9 @@ impl Threads {
     }
 
     fn prepare(&mut self, mut job: PrepareSegment) {
-        let [(old, size), present] = self.last;
+        let [(old, size), current] = self.last;
         job.of = (size == job.segment.size).then_some(old);
-        self.last = [present, (job.segment.id, job.segment.size)];
+        self.last = [current, (job.segment.id, job.segment.size)];
         self.prepare.send(DiskJob::Prepare(job)).expect("the thread runs");
     }
 }
@@ -104,11 +104,11 @@ fn log_round(log: &mut Log, threads: &mut Threads, waiters: usize) -> f64 {
         let record = Record::Entry { partition: 300, epoch: 1, key: &key, entry: &entry, gone: &[], retry: None };
         log.append(&record).expect("it is small").position
     };
-    let mut waiting: Vec<Position> = (0..waiters).map(|_| append(log)).collect();
-    let begin = Instant::now();
+    let mut waiting: Vec<Lsn> = (0..waiters).map(|_| append(log)).collect();
+    let started = Instant::now();
     let mut records = 0;
-    while begin.elapsed() < ROUND || log.is_writing() {
-        if begin.elapsed() < ROUND
+    while started.elapsed() < ROUND || log.is_writing() {
+        if started.elapsed() < ROUND
             && let Some(write) = log.take_write(true)
         {
             threads.write.send(DiskJob::Write(write)).expect("the thread runs");
@@ -119,10 +119,10 @@ fn log_round(log: &mut Log, threads: &mut Threads, waiters: usize) -> f64 {
         match threads.done.recv().expect("the threads run") {
             DiskDone::Written(done) => {
                 let durable = log.on_write_done(done).expect("the disk works").durable;
-                let released = waiting.iter().filter(|position| **position <= durable).count();
+                let released = waiting.iter().filter(|lsn| **lsn <= durable).count();
                 records += released;
-                waiting.retain(|position| *position > durable);
-                if begin.elapsed() < ROUND {
+                waiting.retain(|lsn| *lsn > durable);
+                if started.elapsed() < ROUND {
                     waiting.extend((0..released).map(|_| append(log)));
                 }
             }
@@ -130,40 +130,40 @@ fn log_round(log: &mut Log, threads: &mut Threads, waiters: usize) -> f64 {
             _ => unreachable!("nothing else was asked for"),
         }
     }
-    records as f64 / begin.elapsed().as_secs_f64()
+    records as f64 / started.elapsed().as_secs_f64()
 }
 
 /// The baseline: a zero-filled file, overwritten cyclically.
 struct Raw {
     file: <FileDisk as Disk>::File,
-    at: u64,
+    offset: u64,
 }
 
 impl Raw {
     fn new(disk: &FileDisk) -> Raw {
         let file = disk.open("raw", Mode::Create).expect("it can be made");
         let zeros = vec![0; 1 << 20];
-        for at in (0..RAW_FILE_BYTES).step_by(zeros.len()) {
-            disk.write_at(&file, at, &zeros).expect("it can be written");
+        for offset in (0..RAW_FILE_BYTES).step_by(zeros.len()) {
+            disk.write_at(&file, offset, &zeros).expect("it can be written");
         }
         disk.sync(&file).expect("it can be synced");
-        Raw { file, at: 0 }
+        Raw { file, offset: 0 }
     }
 
     /// Records per second.
     fn round(&mut self, disk: &FileDisk, waiters: usize) -> f64 {
         let batch = vec![7; waiters * RECORD_BYTES];
-        let begin = Instant::now();
+        let started = Instant::now();
         let mut records = 0;
-        while begin.elapsed() < ROUND {
-            if self.at + batch.len() as u64 > RAW_FILE_BYTES {
-                self.at = 0;
+        while started.elapsed() < ROUND {
+            if self.offset + batch.len() as u64 > RAW_FILE_BYTES {
+                self.offset = 0;
             }
-            disk.write_at(&self.file, self.at, &batch).expect("it can be written");
+            disk.write_at(&self.file, self.offset, &batch).expect("it can be written");
             disk.sync(&self.file).expect("it can be synced");
-            self.at += batch.len() as u64;
+            self.offset += batch.len() as u64;
             records += waiters;
         }
-        records as f64 / begin.elapsed().as_secs_f64()
+        records as f64 / started.elapsed().as_secs_f64()
     }
 }

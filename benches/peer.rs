@@ -5,7 +5,7 @@
 //! sockets and threads are excluded.
 
 use bytes::{Bytes, BytesMut};
-use henge::message::{Body, Form, Get, Message, Position, Put, Quorum, Reply, Request, SyncMode};
+use henge::message::{Body, Form, Get, Lsn, Message, Put, Quorum, Reply, Request, SyncMode};
 use henge::peer::{Found, Input, Now, Origin, Output, Peer, PeerConfig};
 use henge::ring::{Change, ClusterId, Founder, MemberId};
 use henge::server::file_disk::FileDisk;
@@ -17,17 +17,17 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-struct Machine {
+struct Node {
     peer: Peer,
     disk: FileDisk,
     files: OpenFiles<FileDisk>,
 }
 
 struct Cluster {
-    machines: Vec<Machine>,
+    nodes: Vec<Node>,
     ids: Vec<MemberId>,
     /// Encoded messages in flight, indexed by sender and receiver.
-    mail: [[BytesMut; 3]; 3],
+    in_flight: [[BytesMut; 3]; 3],
     replies_sent: BytesMut,
     inputs: Vec<Input>,
     outbox: Vec<Output>,
@@ -37,15 +37,15 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn new(folder: &Path) -> Cluster {
+    fn new(dir: &Path) -> Cluster {
         let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64;
         let now = Now { monotonic_ms: 1, wall_ms };
-        let machines: Vec<Machine> = (0..3).map(|at| machine(&folder.join(format!("peer-{at}")), at, now)).collect();
-        let ids: Vec<MemberId> = machines.iter().map(|machine| machine.peer.introduction().member).collect();
+        let nodes: Vec<Node> = (0..3).map(|index| node(&dir.join(format!("peer-{index}")), index, now)).collect();
+        let ids: Vec<MemberId> = nodes.iter().map(|node| node.peer.introduction().member).collect();
         let mut cluster = Cluster {
-            machines,
+            nodes,
             ids,
-            mail: Default::default(),
+            in_flight: Default::default(),
             replies_sent: BytesMut::new(),
             inputs: Vec::new(),
             outbox: Vec::new(),
@@ -58,10 +58,10 @@ impl Cluster {
     }
 
     fn form(&mut self) {
-        let founder = |at: usize| Founder {
-            member: self.ids[at],
-            name: format!("p{at}"),
-            address: format!("p{at}:1"),
+        let founder = |index: usize| Founder {
+            member: self.ids[index],
+            name: format!("p{index}"),
+            address: format!("p{index}:1"),
             zone: String::new(),
             weight: 1,
         };
@@ -73,42 +73,42 @@ impl Cluster {
             placement_rule: 1,
             founders: (0..3).map(founder).collect(),
         };
-        for at in 0..3 {
+        for index in 0..3 {
             self.step(
-                at,
+                index,
                 Input::Request { from: Origin { client: 0, request: 0 }, request: Request::Form(Form { change: change.clone() }) },
             );
         }
         for (a, b) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
-            let other = self.machines[b].peer.introduction();
+            let other = self.nodes[b].peer.introduction();
             self.step(a, Input::LinkUp { member: other.member, actor: other.actor, start: other.start });
         }
         self.run();
     }
 
-    fn step(&mut self, at: usize, input: Input) {
-        self.turn_of(at, &mut vec![input]);
+    fn step(&mut self, index: usize, input: Input) {
+        self.handle_batch(index, &mut vec![input]);
     }
 
     /// Processes one batch as the server does: handles the inputs, flushes, and encodes the outputs into connection buffers.
-    fn turn_of(&mut self, at: usize, inputs: &mut Vec<Input>) {
+    fn handle_batch(&mut self, index: usize, inputs: &mut Vec<Input>) {
         let mut outbox = std::mem::take(&mut self.outbox);
-        let peer = &mut self.machines[at].peer;
-        let mut found = if inputs.len() > 1 { peer.look_ahead(inputs.iter()) } else { Found::default() };
+        let peer = &mut self.nodes[index].peer;
+        let mut hints = if inputs.len() > 1 { peer.look_ahead(inputs.iter()) } else { Found::default() };
         for mut input in inputs.drain(..) {
-            let found = found.next_of(&input);
-            peer.take(self.now, &mut input, found, &mut outbox);
+            let hint = hints.next_of(&input);
+            peer.take(self.now, &mut input, hint, &mut outbox);
         }
         peer.settle(self.now, &mut outbox);
         for output in outbox.drain(..) {
             match output {
                 Output::Send { to, message, after } => {
-                    assert_eq!(after, Position(0), "without syncs nothing waits");
+                    assert_eq!(after, Lsn(0), "without syncs nothing waits");
                     let mut frame = BytesMut::new();
                     wire::encode_message(&message, &mut frame).expect("a small message");
                     for to in to {
                         let to = self.ids.iter().position(|id| *id == to).expect("a member");
-                        self.mail[at][to].extend_from_slice(&frame);
+                        self.in_flight[index][to].extend_from_slice(&frame);
                     }
                 }
                 Output::Reply { reply, .. } => {
@@ -117,9 +117,9 @@ impl Cluster {
                     self.last = Some(reply);
                 }
                 Output::Disk(job) => {
-                    let machine = &mut self.machines[at];
-                    let done = execute(&machine.disk, &mut machine.files, job);
-                    machine.peer.step(self.now, Input::Disk(done), &mut Vec::new());
+                    let node = &mut self.nodes[index];
+                    let done = execute(&node.disk, &mut node.files, job);
+                    node.peer.step(self.now, Input::Disk(done), &mut Vec::new());
                 }
                 Output::Members | Output::HangUp => {}
                 Output::StartAnew { reason } | Output::Halt { reason } | Output::Refused { reason } => panic!("{reason}"),
@@ -131,39 +131,39 @@ impl Cluster {
 
     /// Delivers messages until none are left.
     fn run(&mut self) {
-        let start = self.machines[0].peer.introduction().start;
-        while self.mail.iter().flatten().any(|buffer| !buffer.is_empty()) {
-            for at in 0..3 {
+        let start = self.nodes[0].peer.introduction().start;
+        while self.in_flight.iter().flatten().any(|buffer| !buffer.is_empty()) {
+            for index in 0..3 {
                 let mut inputs = std::mem::take(&mut self.inputs);
                 for from in 0..3 {
-                    let mut buffer = self.mail[from][at].split();
+                    let mut buffer = self.in_flight[from][index].split();
                     while let Some(frame) = wire::take_frame(&mut buffer, 1 << 24).expect("whole") {
                         let message: Message = wire::decode_message(&frame).expect("a message");
                         inputs.push(Input::Message { from: self.ids[from], start, message });
                     }
                 }
-                self.turn_of(at, &mut inputs);
+                self.handle_batch(index, &mut inputs);
                 self.inputs = inputs;
             }
         }
     }
 
     fn flush(&mut self) {
-        for at in 0..3 {
-            let machine = &mut self.machines[at];
-            if let Some(job) = machine.peer.take_log_write(self.now) {
-                let done = execute(&machine.disk, &mut machine.files, job);
-                self.step(at, Input::Disk(done));
+        for index in 0..3 {
+            let node = &mut self.nodes[index];
+            if let Some(job) = node.peer.take_log_write(self.now) {
+                let done = execute(&node.disk, &mut node.files, job);
+                self.step(index, Input::Disk(done));
             }
         }
         self.run();
     }
 
     /// Sends 16 requests to each peer, each through the codec, and writes the logs once.
-    fn turn(&mut self, first: u64, request: &mut impl FnMut(u64) -> Request) {
-        for at in 0..3 {
+    fn send_batch(&mut self, first: u64, request: &mut impl FnMut(u64) -> Request) {
+        for index in 0..3 {
             let mut buffer = BytesMut::new();
-            for count in (first..first + BATCH).filter(|count| (count % 3) as usize == at) {
+            for count in (first..first + BATCH).filter(|count| (count % 3) as usize == index) {
                 wire::encode_request(count, &request(count), &mut buffer).expect("a small request");
             }
             let mut inputs = std::mem::take(&mut self.inputs);
@@ -171,31 +171,31 @@ impl Cluster {
                 let request = wire::decode_request(&frame).expect("a request");
                 inputs.push(Input::Request { from: Origin { client: 0, request: frame.id() }, request });
             }
-            self.turn_of(at, &mut inputs);
+            self.handle_batch(index, &mut inputs);
             self.inputs = inputs;
         }
         self.run();
         self.flush();
         self.now.monotonic_ms += 1;
         if first.is_multiple_of(BATCH * 256) {
-            (0..3).for_each(|at| self.step(at, Input::Wake));
+            (0..3).for_each(|index| self.step(index, Input::Wake));
         }
     }
 
     fn drive(&mut self, name: &str, seconds: f64, mut request: impl FnMut(u64) -> Request) {
-        let (begin, first) = (Instant::now(), self.replies);
+        let (started, first) = (Instant::now(), self.replies);
         let mut count = 0;
-        while begin.elapsed().as_secs_f64() < seconds {
-            self.turn(count, &mut request);
+        while started.elapsed().as_secs_f64() < seconds {
+            self.send_batch(count, &mut request);
             count += BATCH;
         }
-        let taken = begin.elapsed();
+        let elapsed = started.elapsed();
         assert_eq!(self.replies - first, count, "every request was answered");
         assert!(!matches!(self.last, Some(Reply::Failed(_))), "{:?}", self.last);
         println!(
             "{name:<28} {:>8.0} ns a request {:>12.0} requests/s {count:>10} requests",
-            taken.as_nanos() as f64 / count as f64,
-            count as f64 / taken.as_secs_f64()
+            elapsed.as_nanos() as f64 / count as f64,
+            count as f64 / elapsed.as_secs_f64()
         );
     }
 }
@@ -203,22 +203,23 @@ impl Cluster {
 /// Requests per batch, across all peers.
 const BATCH: u64 = 48;
 
-fn machine(folder: &Path, at: u64, now: Now) -> Machine {
-    std::fs::create_dir_all(folder).expect("a temporary folder");
-    let disk = FileDisk::open(folder).expect("nobody else uses it");
-    let options = StoreOptions { sync: SyncMode::Never, cache_bytes: 1 << 30, log: OpenOptions::new(now.wall_ms, at + 1) };
+fn node(dir: &Path, index: u64, now: Now) -> Node {
+    std::fs::create_dir_all(dir).expect("a temporary folder");
+    let disk = FileDisk::open(dir).expect("nobody else uses it");
+    let options = StoreOptions { sync: SyncMode::Never, cache_bytes: 1 << 30, log: OpenOptions::new(now.wall_ms, index + 1) };
     let (store, _) = Store::open(&disk, &options).expect("an empty store");
-    let config = PeerConfig { name: format!("p{at}"), address: format!("p{at}:1"), zone: String::new(), weight: 1, hedges: true };
-    Machine { peer: Peer::new(store, config, at, now), disk, files: OpenFiles::default() }
+    let config =
+        PeerConfig { name: format!("p{index}"), address: format!("p{index}:1"), zone: String::new(), weight: 1, hedges: true };
+    Node { peer: Peer::new(store, config, index, now), disk, files: OpenFiles::default() }
 }
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
     let mut numbers = arguments.iter().filter_map(|argument| argument.parse::<f64>().ok());
     let (seconds, key_count) = (numbers.next().unwrap_or(2.0), numbers.next().unwrap_or(100_000.0) as u64);
-    let wanted: Vec<&String> = arguments.iter().filter(|argument| argument.parse::<f64>().is_err()).collect();
-    let folder = std::env::temp_dir().join(format!("henge-bench-peer-{}", std::process::id()));
-    let mut cluster = Cluster::new(&folder);
+    let filter: Vec<&String> = arguments.iter().filter(|argument| argument.parse::<f64>().is_err()).collect();
+    let dir = std::env::temp_dir().join(format!("henge-bench-peer-{}", std::process::id()));
+    let mut cluster = Cluster::new(&dir);
     let keys: Vec<Bytes> = (0..key_count).map(|n| Bytes::from(format!("user:{n:08}"))).collect();
     let key = |n: u64| keys[(n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % key_count) as usize].clone();
     let put = |key: Bytes, body: Body| {
@@ -244,11 +245,11 @@ fn main() {
     for (value, body) in values {
         // Load every key before measuring.
         for first in (0..key_count).step_by(BATCH as usize) {
-            cluster.turn(first, &mut |n| put(keys[(n % key_count) as usize].clone(), body.clone()));
+            cluster.send_batch(first, &mut |n| put(keys[(n % key_count) as usize].clone(), body.clone()));
         }
         let names = [format!("put, {value}"), format!("get, {value}")];
         let [puts, gets] =
-            names.map(|name| (wanted.is_empty() || wanted.iter().any(|wanted| name.contains(*wanted))).then_some(name));
+            names.map(|name| (filter.is_empty() || filter.iter().any(|filter| name.contains(*filter))).then_some(name));
         if let Some(name) = puts {
             cluster.drive(&name, seconds, |n| put(key(n), body.clone()));
         }
@@ -257,5 +258,5 @@ fn main() {
         }
     }
     drop(cluster);
-    let _ = std::fs::remove_dir_all(&folder);
+    let _ = std::fs::remove_dir_all(&dir);
 }

@@ -14,7 +14,7 @@ const STRUCTURES: [&str; 3] = ["trie", "BTreeMap", "hashbrown"];
 const SHAPES: [&str; 2] = ["random", "user"];
 
 /// An index under test.
-trait Directory: Default {
+trait Index: Default {
     fn insert(&mut self, key: &[u8], slot: Slot);
     fn get(&self, key: &[u8]) -> Option<Slot>;
     /// Self-reported memory use in bytes, or 0 if not tracked.
@@ -23,7 +23,7 @@ trait Directory: Default {
     }
 }
 
-impl Directory for Trie {
+impl Index for Trie {
     fn insert(&mut self, key: &[u8], slot: Slot) {
         Trie::insert(self, key, slot);
     }
@@ -35,7 +35,7 @@ impl Directory for Trie {
     }
 }
 
-impl Directory for BTreeMap<Box<[u8]>, Slot> {
+impl Index for BTreeMap<Box<[u8]>, Slot> {
     fn insert(&mut self, key: &[u8], slot: Slot) {
         BTreeMap::insert(self, key.into(), slot);
     }
@@ -44,7 +44,7 @@ impl Directory for BTreeMap<Box<[u8]>, Slot> {
     }
 }
 
-impl Directory for hashbrown::HashMap<Box<[u8]>, Slot> {
+impl Index for hashbrown::HashMap<Box<[u8]>, Slot> {
     fn insert(&mut self, key: &[u8], slot: Slot) {
         hashbrown::HashMap::insert(self, key.into(), slot);
     }
@@ -55,11 +55,11 @@ impl Directory for hashbrown::HashMap<Box<[u8]>, Slot> {
 
 /// Results from one child process.
 #[derive(Clone, Copy, Default)]
-struct Figures {
+struct Measurement {
     /// Resident bytes per key, excluding the key itself.
     resident: f64,
     /// The same, as reported by the structure.
-    own: f64,
+    reported: f64,
     inserts: f64,
     gets: f64,
 }
@@ -136,7 +136,7 @@ fn resident_bytes() -> f64 {
 }
 
 /// Runs in the child: builds one structure, looks up every key in a different order, and prints the results.
-fn measure<D: Directory>(shape: &str, count: u64) {
+fn measure<D: Index>(shape: &str, count: u64) {
     let mut buffer = [0; 24];
     // Measure key generation, to subtract it later.
     let start = cpu_seconds();
@@ -144,44 +144,44 @@ fn measure<D: Directory>(shape: &str, count: u64) {
     for index in 0..count {
         sink ^= partition(key(shape, index, count, 1, &mut buffer));
     }
-    let making = cpu_seconds() - start;
-    let mut directories: Vec<D> = (0..PARTITIONS).map(|_| D::default()).collect();
+    let keygen_seconds = cpu_seconds() - start;
+    let mut indexes: Vec<D> = (0..PARTITIONS).map(|_| D::default()).collect();
     let resident = resident_bytes();
     let start = cpu_seconds();
     for index in 0..count {
         let key = key(shape, index, count, 1, &mut buffer);
-        directories[partition(key)].insert(key, slot(index));
+        indexes[partition(key)].insert(key, slot(index));
     }
-    let inserting = cpu_seconds() - start - making;
+    let insert_seconds = cpu_seconds() - start - keygen_seconds;
     let resident = resident_bytes() - resident;
     let start = cpu_seconds();
     let mut found = 0;
     for index in 0..count {
         let key = key(shape, index, count, 1 << 20, &mut buffer);
-        found += u64::from(directories[partition(key)].get(key).is_some_and(|slot| slot.author == 1));
+        found += u64::from(indexes[partition(key)].get(key).is_some_and(|slot| slot.author == 1));
     }
-    let getting = cpu_seconds() - start - making;
+    let get_seconds = cpu_seconds() - start - keygen_seconds;
     assert_eq!(found, count, "every key is found (sink {sink})");
     let key_bytes = key(shape, 0, count, 1, &mut buffer).len() as f64;
-    let own = directories.iter().map(Directory::bytes).sum::<usize>() as f64;
+    let reported = indexes.iter().map(Index::bytes).sum::<usize>() as f64;
     let per_key = |bytes: f64| bytes / count as f64 - key_bytes;
-    println!("{} {} {} {}", per_key(resident), per_key(own), count as f64 / inserting, count as f64 / getting);
+    println!("{} {} {} {}", per_key(resident), per_key(reported), count as f64 / insert_seconds, count as f64 / get_seconds);
 }
 
 /// Runs this program again for one structure.
-fn in_a_child(structure: &str, shape: &str, count: u64) -> Figures {
+fn measure_in_child(structure: &str, shape: &str, count: u64) -> Measurement {
     let program = std::env::current_exe().expect("a program knows its path");
     let output = Command::new(program).args(["child", structure, shape, &count.to_string()]).output().expect("a child starts");
     assert!(output.status.success(), "{structure} {shape}: {}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout).expect("figures are text");
-    let figures: Vec<f64> = text.split_whitespace().map(|figure| figure.parse().expect("a figure")).collect();
-    Figures { resident: figures[0], own: figures[1], inserts: figures[2], gets: figures[3] }
+    let values: Vec<f64> = text.split_whitespace().map(|metric| metric.parse().expect("a figure")).collect();
+    Measurement { resident: values[0], reported: values[1], inserts: values[2], gets: values[3] }
 }
 
-fn median(figures: impl Iterator<Item = f64>) -> f64 {
-    let mut figures: Vec<f64> = figures.collect();
-    figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
 }
 
 fn main() {
@@ -203,18 +203,19 @@ fn main() {
     println!("| keys   | structure | resident B | own count B | M inserts/s |     × |  M gets/s |     × |");
     println!("|--------|-----------|-----------:|------------:|------------:|------:|----------:|------:|");
     for shape in SHAPES {
-        let measured: Vec<[Figures; 3]> =
-            (0..rounds).map(|_| STRUCTURES.map(|structure| in_a_child(structure, shape, count))).collect();
+        let measured: Vec<[Measurement; 3]> =
+            (0..rounds).map(|_| STRUCTURES.map(|structure| measure_in_child(structure, shape, count))).collect();
         for (at, structure) in STRUCTURES.iter().enumerate() {
-            let of = |figure: fn(&Figures) -> f64| median(measured.iter().map(|round| figure(&round[at])));
-            let ratio = |figure: fn(&Figures) -> f64| median(measured.iter().map(|round| figure(&round[at]) / figure(&round[1])));
-            let own = if *structure == "trie" { format!("{:.1}", of(|f| f.own)) } else { "-".to_owned() };
+            let median_of = |metric: fn(&Measurement) -> f64| median(measured.iter().map(|round| metric(&round[at])));
+            let ratio =
+                |metric: fn(&Measurement) -> f64| median(measured.iter().map(|round| metric(&round[at]) / metric(&round[1])));
+            let reported = if *structure == "trie" { format!("{:.1}", median_of(|f| f.reported)) } else { "-".to_owned() };
             println!(
-                "| {shape:6} | {structure:9} | {:10.1} | {own:>11} | {:11.2} | {:5.2} | {:9.2} | {:5.2} |",
-                of(|f| f.resident),
-                of(|f| f.inserts) / 1e6,
+                "| {shape:6} | {structure:9} | {:10.1} | {reported:>11} | {:11.2} | {:5.2} | {:9.2} | {:5.2} |",
+                median_of(|f| f.resident),
+                median_of(|f| f.inserts) / 1e6,
                 ratio(|f| f.inserts),
-                of(|f| f.gets) / 1e6,
+                median_of(|f| f.gets) / 1e6,
                 ratio(|f| f.gets),
             );
         }

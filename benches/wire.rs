@@ -23,7 +23,7 @@ fn measure(name: &str, encode: impl Fn(u64, &mut BytesMut), decode: impl Fn(&Fra
         let (mut writing, mut reading) = (0, 0);
         for _ in 0..BATCHES {
             out.reserve(BATCH * 512);
-            let begun = Instant::now();
+            let started = Instant::now();
             for id in 0..BATCH as u64 {
                 encode(id, &mut out);
             }
@@ -33,7 +33,7 @@ fn measure(name: &str, encode: impl Fn(u64, &mut BytesMut), decode: impl Fn(&Fra
                 decode(&frame);
             }
             reading += written.elapsed().as_nanos();
-            writing += (written - begun).as_nanos();
+            writing += (written - started).as_nanos();
         }
         let per_frame = |ns: u128| ns as f64 / (BATCH * BATCHES) as f64;
         (encode_ns, decode_ns) = (encode_ns.min(per_frame(writing)), decode_ns.min(per_frame(reading)));
@@ -106,9 +106,9 @@ fn main() {
         expiry_ms: 0,
     };
     // Baseline: the refcounting that every frame costs as a slice of the receive buffer.
-    let mut alone = [0; 141];
-    alone[3] = 137;
-    measure("(a frame alone, not looked into)", |_, out| out.extend_from_slice(&alone), |_| {});
+    let mut empty_frame = [0; 141];
+    empty_frame[3] = 137;
+    measure("(a frame alone, not looked into)", |_, out| out.extend_from_slice(&empty_frame), |_| {});
     let operation = OperationId(0x6553_f100_0000_0007);
 
     let whole_put = request("put, 100 bytes", Request::Put(put.clone())) + reply("written, 2 acks", Reply::Written(receipt));
@@ -120,7 +120,7 @@ fn main() {
             operation,
             key: key.clone(),
             entry: value.clone(),
-            naming: Naming::Nothing,
+            naming: DotReport::Nothing,
             owed: vec![],
             relief: false,
         }),

@@ -3,20 +3,20 @@
 #[path = "harness/two_owners.rs"]
 mod two_owners;
 
-use two_owners::{Cost, TwoOwners, counted, scattered};
+use two_owners::{Cost, TwoOwners, random_key, sequential_key};
 
 const KEYS: u64 = 100_000;
 
 #[test]
 fn anti_entropy_traffic_scales_with_the_number_of_differences() {
-    for (kind, name) in [("counted", counted as fn(u64) -> String), ("scattered", scattered)] {
+    for (kind, name) in [("counted", sequential_key as fn(u64) -> String), ("scattered", random_key)] {
         let mut owners = TwoOwners::new(&format!("comparing-bytes-{kind}"));
         owners.fill((0..KEYS).map(name));
         let equal = owners.pull(0);
         assert!(equal.frames == 2 && equal.bytes < 100, "{equal:?}");
         let mut costs: Vec<(u64, Cost)> = Vec::new();
         for (count, bytes_max) in [(10, 8 << 10), (1_000, 300 << 10)] {
-            owners.differ(count, KEYS, name);
+            owners.diverge(count, KEYS, name);
             assert!(!owners.are_equal(), "else nothing is measured");
             let cost = owners.pull(0);
             assert!(owners.are_equal(), "{count} {kind} differences were not all found");

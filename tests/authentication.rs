@@ -1,8 +1,8 @@
 //! With a secret, input that precedes the sender's proof affects only its own connection.
 
-use crate::errors::Raw;
-use crate::harness::{Folder, PATIENCE, Peer, free_ports, henge, says, until};
-use crate::stale_data_dir::copy_folder;
+use crate::errors::RawConnection;
+use crate::harness::{Folder, Peer, TIMEOUT, assert_contains, free_ports, henge, until};
+use crate::stale_data_dir::copy_dir;
 use bytes::BytesMut;
 use henge::client::{Client, ClientError, Connection, Options};
 use henge::message::{Reply, Request, Status};
@@ -30,7 +30,7 @@ fn peer_with_secret(folder: &Folder, name: &str) -> Peer {
 
 async fn status(peer: &mut Peer) -> Status {
     until("a status", async || {
-        assert!(peer.is_running(), "{}", peer.complained());
+        assert!(peer.is_running(), "{}", peer.stderr());
         match Connection::open(&peer.address, &options()).await.ok()?.request(&Request::Status).await {
             Ok(Reply::Status(status)) => Some(*status),
             _ => None,
@@ -71,7 +71,7 @@ fn hello(role: Role, has_secret: bool) -> Vec<u8> {
 
 /// Handshakes without a valid proof. They claim a later generation of `peer`, which would make the real one an old copy.
 async fn unproven_handshakes(peer: &Peer) -> Vec<Vec<u8>> {
-    let mut raw = Raw::open(&peer.address).await;
+    let mut raw = RawConnection::open(&peer.address).await;
     raw.send(&hello(Role::Client, true)).await;
     let Role::Peer(real) = decode_hello(&raw.frame().await.unwrap()).unwrap().role else { panic!("expected a peer") };
     let later = Role::Peer(Identity { start: Start(real.start.0 + 100_000), previous: real.start, ..real });
@@ -83,11 +83,11 @@ async fn unproven_handshakes(peer: &Peer) -> Vec<Vec<u8>> {
     prefixes.into_iter().map(|prefix| [prefix, refusal.clone()].concat()).collect()
 }
 
-/// Answers the next connection's hello with `answer`, and waits until the dialler hangs up.
-async fn answer_dial(listener: &TcpListener, answer: &[u8]) {
-    let mut raw = Raw::new(timeout(PATIENCE, listener.accept()).await.expect("another dial").unwrap().0);
+/// Answers the next connection's hello with `response`, and waits until the dialler hangs up.
+async fn answer_dial(listener: &TcpListener, response: &[u8]) {
+    let mut raw = RawConnection::new(timeout(TIMEOUT, listener.accept()).await.expect("another dial").unwrap().0);
     raw.frame().await;
-    raw.send(answer).await;
+    raw.send(response).await;
     while raw.frame().await.is_some() {}
 }
 
@@ -100,19 +100,19 @@ fn assert_sanitized(text: &str) {
 async fn a_listener_without_the_secret_only_fails_the_dial() {
     let folder = Folder::new("auth-dialler");
     let [mut dialler, mut other] = linked_pair(&folder).await;
-    let answers = unproven_handshakes(&other).await;
+    let responses = unproven_handshakes(&other).await;
     assert!(other.stop().await.success());
     let listener = TcpListener::bind(&other.address).await.unwrap();
-    for answer in answers {
-        answer_dial(&listener, &answer).await;
+    for response in responses {
+        answer_dial(&listener, &response).await;
         assert!(status(&mut dialler).await.links.iter().all(|link| !link.up));
     }
     drop(listener);
     start(&mut other).await;
     wait_for_link(&mut dialler).await;
     assert!(!dialler.dir.join("REFUSED").exists());
-    says(&dialler.complained(), &["refused before authentication"]);
-    assert_sanitized(&dialler.complained());
+    assert_contains(&dialler.stderr(), &["refused before authentication"]);
+    assert_sanitized(&dialler.stderr());
 }
 
 #[tokio::test]
@@ -121,15 +121,15 @@ async fn a_caller_without_the_secret_changes_nothing() {
     let [mut other, acceptor] = linked_pair(&folder).await;
     let mut attempts = unproven_handshakes(&other).await;
     attempts.push([hello(Role::Client, true), frame(|out| encode_request(1, &Request::Describe, out))].concat());
-    let before = acceptor.complained().len();
+    let before = acceptor.stderr().len();
     for attempt in attempts {
-        let mut raw = Raw::open(&acceptor.address).await;
+        let mut raw = RawConnection::open(&acceptor.address).await;
         raw.send(&attempt).await;
         while let Some(frame) = raw.frame().await {
             assert!(decode_hello(&frame).is_ok() || henge::wire::decode_refused(&frame).is_ok(), "{frame:?}");
         }
     }
-    let log = acceptor.complained().split_off(before);
+    let log = acceptor.stderr().split_off(before);
     assert!(!log.contains("FORGED") && !log.contains("link up") && !log.contains("link down"), "{log}");
     assert!(other.stop().await.success());
     start(&mut other).await;
@@ -143,13 +143,13 @@ async fn the_client_rejects_a_listener_without_the_secret_and_tries_the_next_add
     let mut peer = peer_with_secret(&folder, "peer");
     peer.arguments.push("--found".into());
     let cluster = start(&mut peer).await.member.cluster;
-    for answer in unproven_handshakes(&peer).await {
+    for response in unproven_handshakes(&peer).await {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addresses = [listener.local_addr().unwrap().to_string(), peer.address.clone()];
-        let (alone, ()) = tokio::join!(Client::connect(&addresses[..1], options()), answer_dial(&listener, &answer));
+        let (alone, ()) = tokio::join!(Client::connect(&addresses[..1], options()), answer_dial(&listener, &response));
         let Err(ClientError::Refused { message, .. }) = alone else { panic!("expected a refusal") };
         assert_sanitized(&message);
-        let (client, ()) = tokio::join!(Client::connect(&addresses, options()), answer_dial(&listener, &answer));
+        let (client, ()) = tokio::join!(Client::connect(&addresses, options()), answer_dial(&listener, &response));
         assert_eq!(client.unwrap().known_ring().map(|ring| ring.cluster), cluster);
     }
 }
@@ -162,7 +162,7 @@ async fn an_old_copy_is_stopped_whichever_side_dials() {
         let (mut copy, mut other) = if copy_dials { (dialler, acceptor) } else { (acceptor, dialler) };
         assert!(copy.stop().await.success());
         let backup = copy.dir.with_extension("backup");
-        copy_folder(&copy.dir, &backup);
+        copy_dir(&copy.dir, &backup);
         let newest = start(&mut copy).await.member.start;
         until("the new generation", async || (status(&mut other).await.gossip.others[0].start == newest).then_some(())).await;
         assert!(copy.stop().await.success());
@@ -170,9 +170,9 @@ async fn an_old_copy_is_stopped_whichever_side_dials() {
         if copy_dials {
             copy.address = format!("127.0.0.1:{}", free_ports(1));
         }
-        let (code, log) = copy.refuse().await;
+        let (code, log) = copy.run_until_exit().await;
         assert_eq!(code, Some(1), "{log}");
-        says(&log, &["copy of its data directory"]);
+        assert_contains(&log, &["copy of its data directory"]);
         assert!(copy.dir.join("REFUSED").exists() && other.is_running());
     }
 }
@@ -183,16 +183,16 @@ async fn unauthenticated_connections_give_way_at_the_connection_limit() {
     const LIMIT: usize = 64;
     let folder = Folder::new("auth-limit");
     let mut peer = peer_with_secret(&folder, "peer");
-    peer.within = ["sh", "-c", "ulimit -n 128 && exec \"$@\"", "sh"].map(String::from).into();
+    peer.wrapper = ["sh", "-c", "ulimit -n 128 && exec \"$@\"", "sh"].map(String::from).into();
     start(&mut peer).await;
     let (mut idle, mut clients) = (Vec::new(), Vec::new());
     for _ in 0..LIMIT {
-        idle.push(Raw::open(&peer.address).await);
+        idle.push(RawConnection::open(&peer.address).await);
     }
     for _ in 0..LIMIT {
         clients.push(Connection::open(&peer.address, &options()).await.expect("an idle connection is evicted"));
     }
-    assert_eq!(Raw::open(&peer.address).await.refused().await.code, RefusalCode::TooManyConnections);
+    assert_eq!(RawConnection::open(&peer.address).await.refused().await.code, RefusalCode::TooManyConnections);
     for client in &mut clients {
         assert!(matches!(client.request(&Request::Describe).await, Ok(Reply::Description(_))));
     }

@@ -2,7 +2,7 @@
 
 use crate::harness;
 use crate::harness::values::{bytes, document, key, put, read_all, value, write};
-use crate::harness::{Cluster, Folder, Peer, henge, says, until};
+use crate::harness::{Cluster, Folder, Peer, assert_contains, henge, until};
 use henge::ring::partition_of;
 use std::path::PathBuf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -12,7 +12,7 @@ const DOCUMENTS: usize = 300;
 const HEADER_BYTES: usize = 4_096;
 
 /// The segments of a peer's log, in order, and their bytes.
-fn log_of(peer: &Peer) -> Vec<(PathBuf, Vec<u8>)> {
+fn read_segments(peer: &Peer) -> Vec<(PathBuf, Vec<u8>)> {
     let entries = std::fs::read_dir(peer.dir.join("log")).expect("a log");
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("listed").path()).collect();
     paths.sort();
@@ -22,7 +22,7 @@ fn log_of(peer: &Peer) -> Vec<(PathBuf, Vec<u8>)> {
 /// The last written segment: its path, its bytes and the end offset of its records.
 fn end_of_log(peer: &Peer) -> (PathBuf, Vec<u8>, usize) {
     let written = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    let segments = log_of(peer).into_iter().map(|(path, bytes)| (written(&bytes), path, bytes));
+    let segments = read_segments(peer).into_iter().map(|(path, bytes)| (written(&bytes), path, bytes));
     // Skip preallocated segments, which contain only a header.
     let (end, path, bytes) = segments.rev().find(|(end, ..)| *end > HEADER_BYTES).expect("a segment with records");
     (path, bytes, end)
@@ -47,7 +47,7 @@ async fn a_torn_log_is_truncated_and_other_replicas_serve_the_rest() {
     std::fs::write(&path, &bytes).expect("written");
 
     cluster.peers[0].start().await;
-    says(&cluster.peers[0].complained(), &["log replay complete", "cut_bytes="]);
+    assert_contains(&cluster.peers[0].stderr(), &["log replay complete", "cut_bytes="]);
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
     // Read repair has updated the first peer for the keys just read. New writes must work too.
@@ -61,46 +61,50 @@ async fn a_torn_log_is_truncated_and_other_replicas_serve_the_rest() {
 async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
     let mut cluster = with_one_stopped("damage-rot").await;
     let peer = &mut cluster.peers[0];
-    let (path, sound, end) = end_of_log(peer);
+    let (path, intact, end) = end_of_log(peer);
     let name = format!("log/{}", path.file_name().expect("a name").to_string_lossy());
 
     // A crash cannot make a file shorter than the size in its header.
-    std::fs::write(&path, &sound[..end - 101]).expect("written");
-    let before = log_of(peer);
-    let (code, said) = peer.refuse().await;
-    assert_eq!(code, Some(4), "{said}");
-    says(&said, &[&name, "is damaged", &format!("it has {} bytes", end - 101), "its header specifies", "Nothing was changed"]);
-    assert!(log_of(peer) == before, "the refusal has changed the log");
+    std::fs::write(&path, &intact[..end - 101]).expect("written");
+    let before = read_segments(peer);
+    let (code, stderr) = peer.run_until_exit().await;
+    assert_eq!(code, Some(4), "{stderr}");
+    assert_contains(
+        &stderr,
+        &[&name, "is damaged", &format!("it has {} bytes", end - 101), "its header specifies", "Nothing was changed"],
+    );
+    assert!(read_segments(peer) == before, "the refusal has changed the log");
 
     // Flip one bit in data known to be durable.
     for at in [HEADER_BYTES + (end - HEADER_BYTES) / 2, HEADER_BYTES + (end - HEADER_BYTES) / 5] {
-        let mut flipped = sound.clone();
+        let mut flipped = intact.clone();
         flipped[at] ^= 0x10;
         std::fs::write(&path, &flipped).expect("written");
-        let before = log_of(peer);
-        let (code, said) = peer.refuse().await;
-        assert_eq!(code, Some(4), "{said}");
+        let before = read_segments(peer);
+        let (code, stderr) = peer.run_until_exit().await;
+        assert_eq!(code, Some(4), "{stderr}");
         let advice = ["Nothing was changed", "restore the file from a backup", "henge serve --quarantine"];
-        says(&said, &[&name, "is damaged at byte", "expected record", "found", "so this is not a torn write"]);
-        says(&said, &advice);
-        let offset: usize = said.split("at byte ").nth(1).and_then(|rest| rest.split(':').next()?.parse().ok()).expect("an offset");
-        assert!(offset <= at && at - offset < 4_096, "the damage is at byte {at}, and the message says {offset}: {said}");
-        assert!(log_of(peer) == before, "the refusal has changed the log");
+        assert_contains(&stderr, &[&name, "is damaged at byte", "expected record", "found", "so this is not a torn write"]);
+        assert_contains(&stderr, &advice);
+        let offset: usize =
+            stderr.split("at byte ").nth(1).and_then(|rest| rest.split(':').next()?.parse().ok()).expect("an offset");
+        assert!(offset <= at && at - offset < 4_096, "the damage is at byte {at}, and the message says {offset}: {stderr}");
+        assert!(read_segments(peer) == before, "the refusal has changed the log");
     }
 
     // `henge check` finds the same corruption, and refuses a running peer's directory.
     let check = async |dir: PathBuf| henge(&["check", &dir.to_string_lossy()]).await;
     let dir = peer.dir.clone();
-    let looked = check(dir.clone()).await;
-    assert_eq!(looked.code, Some(6), "{}", looked.complained);
-    says(&looked.said, &[&format!("DAMAGED {name}: bytes "), "are damaged: a ", "DAMAGED log: startup would fail"]);
-    std::fs::write(&path, &sound).expect("written");
-    let looked = check(dir).await;
-    assert_eq!(looked.code, Some(0), "{}", looked.said);
-    says(&looked.said, &["holds ", " keys in ", "no corruption found", "last shutdown: clean"]);
-    let looked = check(cluster.peers[1].dir.clone()).await;
-    assert_eq!(looked.code, Some(3), "{}", looked.said);
-    says(&looked.complained, &["is using the data directory"]);
+    let report = check(dir.clone()).await;
+    assert_eq!(report.code, Some(6), "{}", report.stderr);
+    assert_contains(&report.stdout, &[&format!("DAMAGED {name}: bytes "), "are damaged: a ", "DAMAGED log: startup would fail"]);
+    std::fs::write(&path, &intact).expect("written");
+    let report = check(dir).await;
+    assert_eq!(report.code, Some(0), "{}", report.stdout);
+    assert_contains(&report.stdout, &["holds ", " keys in ", "no corruption found", "last shutdown: clean"]);
+    let report = check(cluster.peers[1].dir.clone()).await;
+    assert_eq!(report.code, Some(3), "{}", report.stdout);
+    assert_contains(&report.stderr, &["is using the data directory"]);
 
     // The other peers keep serving, and this one starts once the intact file is restored.
     let client = harness::connect(&cluster.addresses()[1..]).await;
@@ -112,7 +116,7 @@ async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
 }
 
 /// Waits until a peer has no incomplete partitions, asserting that it raises no alarm.
-async fn whole(peer: &Peer) {
+async fn wait_until_complete(peer: &Peer) {
     until("a peer that is whole", async || {
         let status = peer.status().await?.member;
         assert!(status.alarms.is_empty(), "{:?}", status.alarms);
@@ -127,23 +131,23 @@ async fn a_quarantined_log_is_repaired_from_replicas_while_reads_stay_correct() 
     let (path, mut bytes, end) = end_of_log(&cluster.peers[0]);
     bytes[HEADER_BYTES + (end - HEADER_BYTES) / 2] ^= 0x10;
     std::fs::write(&path, &bytes).expect("written");
-    let (code, said) = cluster.peers[0].refuse().await;
-    assert_eq!(code, Some(4), "{said}");
-    says(&said, &["is damaged at byte", "henge serve --quarantine"]);
+    let (code, stderr) = cluster.peers[0].run_until_exit().await;
+    assert_eq!(code, Some(4), "{stderr}");
+    assert_contains(&stderr, &["is damaged at byte", "henge serve --quarantine"]);
 
     cluster.peers[0].arguments = vec!["--quarantine".into()];
     cluster.peers[0].start().await;
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
-    whole(&cluster.peers[0]).await;
-    let kept = std::fs::read_dir(cluster.peers[0].dir.join("quarantine")).expect("a folder").count();
-    assert_eq!(kept, 1, "the damaged log is kept for a look");
+    wait_until_complete(&cluster.peers[0]).await;
+    let quarantined = std::fs::read_dir(cluster.peers[0].dir.join("quarantine")).expect("a folder").count();
+    assert_eq!(quarantined, 1, "the damaged log is kept for a look");
 
     // Leaving the flag set is harmless, and the repair persists.
     assert!(cluster.peers[0].stop().await.success());
     cluster.peers[0].start().await;
     cluster.linked().await;
-    whole(&cluster.peers[0]).await;
+    wait_until_complete(&cluster.peers[0]).await;
     cluster.peers[1].kill().await;
     read_all(&harness::connect(&cluster.addresses()[..1]).await, 0..DOCUMENTS).await;
     cluster.check_events();
@@ -155,15 +159,15 @@ async fn a_replacement_peer_is_rebuilt_from_replicas() {
     std::fs::remove_dir_all(&cluster.peers[0].dir).expect("removed");
     let from = cluster.addresses()[1].clone();
     cluster.peers[0].arguments = ["--replace", "nobody", "--from", &from].map(String::from).into();
-    let (code, said) = cluster.peers[0].refuse().await;
-    assert_eq!(code, Some(2), "{said}");
-    says(&said, &["nobody matches 0 members", "peer-1", "peer-2"]);
+    let (code, stderr) = cluster.peers[0].run_until_exit().await;
+    assert_eq!(code, Some(2), "{stderr}");
+    assert_contains(&stderr, &["nobody matches 0 members", "peer-1", "peer-2"]);
 
     cluster.peers[0].arguments = ["--replace", "peer-1", "--from", &from].map(String::from).into();
     cluster.peers[0].start().await;
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
-    whole(&cluster.peers[0]).await;
+    wait_until_complete(&cluster.peers[0]).await;
     cluster.peers[2].kill().await;
     read_all(&harness::connect(&cluster.addresses()[..1]).await, 0..DOCUMENTS).await;
     cluster.check_events();
@@ -188,10 +192,10 @@ async fn replace_uses_the_secret_from_a_config_file() {
     std::fs::remove_dir_all(&peers[0].dir).expect("removed");
     peers[0].arguments.extend(["--replace", "peer-1", "--from", &other].map(String::from));
     peers[0].launch();
-    let at_both = format!("{lost},{other}");
-    let status = ["status", "--wide", "--peer", &at_both, "--secret-file", &secret];
-    let in_step = |said: String| said.matches("in sync with all replicas").count() == 2;
-    until("both are there, and in step", async || in_step(henge(&status).await.said).then_some(())).await;
+    let both_addresses = format!("{lost},{other}");
+    let status = ["status", "--wide", "--peer", &both_addresses, "--secret-file", &secret];
+    let in_sync = |stdout: String| stdout.matches("in sync with all replicas").count() == 2;
+    until("both are there, and in step", async || in_sync(henge(&status).await.stdout).then_some(())).await;
 }
 
 #[tokio::test]
@@ -206,40 +210,39 @@ async fn a_corrupt_record_is_repaired_online() {
     let ring = client.ring_table().await.expect("a ring");
     let owners = |n: usize| &ring.owners[usize::from(partition_of(key(n).as_bytes(), ring.owners.len() as u16).0)];
     let first = |n: &usize| ring.members[usize::from(owners(*n)[0])].member == me;
-    let hit = (100..DOCUMENTS).find(first).expect("a third of them");
-    let needle = format!("\"first-{hit}\"").into_bytes();
-    let mut hurt = 0;
-    for (path, mut bytes) in log_of(&cluster.peers[0]) {
+    let victim = (100..DOCUMENTS).find(first).expect("a third of them");
+    let needle = format!("\"first-{victim}\"").into_bytes();
+    let mut corrupted = 0;
+    for (path, mut bytes) in read_segments(&cluster.peers[0]) {
         while let Some(at) = bytes.windows(needle.len()).position(|window| window == needle) {
             bytes[at + 3] ^= 0x10;
             let file = std::fs::OpenOptions::new().write(true).open(&path).expect("a segment");
             std::os::unix::fs::FileExt::write_all_at(&file, &bytes[at..at + needle.len()], at as u64).expect("written");
-            hurt += 1;
+            corrupted += 1;
         }
     }
-    assert_eq!(hurt, 1, "one record holds the document");
-    let one = henge::message::Get { r: henge::message::Quorum::Exactly(1), ..harness::get(&key(hit)) };
+    assert_eq!(corrupted, 1, "one record holds the document");
+    let one = henge::message::Get { r: henge::message::Quorum::Exactly(1), ..harness::get(&key(victim)) };
     let found = harness::values::found(client.get(one).await);
-    assert_eq!(value(&found), document(hit));
-    until("the damage in the log of events", async || cluster.peers[0].complained().contains("repaired a corrupt").then_some(()))
-        .await;
+    assert_eq!(value(&found), document(victim));
+    until("the damage in the log of events", async || cluster.peers[0].stderr().contains("repaired a corrupt").then_some(())).await;
     assert_eq!(cluster.peers[0].status().await.expect("it answers").member.alarms, Vec::<String>::new());
 
     // All later startups skip the repaired range.
-    until("a note of it", async || cluster.peers[0].complained().contains("the next startup will skip it").then_some(())).await;
+    until("a note of it", async || cluster.peers[0].stderr().contains("the next startup will skip it").then_some(())).await;
     for is_clean in [true, false] {
         match is_clean {
             true => assert!(cluster.peers[0].stop().await.success()),
             false => cluster.peers[0].kill().await,
         }
         cluster.peers[0].start().await;
-        says(&cluster.peers[0].complained(), &["skipped corrupt log regions"]);
+        assert_contains(&cluster.peers[0].stderr(), &["skipped corrupt log regions"]);
         let status = cluster.peers[0].status().await.expect("it answers").member;
         assert_eq!((status.incomplete_partitions, status.alarms), (0, Vec::new()));
         cluster.linked().await;
     }
-    let kept = std::fs::read_dir(cluster.peers[0].dir.join("quarantine")).expect("a folder").count();
-    assert_eq!(kept, 0, "nothing had to be moved aside");
+    let quarantined = std::fs::read_dir(cluster.peers[0].dir.join("quarantine")).expect("a folder").count();
+    assert_eq!(quarantined, 0, "nothing had to be moved aside");
     cluster.peers[1].kill().await;
     read_all(&harness::connect(&cluster.addresses()[..1]).await, 0..DOCUMENTS).await;
     cluster.check_events();
@@ -256,11 +259,11 @@ fn flip(path: &std::path::Path, at: u64) {
 
 /// Corrupts a stopped peer's checkpoint files until it hits one that startup would read. Others may be obsolete or not yet in the
 /// manifest.
-async fn hurt_one(peer: &Peer, images: Vec<PathBuf>) -> PathBuf {
-    for path in images {
+async fn corrupt_checkpoint_file(peer: &Peer, files: Vec<PathBuf>) -> PathBuf {
+    for path in files {
         flip(&path, 50);
-        let looked = henge(&["check", &peer.dir.to_string_lossy()]).await;
-        if looked.said.contains(&format!("DAMAGED checkpoint/{}", path.file_name().expect("a name").to_string_lossy())) {
+        let report = henge(&["check", &peer.dir.to_string_lossy()]).await;
+        if report.stdout.contains(&format!("DAMAGED checkpoint/{}", path.file_name().expect("a name").to_string_lossy())) {
             return path;
         }
     }
@@ -295,46 +298,50 @@ async fn corrupt_checkpoint_and_identity_files_are_repaired_under_load() {
     cluster.peers[0].start().await;
     cluster.linked().await;
 
-    let is_over = std::cell::Cell::new(false);
+    let is_done = std::cell::Cell::new(false);
     let load = async {
         let mut at = DOCUMENTS;
-        while !is_over.get() {
+        while !is_done.get() {
             assert_eq!(write(&client, at..at + 20, |_| {}).await.acknowledged, 20);
             read_all(&client, at - 40..at + 20).await;
             at += 20;
         }
         at
     };
-    let damage = async {
+    let corrupt = async {
         let peer = &mut cluster.peers[0];
         peer.kill().await;
         // Only the checkpoint file of the tables has a spare.
-        let is_of_tables = |path: &PathBuf| path.with_extension("spare").exists();
-        let images = files_in(checkpoint.clone()).into_iter().filter(|path| path.extension().is_some_and(|end| end == "img"));
-        let (tables, partitions): (Vec<PathBuf>, Vec<PathBuf>) = images.partition(is_of_tables);
-        let hurt = [hurt_one(peer, tables).await, hurt_one(peer, partitions).await, checkpoint.join("MANIFEST.0")];
-        [&hurt[2], &peer.dir.join("NODE.0")].into_iter().for_each(|path| flip(path, 50));
-        let before = peer.complained().len();
+        let has_spare = |path: &PathBuf| path.with_extension("spare").exists();
+        let files = files_in(checkpoint.clone()).into_iter().filter(|path| path.extension().is_some_and(|end| end == "img"));
+        let (tables, partitions): (Vec<PathBuf>, Vec<PathBuf>) = files.partition(has_spare);
+        let corrupted = [
+            corrupt_checkpoint_file(peer, tables).await,
+            corrupt_checkpoint_file(peer, partitions).await,
+            checkpoint.join("MANIFEST.0"),
+        ];
+        [&corrupted[2], &peer.dir.join("NODE.0")].into_iter().for_each(|path| flip(path, 50));
+        let before = peer.stderr().len();
         peer.start().await;
-        let said = peer.complained().split_off(before);
-        for path in &hurt {
+        let stderr = peer.stderr().split_off(before);
+        for path in &corrupted {
             let name = path.file_name().expect("a name").to_string_lossy();
-            says(&said, &[&format!("checkpoint/{name}")]);
+            assert_contains(&stderr, &[&format!("checkpoint/{name}")]);
         }
-        says(&said, &["cannot be used"]);
-        whole(peer).await;
+        assert_contains(&stderr, &["cannot be used"]);
+        wait_until_complete(peer).await;
         let start = files_in(peer.dir.join("quarantine"));
         assert!(start.len() == 1 && files_in(start[0].clone()).len() == 3, "the bad files are kept for a look: {start:?}");
         // The next startup finds no corruption.
         assert!(peer.stop().await.success());
-        let before = peer.complained().len();
+        let before = peer.stderr().len();
         peer.start().await;
-        let said = peer.complained().split_off(before);
-        assert!(!said.contains("cannot be used"), "{said}");
-        whole(peer).await;
-        is_over.set(true);
+        let stderr = peer.stderr().split_off(before);
+        assert!(!stderr.contains("cannot be used"), "{stderr}");
+        wait_until_complete(peer).await;
+        is_done.set(true);
     };
-    let (end, ()) = tokio::join!(load, damage);
+    let (end, ()) = tokio::join!(load, corrupt);
     cluster.linked().await;
     read_all(&cluster.client().await, 0..end).await;
     // Reads stay correct when the quorum must include the repaired peer.
@@ -354,7 +361,7 @@ async fn page(http: &str, path: &str) -> Option<String> {
 
 #[tokio::test]
 async fn a_corrupt_unloaded_partition_triggers_a_restart_and_recovery() {
-    const MANY: usize = 3_000;
+    const KEYS: usize = 3_000;
     let folder = Folder::new("damage-unused");
     let mut peers: Vec<Peer> = (1..=3).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
     let http = format!("127.0.0.1:{}", harness::free_ports(1));
@@ -367,28 +374,31 @@ async fn a_corrupt_unloaded_partition_triggers_a_restart_and_recovery() {
     let form = [&["form", "--partitions", "1"], addresses.iter().map(String::as_str).collect::<Vec<_>>().as_slice()].concat();
     assert_eq!(henge(&form).await.code, Some(0));
     cluster.linked().await;
-    assert_eq!(write(&cluster.client().await, 0..MANY, |_| {}).await.acknowledged, MANY);
+    assert_eq!(write(&cluster.client().await, 0..KEYS, |_| {}).await.acknowledged, KEYS);
     let is_unloaded = async || page(&http, "/metrics").await?.contains("henge_partitions_unloaded 1\n").then_some(());
     until("keys that nobody asks for are not in memory", is_unloaded).await;
 
     let peer = &mut cluster.peers[0];
     let start = peer.status().await.expect("it answers").member.start;
-    let images = files_in(peer.dir.join("checkpoint"));
-    let largest = images.iter().max_by_key(|path| std::fs::metadata(path).expect("a file").len()).expect("there are images");
+    let files = files_in(peer.dir.join("checkpoint"));
+    let largest = files.iter().max_by_key(|path| std::fs::metadata(path).expect("a file").len()).expect("there are images");
     flip(largest, 20_000);
     // Read through the affected peer; the other owners supply the value.
     let read = page(&http, &format!("/doc/{}", key(7))).await.expect("it is up");
-    says(&read, &["200 OK", &document(7).to_string()]);
+    assert_contains(&read, &["200 OK", &document(7).to_string()]);
     until("another start", async || (peer.status().await?.member.start > start).then_some(())).await;
     assert!(peer.is_running(), "it is the same process");
     let name = largest.file_name().expect("a name").to_string_lossy().into_owned();
-    says(&peer.complained(), &["the keys of a partition could not be loaded", &name, "restarting this peer"]);
-    whole(peer).await;
-    let kept = files_in(peer.dir.join("quarantine"));
-    assert!(kept.len() == 1 && files_in(kept[0].clone()).len() == 1, "the bad image is kept for a look: {kept:?}");
+    assert_contains(&peer.stderr(), &["the keys of a partition could not be loaded", &name, "restarting this peer"]);
+    wait_until_complete(peer).await;
+    let quarantined = files_in(peer.dir.join("quarantine"));
+    assert!(
+        quarantined.len() == 1 && files_in(quarantined[0].clone()).len() == 1,
+        "the bad image is kept for a look: {quarantined:?}"
+    );
     cluster.linked().await;
     cluster.peers[1].kill().await;
-    read_all(&harness::connect(&addresses[..1]).await, 0..MANY).await;
+    read_all(&harness::connect(&addresses[..1]).await, 0..KEYS).await;
     assert!(cluster.peers[0].stop().await.success());
     cluster.check_events();
 }

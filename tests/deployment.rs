@@ -7,7 +7,7 @@ mod linux;
 mod options;
 mod process;
 
-use crate::harness::process::Ended;
+use crate::harness::process::CommandOutput;
 use crate::harness::{Folder, Peer, henge};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -17,18 +17,18 @@ async fn single_peer(folder: &Folder, configure: impl FnOnce(&mut Peer)) -> Peer
     peer.arguments = vec!["--found".into()];
     configure(&mut peer);
     peer.start().await;
-    let put = ask(&peer, &["put", "k", "v"]).await;
+    let put = cli(&peer, &["put", "k", "v"]).await;
     assert_eq!(put.code, Some(0), "{put:?}");
     peer
 }
 
-async fn ask(peer: &Peer, arguments: &[&str]) -> Ended {
+async fn cli(peer: &Peer, arguments: &[&str]) -> CommandOutput {
     henge(&[&["--peer", &peer.address], arguments].concat()).await
 }
 
 async fn assert_has_key(peer: &Peer) {
-    let get = ask(peer, &["get", "k"]).await;
-    assert_eq!(get.said, "v\n", "{get:?}");
+    let get = cli(peer, &["get", "k"]).await;
+    assert_eq!(get.stdout, "v\n", "{get:?}");
 }
 
 async fn http_get(address: &str, host: &str, path: &str) -> Option<String> {

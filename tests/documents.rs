@@ -1,7 +1,7 @@
 //! Keys, paths and JSON through the CLI, the shell and HTTP.
 
-use crate::harness::process::{Ended, PROGRAM};
-use crate::harness::{Cluster, Folder, PATIENCE, Peer, free_ports, says};
+use crate::harness::process::{CommandOutput, PROGRAM};
+use crate::harness::{Cluster, Folder, Peer, TIMEOUT, assert_contains, free_ports};
 use std::fs::File;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -20,32 +20,32 @@ impl Store {
         let mut peers: Vec<Peer> = (1..=3).map(|n| Peer::new(folder.path(), &format!("peer-{n}"))).collect();
         let http = format!("127.0.0.1:{}", free_ports(1));
         peers[0].arguments = vec!["--http".into(), http.clone()];
-        Store { cluster: Cluster::of(peers, folder).await, http }
+        Store { cluster: Cluster::from_peers(peers, folder).await, http }
     }
 
     /// Runs a command, split at spaces, and asserts its exit code.
-    async fn pipe(&self, line: &str, input: &[u8], code: i32) -> Ended {
+    async fn pipe(&self, line: &str, input: &[u8], code: i32) -> CommandOutput {
         let file = self.cluster.folder.path().join("input");
         std::fs::write(&file, input).unwrap();
         let mut command = Command::new(PROGRAM);
         command.env_clear().args(line.split(' ')).args(["--peer", &self.cluster.peers[0].address]);
         let running = command.stdin(File::open(file).unwrap()).kill_on_drop(true).output();
-        let output = timeout(PATIENCE, running).await.unwrap().unwrap();
+        let output = timeout(TIMEOUT, running).await.unwrap().unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
-        let ended = Ended { code: output.status.code(), said: text(&output.stdout), complained: text(&output.stderr) };
-        assert_eq!(ended.code, Some(code), "{line}: {ended:?}");
-        ended
+        let result = CommandOutput::new(output.status.code(), text(&output.stdout), text(&output.stderr));
+        assert_eq!(result.code, Some(code), "{line}: {result:?}");
+        result
     }
 
     /// The output of a command that succeeds without a warning.
     async fn stdout(&self, line: &str) -> String {
-        let ended = self.pipe(line, b"", 0).await;
-        assert_eq!(ended.complained, "", "{line}");
-        ended.said
+        let result = self.pipe(line, b"", 0).await;
+        assert_eq!(result.stderr, "", "{line}");
+        result.stdout
     }
 
     async fn stderr(&self, line: &str, code: i32) -> String {
-        self.pipe(line, b"", code).await.complained
+        self.pipe(line, b"", code).await.stderr
     }
 
     /// Sends `METHOD /path`, asserts the status, and returns the body.
@@ -55,7 +55,7 @@ impl Store {
         let sent = format!("{request} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n{json}", json.len());
         socket.write_all(sent.as_bytes()).await.unwrap();
         let mut response = String::new();
-        timeout(PATIENCE, socket.read_to_string(&mut response)).await.unwrap().unwrap();
+        timeout(TIMEOUT, socket.read_to_string(&mut response)).await.unwrap().unwrap();
         assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{request}: {response}");
         response.split_once("\r\n\r\n").unwrap().1.to_owned()
     }
@@ -101,9 +101,9 @@ async fn cli_paths_index_into_arrays() {
     store.stdout(r#"put u {"tags":["a","b"]}"#).await;
     store.stdout("patch u.tags.0 z").await;
     assert_eq!(store.stdout("query u.tags.0").await, "z");
-    says(&store.stdout("why u.tags.0").await, &["tags"]);
-    says(&store.stderr("patch u.tags.2 z", 4).await, &["tags.2", "length 2"]);
-    says(&store.stderr("incr u.tags.0", 4).await, &["inside an array"]);
+    assert_contains(&store.stdout("why u.tags.0").await, &["tags"]);
+    assert_contains(&store.stderr("patch u.tags.2 z", 4).await, &["tags.2", "length 2"]);
+    assert_contains(&store.stderr("incr u.tags.0", 4).await, &["inside an array"]);
     store.stdout("del u.tags.1").await;
     store.stderr("query u.tags.1", 1).await;
     assert_eq!(store.stdout("get u").await, r#"{"tags":["z"]}"#);
@@ -116,22 +116,22 @@ async fn a_key_with_dots_is_not_silently_taken_for_a_path() {
     for (command, value) in [("del", ""), ("query", ""), ("why", ""), ("incr", ""), ("patch", " 2")] {
         for path in ["", ".n"] {
             let error = store.stderr(&format!("{command} a@example.org{path}{value}"), 2).await;
-            says(&error, &[&format!(r"'a@example\.org{path}'")]);
+            assert_contains(&error, &[&format!(r"'a@example\.org{path}'")]);
         }
     }
-    says(&store.pipe("shell", b"del a@example.org", 0).await.complained, &[r"'a@example\.org'"]);
+    assert_contains(&store.pipe("shell", b"del a@example.org", 0).await.stderr, &[r"'a@example\.org'"]);
     store.stderr("get a@example", 1).await;
 
     assert_eq!(store.stdout("incr a@example --path org").await, "1");
     for line in ["put a@example.org {}", r#"patch a@example.org --merge {"n":2}"#, "query a@example.org", "del a@example.org"] {
-        says(&store.stderr(line, 0).await, &["warning", "path org of key a@example"]);
+        assert_contains(&store.stderr(line, 0).await, &["warning", "path org of key a@example"]);
     }
     assert_eq!(store.stdout("get a@example").await, "{}");
     assert_eq!(store.stdout(r"query a@example\.org.n").await, "2");
     store.stdout(r"del a@example\.org").await;
-    says(&store.stderr("expire a@example.org 5", 1).await, &["whole key"]);
+    assert_contains(&store.stderr("expire a@example.org 5", 1).await, &["whole key"]);
     store.stdout("del a@example.org").await;
-    says(&store.stderr("del a@example other", 0).await, &["one key at a time"]);
+    assert_contains(&store.stderr("del a@example other", 0).await, &["one key at a time"]);
 }
 
 #[tokio::test]
@@ -155,20 +155,20 @@ async fn byte_order_marks_do_not_change_the_meaning_of_input() {
     store.pipe("put k -", "\u{feff}{\"a\":".as_bytes(), 2).await;
     store.pipe("put k -", "\u{feff}text".as_bytes(), 0).await;
     assert_eq!(store.stdout("get k").await, "\u{feff}text");
-    says(&store.pipe("put k -", b"{\"a\":\"\xe9\"}", 0).await.complained, &["not UTF-8"]);
-    says(&store.pipe("load -", &utf16(u16::to_le_bytes), 2).await.complained, &["UTF-16"]);
+    assert_contains(&store.pipe("put k -", b"{\"a\":\"\xe9\"}", 0).await.stderr, &["not UTF-8"]);
+    assert_contains(&store.pipe("load -", &utf16(u16::to_le_bytes), 2).await.stderr, &["UTF-16"]);
 }
 
 #[tokio::test]
 async fn commands_report_values_that_they_cannot_change() {
     let store = Store::start("documents-types").await;
     store.stdout(&format!("incr n {}", i64::MAX)).await;
-    says(&store.stderr("incr n", 4).await, &["would overflow"]);
+    assert_contains(&store.stderr("incr n", 4).await, &["would overflow"]);
     assert_eq!(store.stdout("incr n -1").await, (i64::MAX - 1).to_string());
 
     store.stdout(r#"put raw {"a":1} --raw"#).await;
     for line in ["patch raw.b 2", r#"patch raw --merge {"b":2}"#] {
-        says(&store.stderr(line, 4).await, &["holds bytes"]);
+        assert_contains(&store.stderr(line, 4).await, &["holds bytes"]);
     }
     assert_eq!(store.stdout("get raw").await, r#"{"a":1}"#);
     store.stderr("incr raw --json", 5).await;
@@ -183,7 +183,7 @@ async fn input_that_is_probably_misread_gets_a_warning() {
         ("put k -", "// exported\n{}", "has comments"),
         ("put k -", "", "input is empty"),
     ] {
-        says(&store.pipe(line, input.as_bytes(), 0).await.complained, &[warning]);
+        assert_contains(&store.pipe(line, input.as_bytes(), 0).await.stderr, &[warning]);
     }
 }
 
@@ -193,6 +193,6 @@ async fn json_output_shows_any_member_name() {
     let document = r#"{"$serde_json::private::Number":"x"}"#;
     store.stdout(&format!("put k {document}")).await;
     for line in ["get k --json", "scan --values --json"] {
-        says(&store.stdout(line).await, &[&format!(r#""value":{document}"#), r#""conflicts":[]"#]);
+        assert_contains(&store.stdout(line).await, &[&format!(r#""value":{document}"#), r#""conflicts":[]"#]);
     }
 }

@@ -3,7 +3,8 @@
 use crate::harness;
 use crate::harness::values::{found, key, read_all, value, write};
 use crate::harness::{
-    Cluster, Folder, Peer, Process, bytes, connect, failed, free_base_port, free_ports, get, henge, json, put, read, says, until,
+    Cluster, Folder, Peer, Process, assert_contains, bytes, connect, failed, free_base_port, free_ports, get, henge, json, put,
+    read, until,
 };
 use bytes::{Bytes, BytesMut};
 use henge::client::{Client, Read};
@@ -30,16 +31,16 @@ async fn an_invalid_listen_address_is_refused() {
     for wrong in ["nonsense", "127.0.0.1", "127.0.0.1:99999", "127.0.0.1:"] {
         let mut peer = Peer::new(folder.path(), "peer");
         peer.address = wrong.into();
-        let (code, said) = peer.refuse().await;
-        assert_eq!(code, Some(2), "{said}");
-        says(&said, &[&format!("cannot listen on {wrong}"), "give it as HOST:PORT"]);
+        let (code, stderr) = peer.run_until_exit().await;
+        assert_eq!(code, Some(2), "{stderr}");
+        assert_contains(&stderr, &[&format!("cannot listen on {wrong}"), "give it as HOST:PORT"]);
         assert!(!peer.dir.exists(), "a folder was made for it");
     }
     let mut open = Peer::new(folder.path(), "open");
     open.address = format!("0.0.0.0:{}", free_ports(1));
-    let (code, said) = open.refuse().await;
-    assert_eq!(code, Some(2), "{said}");
-    says(&said, &["reachable from other machines", "--secret-file"]);
+    let (code, stderr) = open.run_until_exit().await;
+    assert_eq!(code, Some(2), "{stderr}");
+    assert_contains(&stderr, &["reachable from other machines", "--secret-file"]);
 }
 
 #[tokio::test]
@@ -47,9 +48,9 @@ async fn a_port_in_use_is_refused_before_the_data_directory_is_created() {
     let folder = Folder::new("refused-port");
     let mut peer = Peer::new(folder.path(), "peer");
     let _other = TcpListener::bind(&peer.address).expect("a free port");
-    let (code, said) = peer.refuse().await;
-    assert_eq!(code, Some(3), "{said}");
-    says(&said, &[&peer.address, "in use", "choose another --listen"]);
+    let (code, stderr) = peer.run_until_exit().await;
+    assert_eq!(code, Some(3), "{stderr}");
+    assert_contains(&stderr, &[&peer.address, "in use", "choose another --listen"]);
     assert!(!peer.dir.exists(), "a folder was made for it");
 
     let base_port = free_base_port(3);
@@ -58,7 +59,7 @@ async fn a_port_in_use_is_refused_before_the_data_directory_is_created() {
     let dir = folder.path().join("up").display().to_string();
     let up = henge(&["up", "--peers", "3", "--base-port", &base_port.to_string(), "--dir", &dir]).await;
     assert_eq!(up.code, Some(3), "{up:?}");
-    says(&up.complained, &["peer-2", &taken, "--base-port", "nothing was started"]);
+    assert_contains(&up.stderr, &["peer-2", &taken, "--base-port", "nothing was started"]);
     assert!(!folder.path().join("up").exists(), "a folder was made for it");
 }
 
@@ -71,18 +72,18 @@ async fn an_invalid_data_directory_is_refused_and_left_unchanged() {
     for dir in [file.clone(), file.join("below")] {
         let mut peer = Peer::new(folder.path(), "peer");
         peer.dir = dir.clone();
-        let (code, said) = peer.refuse().await;
-        assert_eq!(code, Some(4), "{said}");
-        says(&said, &[&dir.display().to_string(), "cannot be used", "is a file", "choose a directory"]);
+        let (code, stderr) = peer.run_until_exit().await;
+        assert_eq!(code, Some(4), "{stderr}");
+        assert_contains(&stderr, &[&dir.display().to_string(), "cannot be used", "is a file", "choose a directory"]);
     }
     assert_eq!(std::fs::read(&file).expect("it is there"), b"a letter");
 
     let mut peer = Peer::new(folder.path(), "foreign");
     std::fs::create_dir(&peer.dir).expect("made");
     std::fs::write(peer.dir.join("letter.txt"), "a letter").expect("written");
-    let (code, said) = peer.refuse().await;
-    assert_eq!(code, Some(4), "{said}");
-    says(&said, &[&peer.dir.display().to_string(), "letter.txt", "give --dir an empty or new directory"]);
+    let (code, stderr) = peer.run_until_exit().await;
+    assert_eq!(code, Some(4), "{stderr}");
+    assert_contains(&stderr, &[&peer.dir.display().to_string(), "letter.txt", "give --dir an empty or new directory"]);
     let names: Vec<_> =
         std::fs::read_dir(&peer.dir).expect("it is there").map(|entry| entry.expect("listed").file_name()).collect();
     assert_eq!(names, ["letter.txt"]);
@@ -96,9 +97,9 @@ async fn a_locked_data_directory_is_refused_without_affecting_its_peer() {
     first.start().await;
     let mut second = Peer::new(folder.path(), "second");
     second.dir = first.dir.clone();
-    let (code, said) = second.refuse().await;
-    assert_eq!(code, Some(4), "{said}");
-    says(&said, &["another henge process (pid ", &first.dir.display().to_string(), "use a different directory"]);
+    let (code, stderr) = second.run_until_exit().await;
+    assert_eq!(code, Some(4), "{stderr}");
+    assert_contains(&stderr, &["another henge process (pid ", &first.dir.display().to_string(), "use a different directory"]);
     let client = connect(std::slice::from_ref(&first.address)).await;
     let one = Put { w: Quorum::Exactly(1), ..put("key", bytes(b"value")) };
     client.put(one).await.expect("the first goes on");
@@ -114,32 +115,32 @@ async fn form_requires_reachable_peers_that_are_in_no_other_cluster() {
     fresh.start().await;
     let (a, b, c) = (one.peers[0].address.clone(), other.peers[0].address.clone(), fresh.address.clone());
     let id = async |peer: &Peer| peer.status().await.expect("it answers").member.cluster.expect("it is formed").to_string();
-    let (of_a, of_b) = (id(&one.peers[0]).await, id(&other.peers[0]).await);
+    let (cluster_a, cluster_b) = (id(&one.peers[0]).await, id(&other.peers[0]).await);
 
     let both = henge(&["form", &a, &b]).await;
     assert_eq!(both.code, Some(4), "{both:?}");
-    says(&both.complained, &[&a, &of_a, &b, &of_b, "list peers of only one cluster"]);
+    assert_contains(&both.stderr, &[&a, &cluster_a, &b, &cluster_b, "list peers of only one cluster"]);
     let again = henge(&["form", &a]).await;
     assert_eq!(again.code, Some(0), "{again:?}");
-    says(&again.said, &[&of_a, "nothing to do"]);
+    assert_contains(&again.stdout, &[&cluster_a, "nothing to do"]);
     let later = henge(&["form", &a, &c]).await;
     assert_eq!(later.code, Some(4), "{later:?}");
-    says(&later.complained, &[&c, "is not a member of the existing cluster", &of_a]);
+    assert_contains(&later.stderr, &[&c, "is not a member of the existing cluster", &cluster_a]);
     let twice = henge(&["form", &c, &c]).await;
     assert_eq!(twice.code, Some(2), "{twice:?}");
-    says(&twice.complained, &["are the same peer", "list each peer once"]);
-    let away = format!("127.0.0.1:{}", free_ports(1));
-    let missing = henge(&["form", &c, &away]).await;
+    assert_contains(&twice.stderr, &["are the same peer", "list each peer once"]);
+    let closed_port = format!("127.0.0.1:{}", free_ports(1));
+    let missing = henge(&["form", &c, &closed_port]).await;
     assert_eq!(missing.code, Some(3), "{missing:?}");
-    says(&missing.complained, &[&away, "no cluster was formed"]);
-    let nobody = henge(&["form", &away]).await;
-    assert_eq!(nobody.code, Some(3), "{nobody:?}");
-    says(&nobody.complained, &["no peer can be reached", &away, "check the address"]);
+    assert_contains(&missing.stderr, &[&closed_port, "no cluster was formed"]);
+    let unreachable = henge(&["form", &closed_port]).await;
+    assert_eq!(unreachable.code, Some(3), "{unreachable:?}");
+    assert_contains(&unreachable.stderr, &["no peer can be reached", &closed_port, "check the address"]);
 
     // The fresh peer is still unformed, and its error points to `henge form`.
     let unformed = failed(connect(&[c]).await.put(put("key", bytes(b"value"))).await);
     assert_eq!(unformed.kind, FailureKind::NotFormed);
-    says(&unformed.message, &["belongs to no cluster yet", "henge form"]);
+    assert_contains(&unformed.message, &["belongs to no cluster yet", "henge form"]);
     one.linked().await;
 }
 
@@ -150,78 +151,78 @@ async fn up_rejects_a_second_instance_and_a_changed_topology() {
     let dir = folder.path().join("data").display().to_string();
     let arguments = ["up", "--peers", "3", "--base-port", &base_port, "--dir", &dir];
     let mut up = Process::start(folder.path(), "up", &arguments.map(String::from));
-    until("the cluster", async || up.said().contains("The cluster is formed: 3 peers").then_some(())).await;
+    until("the cluster", async || up.stdout().contains("The cluster is formed: 3 peers").then_some(())).await;
 
     let again = henge(&arguments).await;
     assert_eq!(again.code, Some(3), "{again:?}");
-    says(&again.complained, &["peer-1 cannot listen on", "another `henge up`?", "nothing was started"]);
-    let beside = henge(&["up", "--peers", "3", "--base-port", &other_port, "--dir", &dir]).await;
-    assert_eq!(beside.code, Some(3), "{beside:?}");
-    says(&beside.complained, &["did not start", "another henge process (pid ", "is using the data directory"]);
+    assert_contains(&again.stderr, &["peer-1 cannot listen on", "another `henge up`?", "nothing was started"]);
+    let same_dir = henge(&["up", "--peers", "3", "--base-port", &other_port, "--dir", &dir]).await;
+    assert_eq!(same_dir.code, Some(3), "{same_dir:?}");
+    assert_contains(&same_dir.stderr, &["did not start", "another henge process (pid ", "is using the data directory"]);
     up.signal(Signal::TERM);
-    assert_eq!(up.end().await.code(), Some(0), "{}", up.complained());
+    assert_eq!(up.wait().await.code(), Some(0), "{}", up.stderr());
 
-    let elsewhere = henge(&["up", "--peers", "3", "--base-port", &other_port, "--dir", &dir]).await;
+    let moved = henge(&["up", "--peers", "3", "--base-port", &other_port, "--dir", &dir]).await;
     let fewer = henge(&["up", "--peers", "2", "--base-port", &base_port, "--dir", &dir]).await;
-    for refused in [elsewhere, fewer] {
+    for refused in [moved, fewer] {
         assert_eq!(refused.code, Some(4), "{refused:?}");
-        says(&refused.complained, &["was formed with 3 peers starting at 127.0.0.1:", "--peers and --base-port"]);
+        assert_contains(&refused.stderr, &["was formed with 3 peers starting at 127.0.0.1:", "--peers and --base-port"]);
     }
     let more = henge(&["up", "--peers", "4", "--base-port", &base_port, "--dir", &dir]).await;
     assert_eq!(more.code, Some(4), "{more:?}");
-    says(&more.complained, &["is not a member of the existing cluster", "list only its members"]);
+    assert_contains(&more.stderr, &["is not a member of the existing cluster", "list only its members"]);
 
     let mut up = Process::start(folder.path(), "up", &arguments.map(String::from));
     until("the cluster again", async || {
-        assert!(up.ended().is_none(), "it has ended: {}", up.complained());
-        up.said().contains("The cluster is back: 3 peers").then_some(())
+        assert!(up.exit_status().is_none(), "it has ended: {}", up.stderr());
+        up.stdout().contains("The cluster is back: 3 peers").then_some(())
     })
     .await;
 }
 
 // ---- invalid connections ----
 
-pub struct Raw {
+pub struct RawConnection {
     stream: TcpStream,
-    inbox: BytesMut,
+    read_buffer: BytesMut,
 }
 
-impl Raw {
-    pub fn new(stream: TcpStream) -> Raw {
-        Raw { stream, inbox: BytesMut::new() }
+impl RawConnection {
+    pub fn new(stream: TcpStream) -> RawConnection {
+        RawConnection { stream, read_buffer: BytesMut::new() }
     }
 
-    pub async fn open(address: &str) -> Raw {
-        Raw::new(TcpStream::connect(address).await.expect("it listens"))
+    pub async fn open(address: &str) -> RawConnection {
+        RawConnection::new(TcpStream::connect(address).await.expect("it listens"))
     }
 
-    async fn greeted(address: &str) -> Raw {
-        let mut raw = Raw::open(address).await;
+    async fn after_handshake(address: &str) -> RawConnection {
+        let mut raw = RawConnection::open(address).await;
         raw.send(&hello(Role::Client)).await;
-        let answer = raw.frame().await.expect("an answer to the hello");
-        decode_hello(&answer).expect("a hello");
+        let response = raw.frame().await.expect("an answer to the hello");
+        decode_hello(&response).expect("a hello");
         raw
     }
 
     /// Sends bytes, ignoring errors: the peer may reject them and close before the write finishes.
     pub async fn send(&mut self, bytes: &[u8]) {
-        let _ = timeout(harness::PATIENCE, self.stream.write_all(bytes)).await.expect("the peer reads in time");
+        let _ = timeout(harness::TIMEOUT, self.stream.write_all(bytes)).await.expect("the peer reads in time");
     }
 
     /// The next frame, or `None` at EOF.
     pub async fn frame(&mut self) -> Option<Frame> {
         let reading = async {
             loop {
-                if let Some(frame) = take_frame(&mut self.inbox, limits::FRAME_BYTES_MAX).expect("a frame") {
+                if let Some(frame) = take_frame(&mut self.read_buffer, limits::FRAME_BYTES_MAX).expect("a frame") {
                     return Some(frame);
                 }
                 // Treat a reset as EOF.
-                if self.stream.read_buf(&mut self.inbox).await.unwrap_or(0) == 0 {
+                if self.stream.read_buf(&mut self.read_buffer).await.unwrap_or(0) == 0 {
                     return None;
                 }
             }
         };
-        timeout(harness::PATIENCE, reading).await.expect("a frame or the end")
+        timeout(harness::TIMEOUT, reading).await.expect("a frame or the end")
     }
 
     pub async fn refused(&mut self) -> Refused {
@@ -245,7 +246,7 @@ fn status_request(id: u64) -> BytesMut {
 }
 
 /// Asserts that an established client of the same peer is unaffected.
-async fn is_undisturbed(client: &Client, address: &str, round: usize) {
+async fn assert_unaffected(client: &Client, address: &str, round: usize) {
     let key = format!("undisturbed:{round}");
     let one = Put { w: Quorum::All, ..put(&key, bytes(b"value")) };
     let written = client.request_at(address, Request::Put(one)).await;
@@ -260,22 +261,22 @@ async fn invalid_connections_are_rejected_without_affecting_other_clients() {
     let client = cluster.client().await;
 
     // Connections that stay silent or send a partial frame.
-    let mut silent = Raw::open(address).await;
-    let mut loris = Raw::open(address).await;
-    loris.send(&hello(Role::Client)[..7]).await;
-    let mut half = Raw::greeted(address).await;
+    let mut silent = RawConnection::open(address).await;
+    let mut partial_hello = RawConnection::open(address).await;
+    partial_hello.send(&hello(Role::Client)[..7]).await;
+    let mut partial = RawConnection::after_handshake(address).await;
     let request = status_request(9);
-    half.send(&request[..11]).await;
-    let mut half_then_gone = Raw::greeted(address).await;
-    half_then_gone.send(&request[..request.len() - 1]).await;
-    drop(half_then_gone);
-    is_undisturbed(&client, address, 1).await;
+    partial.send(&request[..11]).await;
+    let mut abandoned = RawConnection::after_handshake(address).await;
+    abandoned.send(&request[..request.len() - 1]).await;
+    drop(abandoned);
+    assert_unaffected(&client, address, 1).await;
 
     // Connections that do not start with a hello.
     let oversized = [0x7f, 0xff, 0xff, 0xff, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
     let contradiction = [0, 0, 0, 13, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
     let endless = vec![0x7f; 1 << 20];
-    for (garbage, word) in [
+    for (garbage, expected) in [
         (&b"GET / HTTP/1.1\r\n\r\n"[..], "over the limit"),
         (&endless[..], "over the limit"),
         (&oversized, "over the limit"),
@@ -283,47 +284,47 @@ async fn invalid_connections_are_rejected_without_affecting_other_clients() {
         (&request, "hello, which comes first"),
         (&[0; 17], "not henge's protocol"),
     ] {
-        let mut stranger = Raw::open(address).await;
-        stranger.send(garbage).await;
-        let refused = stranger.refused().await;
+        let mut foreign = RawConnection::open(address).await;
+        foreign.send(garbage).await;
+        let refused = foreign.refused().await;
         assert_eq!(refused.code, RefusalCode::NoHello, "{refused:?}");
-        says(&refused.message, &[word]);
+        assert_contains(&refused.message, &[expected]);
     }
-    is_undisturbed(&client, address, 2).await;
+    assert_unaffected(&client, address, 2).await;
 
     // An oversized frame after a valid hello is rejected before it has fully arrived.
-    let mut oversized_later = Raw::greeted(address).await;
+    let mut oversized_later = RawConnection::after_handshake(address).await;
     oversized_later.send(&[&oversized[..], &endless[..]].concat()).await;
-    says(&oversized_later.refused().await.message, &["over the limit", "send less at once"]);
+    assert_contains(&oversized_later.refused().await.message, &["over the limit", "send less at once"]);
     // A well-framed but invalid request gets an error, and the connection stays usable.
-    let mut senseless = Raw::greeted(address).await;
+    let mut invalid = RawConnection::after_handshake(address).await;
     let mut frame = status_request(5);
     frame[4] = 99;
-    senseless.send(&frame).await;
+    invalid.send(&frame).await;
     let mut malformed = BytesMut::new();
     encode_request(6, &Request::Get(get("key")), &mut malformed).expect("it fits");
     malformed[17] = 0xc1;
-    senseless.send(&malformed).await;
-    senseless.send(&status_request(7)).await;
-    for (id, word) in [(5, Some("99")), (6, Some("malformed")), (7, None)] {
-        let answer = senseless.frame().await.expect("an answer");
-        assert_eq!(answer.id(), id);
-        match (decode_reply(&answer).expect("a reply"), word) {
-            (henge::message::Reply::Failed(Failure { kind: FailureKind::BadRequest, message, .. }), Some(word)) => {
-                says(&message, &[word]);
+    invalid.send(&malformed).await;
+    invalid.send(&status_request(7)).await;
+    for (id, expected) in [(5, Some("99")), (6, Some("malformed")), (7, None)] {
+        let response = invalid.frame().await.expect("an answer");
+        assert_eq!(response.id(), id);
+        match (decode_reply(&response).expect("a reply"), expected) {
+            (henge::message::Reply::Failed(Failure { kind: FailureKind::BadRequest, message, .. }), Some(expected)) => {
+                assert_contains(&message, &[expected]);
             }
             (henge::message::Reply::Status(_), None) => {}
             (other, _) => panic!("{other:?}"),
         }
     }
-    is_undisturbed(&client, address, 3).await;
+    assert_unaffected(&client, address, 3).await;
 
     // The partial frame is served once it is complete. Connections without a hello time out.
-    half.send(&request[11..]).await;
-    assert_eq!(half.frame().await.expect("an answer").id(), 9);
+    partial.send(&request[11..]).await;
+    assert_eq!(partial.frame().await.expect("an answer").id(), 9);
     assert_eq!(silent.frame().await, None);
-    assert_eq!(loris.frame().await, None);
-    is_undisturbed(&client, address, 4).await;
+    assert_eq!(partial_hello.frame().await, None);
+    assert_unaffected(&client, address, 4).await;
     cluster.check_events();
 }
 
@@ -333,7 +334,7 @@ async fn foreign_peers_and_duplicate_members_are_rejected() {
     let peer = &cluster.peers[0];
     let member = peer.status().await.expect("it answers").member;
     let ours = member.cluster.expect("it is formed");
-    let stranger = Identity {
+    let foreign = Identity {
         cluster: Some(ClusterId(0xabcd_0123 << 96)),
         member: MemberId(0x1234_5678 << 96),
         actor: Actor(1),
@@ -343,37 +344,37 @@ async fn foreign_peers_and_duplicate_members_are_rejected() {
         address: "127.0.0.1:1".into(),
         name: "stranger".into(),
     };
-    let mut raw = Raw::open(&peer.address).await;
-    raw.send(&hello(Role::Peer(stranger.clone()))).await;
+    let mut raw = RawConnection::open(&peer.address).await;
+    raw.send(&hello(Role::Peer(foreign.clone()))).await;
     let refused = raw.refused().await;
     assert_eq!(refused.code, RefusalCode::WrongCluster, "{refused:?}");
-    says(&refused.message, &[&ours.to_string()[..8], "abcd0123", "check the addresses"]);
+    assert_contains(&refused.message, &[&ours.to_string()[..8], "abcd0123", "check the addresses"]);
 
     // The right cluster ID, but not a member.
-    let mut raw = Raw::open(&peer.address).await;
-    raw.send(&hello(Role::Peer(Identity { cluster: Some(ours), ..stranger.clone() }))).await;
+    let mut raw = RawConnection::open(&peer.address).await;
+    raw.send(&hello(Role::Peer(Identity { cluster: Some(ours), ..foreign.clone() }))).await;
     let refused = raw.refused().await;
     assert_eq!(refused.code, RefusalCode::WrongMember, "{refused:?}");
-    says(&refused.message, &["12345678", "is not a member"]);
+    assert_contains(&refused.message, &["12345678", "is not a member"]);
 
     // A duplicate of a running member's generation, then an older generation.
     let other = cluster.peers[1].status().await.expect("it answers").member;
-    let mut raw = Raw::open(&cluster.peers[1].address).await;
+    let mut raw = RawConnection::open(&cluster.peers[1].address).await;
     raw.send(&hello(Role::Client)).await;
-    let answer = decode_hello(&raw.frame().await.expect("an answer to the hello")).expect("a hello");
-    let Role::Peer(known) = answer.role else { panic!("a peer answers") };
+    let response = decode_hello(&raw.frame().await.expect("an answer to the hello")).expect("a hello");
+    let Role::Peer(known) = response.role else { panic!("a peer answers") };
     assert_eq!(known.member, other.member);
-    let mut raw = Raw::open(&peer.address).await;
+    let mut raw = RawConnection::open(&peer.address).await;
     raw.send(&hello(Role::Peer(known.clone()))).await;
     let refused = raw.refused().await;
     assert_eq!(refused.code, RefusalCode::OldStart, "{refused:?}");
-    says(&refused.message, &[&known.name, &known.address, &peer.address, "with a different nonce"]);
+    assert_contains(&refused.message, &[&known.name, &known.address, &peer.address, "with a different nonce"]);
     let old = Identity { start: Start(1), ..known };
-    let mut raw = Raw::open(&peer.address).await;
+    let mut raw = RawConnection::open(&peer.address).await;
     raw.send(&hello(Role::Peer(old))).await;
     let refused = raw.refused().await;
     assert_eq!(refused.code, RefusalCode::OldStart, "{refused:?}");
-    says(&refused.message, &[&other.member.to_string()[..8], "old or second copy of its data directory"]);
+    assert_contains(&refused.message, &[&other.member.to_string()[..8], "old or second copy of its data directory"]);
     let mut cluster = cluster;
     cluster.linked().await;
     cluster.check_events();
@@ -390,35 +391,36 @@ async fn oversized_and_invalid_requests_are_rejected_without_effect() {
     // Keys.
     let empty = refused(put("", bytes(b"x"))).await;
     assert_eq!(empty.kind, FailureKind::BadRequest);
-    says(&empty.message, &["a key must be 1 to 4096 bytes, got 0"]);
+    assert_contains(&empty.message, &["a key must be 1 to 4096 bytes, got 0"]);
     let longest = "k".repeat(limits::KEY_BYTES_MAX);
     client.put(put(&longest, bytes(b"x"))).await.expect("the longest key");
     let longer = refused(put(&(longest + "k"), bytes(b"x"))).await;
     assert_eq!(longer.kind, FailureKind::TooLarge);
-    says(&longer.message, &["a key must be 1 to 4096 bytes, got 4097"]);
+    assert_contains(&longer.message, &["a key must be 1 to 4096 bytes, got 4097"]);
 
     // Values: at the limit, one byte over, over the request frame limit, and over the limit for any frame.
     client.put(put("value", bytes(&vec![1; limits::VALUE_BYTES_MAX]))).await.expect("the largest value");
     for size in [limits::VALUE_BYTES_MAX + 1, 3 << 20, 20 << 20] {
         let larger = refused(put("value", bytes(&vec![2; size]))).await;
         assert_eq!(larger.kind, FailureKind::TooLarge, "{size} bytes: {larger:?}");
-        says(&larger.message, &["bytes"]);
+        assert_contains(&larger.message, &["bytes"]);
     }
     let Some(henge::message::Value::Bytes(kept)) = read(&client, "value").await.value else { panic!("bytes had to be there") };
     assert!(kept == vec![1; limits::VALUE_BYTES_MAX], "the value is not the one that was acknowledged");
 
     // JSON.
-    for (text, place) in [("{\"a\": 1,\n \"b\": }", "line 2, column 7"), ("[1, 2", "line 1, column 6"), ("", "line 1, column 1")] {
+    for (text, position) in [("{\"a\": 1,\n \"b\": }", "line 2, column 7"), ("[1, 2", "line 1, column 6"), ("", "line 1, column 1")]
+    {
         let broken = refused(put("broken", Body::Json(text.into()))).await;
         assert_eq!(broken.kind, FailureKind::BadRequest);
-        says(&broken.message, &["not JSON", place]);
+        assert_contains(&broken.message, &["not JSON", position]);
     }
     let deep = "[".repeat(100) + &"]".repeat(100);
     let deep_map = "{\"a\":".repeat(100) + "1" + &"}".repeat(100);
     for text in [deep, deep_map] {
         let deep = refused(put("broken", Body::Json(text.into()))).await;
         assert_eq!(deep.kind, FailureKind::BadRequest);
-        says(&deep.message, &["nested more than 64 deep"]);
+        assert_contains(&deep.message, &["nested more than 64 deep"]);
     }
     let patch = PatchBody::Set { path: "a..b".into(), json: "1".into() };
     let update = Update {
@@ -433,7 +435,7 @@ async fn oversized_and_invalid_requests_are_rejected_without_effect() {
     };
     let path = failed(client.update(update).await);
     assert_eq!(path.kind, FailureKind::BadRequest);
-    says(&path.message, &["a name is missing", "path"]);
+    assert_contains(&path.message, &["a name is missing", "path"]);
     assert!(matches!(client.get(get("broken")).await, Ok(Read::Missing(_))), "nothing of it was done");
 
     // Quorums.
@@ -441,7 +443,7 @@ async fn oversized_and_invalid_requests_are_rejected_without_effect() {
     let w = refused(Put { w: Quorum::Exactly(4), ..put("value", bytes(b"x")) }).await;
     for (failure, name) in [(r, "R=4"), (w, "W=4")] {
         assert_eq!(failure.kind, FailureKind::BadRequest, "{failure:?}");
-        says(&failure.message, &[name, "3"]);
+        assert_contains(&failure.message, &[name, "3"]);
     }
     cluster.check_events();
 }
@@ -453,24 +455,25 @@ async fn a_context_not_signed_for_the_key_is_rejected() {
     for name in ["one", "other"] {
         client.put(put(name, json(&json!({ "name": name })))).await.expect("written");
     }
-    let of_one = read(&client, "one").await.context;
-    let of_other = read(&client, "other").await.context;
-    let mut forged = vec![Bytes::from_static(b"forged"), of_other, of_one.slice(..of_one.len() - 1), Bytes::from(vec![0; 64])];
-    for at in 0..of_one.len() {
-        let mut flipped = of_one.to_vec();
+    let own_context = read(&client, "one").await.context;
+    let other_context = read(&client, "other").await.context;
+    let mut forged =
+        vec![Bytes::from_static(b"forged"), other_context, own_context.slice(..own_context.len() - 1), Bytes::from(vec![0; 64])];
+    for at in 0..own_context.len() {
+        let mut flipped = own_context.to_vec();
         flipped[at] ^= 1;
         forged.push(flipped.into());
     }
     for context in forged {
         let refused = failed(client.put(Put { context: context.clone(), ..put("one", bytes(b"x")) }).await);
         assert_eq!(refused.kind, FailureKind::BadContext, "{context:02x?}: {refused:?}");
-        says(&refused.message, &["context", "read the key again"]);
+        assert_contains(&refused.message, &["context", "read the key again"]);
         let session = failed(client.get(Get { session: context, ..get("one") }).await);
         assert_eq!(session.kind, FailureKind::BadContext, "{session:?}");
     }
     let kept = read(&client, "one").await;
     assert_eq!((value(&kept), kept.conflicts.len()), (json!({ "name": "one" }), 0));
-    client.put(Put { context: of_one, ..put("one", bytes(b"x")) }).await.expect("the true one is taken");
+    client.put(Put { context: own_context, ..put("one", bytes(b"x")) }).await.expect("the true one is taken");
     cluster.check_events();
 }
 
@@ -491,7 +494,7 @@ async fn quorum_loss_names_the_down_peers_and_never_reports_not_found() {
         failed(client.list(list).await),
     ] {
         assert_eq!(failure.kind, FailureKind::Unavailable, "{failure:?}");
-        says(&failure.message, &["1 of", "peer-2", "peer-3", "try again later"]);
+        assert_contains(&failure.message, &["1 of", "peer-2", "peer-3", "try again later"]);
         assert!(!failure.message.contains("not found"), "{failure:?}");
     }
     // R=1 and W=1 still work.

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 const DOCUMENTS: usize = 50;
 
-fn moved() -> String {
+fn new_address() -> String {
     format!("127.0.0.1:{}", free_ports(1))
 }
 
@@ -16,14 +16,14 @@ async fn moved_peers_reconnect_through_any_peer_that_kept_its_address() {
     let mut cluster = Cluster::formed("gossip-moved", 4).await;
     write(&cluster.client().await, 0..DOCUMENTS, |_| {}).await;
 
-    let founding = cluster.peers[1].address.clone();
+    let bootstrap_address = cluster.peers[1].address.clone();
     // Move two at once. They can find each other only through the two that stayed.
-    for at in [1, 2] {
-        assert!(cluster.peers[at].stop().await.success());
-        cluster.peers[at].address = moved();
+    for index in [1, 2] {
+        assert!(cluster.peers[index].stop().await.success());
+        cluster.peers[index].address = new_address();
     }
-    for at in [2, 1] {
-        cluster.peers[at].start().await;
+    for index in [2, 1] {
+        cluster.peers[index].start().await;
     }
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
@@ -32,9 +32,9 @@ async fn moved_peers_reconnect_through_any_peer_that_kept_its_address() {
     for peer in &mut cluster.peers {
         assert!(peer.stop().await.success());
     }
-    for at in [3, 1, 2] {
-        cluster.peers[at].address = moved();
-        cluster.peers[at].start().await;
+    for index in [3, 1, 2] {
+        cluster.peers[index].address = new_address();
+        cluster.peers[index].start().await;
     }
     cluster.peers[0].start().await;
     cluster.linked().await;
@@ -42,13 +42,13 @@ async fn moved_peers_reconnect_through_any_peer_that_kept_its_address() {
 
     // One peer returns to its bootstrap address while a running peer remembers the later one, and another takes over a third's
     // address. Member IDs tell them apart.
-    for at in [0, 1, 3] {
-        assert!(cluster.peers[at].stop().await.success());
+    for index in [0, 1, 3] {
+        assert!(cluster.peers[index].stop().await.success());
     }
-    cluster.peers[3].address = std::mem::replace(&mut cluster.peers[0].address, moved());
-    cluster.peers[1].address = founding;
-    for at in [3, 1, 0] {
-        cluster.peers[at].start().await;
+    cluster.peers[3].address = std::mem::replace(&mut cluster.peers[0].address, new_address());
+    cluster.peers[1].address = bootstrap_address;
+    for index in [3, 1, 0] {
+        cluster.peers[index].start().await;
     }
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
@@ -57,12 +57,12 @@ async fn moved_peers_reconnect_through_any_peer_that_kept_its_address() {
 
 /// Stops these peers, changes addresses with `move_all`, and starts them in this order.
 async fn restart_moved(cluster: &mut Cluster, order: &[usize], move_all: impl FnOnce(&mut [Peer])) {
-    for at in order {
-        assert!(cluster.peers[*at].stop().await.success());
+    for index in order {
+        assert!(cluster.peers[*index].stop().await.success());
     }
     move_all(&mut cluster.peers);
-    for at in order {
-        cluster.peers[*at].start().await;
+    for index in order {
+        cluster.peers[*index].start().await;
     }
     cluster.linked().await;
 }
@@ -81,12 +81,13 @@ async fn peers_reconnect_from_persisted_addresses_after_a_full_restart() {
     // All peers move, one of them to another's bootstrap address.
     restart_moved(&mut cluster, &reversed, |peers| {
         let old = peers[0].address.clone();
-        peers.iter_mut().for_each(|peer| peer.address = moved());
+        peers.iter_mut().for_each(|peer| peer.address = new_address());
         peers[4].address = old;
     })
     .await;
     // One peer stays at a non-bootstrap address, which the others have persisted.
-    restart_moved(&mut cluster, &reversed, |peers| [0, 1, 2, 4].into_iter().for_each(|at| peers[at].address = moved())).await;
+    restart_moved(&mut cluster, &reversed, |peers| [0, 1, 2, 4].into_iter().for_each(|index| peers[index].address = new_address()))
+        .await;
     // Two peers swap addresses while the others run.
     restart_moved(&mut cluster, &[1, 2], |peers| swap(peers, 1, 2)).await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
@@ -96,12 +97,12 @@ async fn peers_reconnect_from_persisted_addresses_after_a_full_restart() {
         assert!(peer.stop().await.success());
     }
     swap(&mut cluster.peers, 0, 4);
-    for at in [4, 0] {
-        cluster.peers[at].start().await;
+    for index in [4, 0] {
+        cluster.peers[index].start().await;
     }
     cluster.linked().await;
-    for at in [3, 2, 1] {
-        cluster.peers[at].start().await;
+    for index in [3, 2, 1] {
+        cluster.peers[index].start().await;
     }
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
@@ -131,9 +132,9 @@ async fn a_paused_peer_is_declared_dead_and_declares_no_others_dead_on_resume() 
         Some(())
     })
     .await;
-    let took_for_dead = |peer: &Peer| peer.complained().contains("member marked dead");
-    assert!(cluster.peers[..3].iter().any(took_for_dead), "a death is told");
-    assert!(!took_for_dead(&cluster.peers[3]), "{}", cluster.peers[3].complained());
+    let declared_dead = |peer: &Peer| peer.stderr().contains("member marked dead");
+    assert!(cluster.peers[..3].iter().any(declared_dead), "a death is told");
+    assert!(!declared_dead(&cluster.peers[3]), "{}", cluster.peers[3].stderr());
     let status = cluster.peers[3].status().await.expect("it answers");
     assert!(status.gossip.incarnation > 0, "it has refuted its own death");
     cluster.linked().await;

@@ -1,25 +1,25 @@
 //! Hinted handoff: fallback nodes accept writes while two peers are down, and deliver the hints when they return.
 
 use crate::harness::values::{document, found, key, value, write};
-use crate::harness::{Cluster, get, henge, json, put, says, until};
+use crate::harness::{Cluster, assert_contains, get, henge, json, put, until};
 use henge::client::Client;
 use henge::message::{Get, Put, Quorum};
 
 const WRITES: usize = 400;
 
 /// Total pending hints on the running peers.
-async fn owed(cluster: &mut Cluster) -> Option<u64> {
-    let mut owed = 0;
+async fn pending_hints(cluster: &mut Cluster) -> Option<u64> {
+    let mut pending_hints = 0;
     for peer in &mut cluster.peers {
         if peer.is_running() {
-            owed += peer.status().await?.member.debts.iter().map(|debt| debt.hints).sum::<u64>();
+            pending_hints += peer.status().await?.member.debts.iter().map(|target| target.hints).sum::<u64>();
         }
     }
-    Some(owed)
+    Some(pending_hints)
 }
 
-async fn drained(cluster: &mut Cluster) {
-    until("the end of all debts", async || (owed(cluster).await? == 0).then_some(())).await;
+async fn wait_for_delivery(cluster: &mut Cluster) {
+    until("the end of all debts", async || (pending_hints(cluster).await? == 0).then_some(())).await;
 }
 
 /// Reads every document with R=all.
@@ -42,29 +42,29 @@ async fn writes_continue_with_two_of_five_down_and_hints_are_delivered() {
     cluster.linked().await;
     let written = write(&client, 0..WRITES, |_| ()).await;
     assert_eq!(written.acknowledged, WRITES);
-    let before = owed(&mut cluster).await.expect("three peers answer");
+    let before = pending_hints(&mut cluster).await.expect("three peers answer");
     assert!(before > WRITES as u64, "two of five own six fifths of a key of three: {before}");
 
     // Receipts show fallback writes and `status` shows pending hints.
     let addresses = cluster.addresses();
     let receipt = henge(&["--peer", &addresses[0], "--json", "put", "shown", "1", "-w", "all"]).await;
     assert_eq!(receipt.code, Some(0), "{receipt:?}");
-    says(&receipt.said, &["stood_in"]);
+    assert_contains(&receipt.stdout, &["stood_in"]);
     let status = henge(&["--peer", &addresses[0], "status"]).await;
-    says(&status.said, &["pending hint", "for peer-2, oldest", "for peer-4, oldest"]);
+    assert_contains(&status.stdout, &["pending hint", "for peer-2, oldest", "for peer-4, oldest"]);
 
     // Hints survive a restart.
     cluster.peers[0].kill().await;
     cluster.peers[0].start().await;
     cluster.linked().await;
-    let kept = owed(&mut cluster).await.expect("three peers answer");
+    let kept = pending_hints(&mut cluster).await.expect("three peers answer");
     // Copies beyond W may not have been durable yet, but losing all of this peer's hints would cut the total by a third.
     assert!(kept > WRITES as u64, "{kept} of {before}");
 
     cluster.peers[1].start().await;
     cluster.peers[3].start().await;
     cluster.linked().await;
-    drained(&mut cluster).await;
+    wait_for_delivery(&mut cluster).await;
     read_at_all_owners(&cluster.client().await).await;
     cluster.check_events();
 }
@@ -77,25 +77,25 @@ async fn strict_writes_and_deletes_without_a_context_require_owners() {
     cluster.peers[3].kill().await;
     cluster.linked().await;
     // Among four peers with three replicas each key has one or two owners left.
-    let (mut taken, mut refused) = (0, 0);
+    let (mut accepted, mut refused) = (0, 0);
     for number in 0..40 {
         let strict = Put { strict: true, ..put(&key(number), json(&document(number))) };
         match client.put(strict).await {
-            Ok(receipt) => taken += usize::from(receipt.stood_in.is_empty()),
+            Ok(receipt) => accepted += usize::from(receipt.stood_in.is_empty()),
             Err(failure) => {
                 refused += 1;
-                says(&failure.message, &["W=2"]);
+                assert_contains(&failure.message, &["W=2"]);
                 client.put(put(&key(number), json(&document(number)))).await.expect("a stand-in takes it");
                 let removed = henge(&["--peer", &cluster.addresses()[0], "del", &key(number)]).await;
                 assert_eq!(removed.code, Some(3), "{removed:?}");
-                says(&removed.complained, &["a delete without a context needs 2 owners"]);
+                assert_contains(&removed.stderr, &["a delete without a context needs 2 owners"]);
             }
         }
     }
-    assert!(taken > 0 && refused > 0, "{taken} taken, {refused} refused");
+    assert!(accepted > 0 && refused > 0, "{accepted} taken, {refused} refused");
     cluster.peers[1].start().await;
     cluster.peers[3].start().await;
     cluster.linked().await;
-    drained(&mut cluster).await;
+    wait_for_delivery(&mut cluster).await;
     cluster.check_events();
 }

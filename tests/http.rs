@@ -5,7 +5,7 @@ mod proxy;
 mod semantics;
 
 use crate::harness::process::run;
-use crate::harness::{Cluster, Folder, PATIENCE, Peer, Process, free_base_port, free_ports, says, tools, until};
+use crate::harness::{Cluster, Folder, Peer, Process, TIMEOUT, assert_contains, free_base_port, free_ports, tools, until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
@@ -17,16 +17,16 @@ use tokio::time::timeout;
 
 /// A parsed HTTP response.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Answer {
+struct Response {
     status: u16,
     /// Header names are lowercase.
     headers: Vec<(String, String)>,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl Response {
     /// Consumes the first response in `received`; `None` if it is incomplete.
-    fn take(received: &mut &[u8], to_head: bool) -> Option<Answer> {
+    fn take(received: &mut &[u8], is_head: bool) -> Option<Response> {
         let end = received.windows(4).position(|window| window == b"\r\n\r\n")?;
         let head = std::str::from_utf8(&received[..end]).expect("a head is text");
         let mut lines = head.split("\r\n");
@@ -35,13 +35,13 @@ impl Answer {
             .map(|line| line.split_once(": ").expect("a header has a colon"))
             .map(|(name, value)| (name.to_lowercase(), value.to_string()))
             .collect();
-        let mut answer = Answer { status, headers, body: Vec::new() };
-        let has_body = !to_head && !matches!(status, 100 | 204 | 304);
-        let length = answer.header("content-length").filter(|_| has_body).map_or(0, |length| length.parse().expect("a number"));
+        let mut response = Response { status, headers, body: Vec::new() };
+        let has_body = !is_head && !matches!(status, 100 | 204 | 304);
+        let length = response.header("content-length").filter(|_| has_body).map_or(0, |length| length.parse().expect("a number"));
         let body = received.get(end + 4..end + 4 + length)?;
-        answer.body = body.to_vec();
+        response.body = body.to_vec();
         *received = &received[end + 4 + length..];
-        Some(answer)
+        Some(response)
     }
 
     fn header(&self, name: &str) -> Option<&str> {
@@ -60,7 +60,7 @@ impl Answer {
 
     /// Asserts the status and, unless `kind` is empty, the problem type.
     #[track_caller]
-    fn is(&self, status: u16, kind: &str) -> &Answer {
+    fn assert_status(&self, status: u16, kind: &str) -> &Response {
         assert_eq!(self.status, status, "{self:?} {}", String::from_utf8_lossy(&self.body));
         if !kind.is_empty() {
             assert_eq!(self.header("content-type"), Some("application/problem+json"));
@@ -77,21 +77,21 @@ impl Answer {
 
 /// A peer's HTTP address.
 #[derive(Clone)]
-struct Site(String);
+struct Endpoint(String);
 
-impl Site {
+impl Endpoint {
     /// Sends raw bytes and reads until the peer closes the connection.
     async fn raw(&self, sent: &[u8]) -> Vec<u8> {
         let mut socket = TcpStream::connect(&self.0).await.expect("the door is open");
         // The peer may reject the request and close before the write finishes.
         let _ = socket.write_all(sent).await;
         let mut received = Vec::new();
-        let _ = timeout(PATIENCE, socket.read_to_end(&mut received)).await.expect("the peer closes the connection");
+        let _ = timeout(TIMEOUT, socket.read_to_end(&mut received)).await.expect("the peer closes the connection");
         received
     }
 
     /// Sends one request on a new connection.
-    async fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: Option<&[u8]>) -> Answer {
+    async fn request(&self, method: &str, path: &str, headers: &[(&str, &str)], body: Option<&[u8]>) -> Response {
         let mut sent = format!("{method} {path} HTTP/1.1\r\nConnection: close\r\n");
         if headers.iter().all(|(name, _)| *name != "Host") {
             sent.push_str(&format!("Host: {}\r\n", self.0));
@@ -104,54 +104,54 @@ impl Site {
         }
         let sent = [format!("{sent}\r\n").as_bytes(), body.unwrap_or_default()].concat();
         let received = self.raw(&sent).await;
-        let answer = Answer::take(&mut received.as_slice(), method == "HEAD");
-        answer.unwrap_or_else(|| panic!("{method} {path} got {:?}", String::from_utf8_lossy(&received)))
+        let response = Response::take(&mut received.as_slice(), method == "HEAD");
+        response.unwrap_or_else(|| panic!("{method} {path} got {:?}", String::from_utf8_lossy(&received)))
     }
 
-    async fn get(&self, path: &str) -> Answer {
-        self.ask("GET", path, &[], None).await
+    async fn get(&self, path: &str) -> Response {
+        self.request("GET", path, &[], None).await
     }
 
-    async fn put(&self, path: &str, body: &str) -> Answer {
-        self.ask("PUT", path, &[], Some(body.as_bytes())).await
+    async fn put(&self, path: &str, body: &str) -> Response {
+        self.request("PUT", path, &[], Some(body.as_bytes())).await
     }
 
-    async fn send_json(&self, method: &str, path: &str, body: &str) -> Answer {
-        self.ask(method, path, &[JSON], Some(body.as_bytes())).await
+    async fn send_json(&self, method: &str, path: &str, body: &str) -> Response {
+        self.request(method, path, &[JSON], Some(body.as_bytes())).await
     }
 }
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
 /// A three-peer cluster with HTTP enabled on each peer.
-async fn three(name: &str) -> (Cluster, Vec<Site>) {
-    three_with(name, &[]).await
+async fn http_cluster(name: &str) -> (Cluster, Vec<Endpoint>) {
+    http_cluster_with(name, &[]).await
 }
 
-async fn three_with(name: &str, arguments: &[&str]) -> (Cluster, Vec<Site>) {
+async fn http_cluster_with(name: &str, arguments: &[&str]) -> (Cluster, Vec<Endpoint>) {
     let folder = Folder::new(name);
-    let mut sites = Vec::new();
+    let mut endpoints = Vec::new();
     let peers = (1..=3)
         .map(|number| {
             let mut peer = Peer::new(folder.path(), &format!("peer-{number}"));
-            sites.push(Site(format!("127.0.0.1:{}", free_ports(1))));
-            peer.arguments = ["--http".to_string(), sites[number - 1].0.clone()].into();
+            endpoints.push(Endpoint(format!("127.0.0.1:{}", free_ports(1))));
+            peer.arguments = ["--http".to_string(), endpoints[number - 1].0.clone()].into();
             peer.arguments.extend(arguments.iter().map(|argument| argument.to_string()));
             peer
         })
         .collect();
-    (Cluster::of(peers, folder).await, sites)
+    (Cluster::from_peers(peers, folder).await, endpoints)
 }
 
 #[tokio::test]
 async fn values_are_written_read_and_removed_byte_for_byte() {
-    let (cluster, sites) = three("http-values").await;
-    let [one, other] = [&sites[0], &sites[1]];
-    one.get("/kv/a").await.is(404, "not-found").context();
-    assert_eq!(one.put("/kv/a", "hello").await.is(201, "").body, b"");
+    let (cluster, endpoints) = http_cluster("http-values").await;
+    let [one, other] = [&endpoints[0], &endpoints[1]];
+    one.get("/kv/a").await.assert_status(404, "not-found").context();
+    assert_eq!(one.put("/kv/a", "hello").await.assert_status(201, "").body, b"");
     let found = other.get("/kv/a").await;
     assert_eq!(
-        (found.is(200, "").body.as_slice(), found.header("content-type")),
+        (found.assert_status(200, "").body.as_slice(), found.header("content-type")),
         (&b"hello"[..], Some("application/octet-stream"))
     );
     assert_eq!(found.header("x-content-type-options"), Some("nosniff"));
@@ -159,99 +159,99 @@ async fn values_are_written_read_and_removed_byte_for_byte() {
     // Keys may contain any bytes and can be read through any peer.
     let odd: Vec<u8> = (0..=255).collect();
     for key in ["a/b//c/", "%00%ff%FE", "%2F", "..%2f..", ".", "k%C3%A4se", "a+b%20c", &"k".repeat(4_096)] {
-        one.ask("PUT", &format!("/kv/{key}"), &[], Some(&odd)).await.is(201, "");
-        assert_eq!(other.get(&format!("/kv/{key}")).await.is(200, "").body, odd, "{key}");
+        one.request("PUT", &format!("/kv/{key}"), &[], Some(&odd)).await.assert_status(201, "");
+        assert_eq!(other.get(&format!("/kv/{key}")).await.assert_status(200, "").body, odd, "{key}");
     }
-    other.get("/kv/a%2Fb//c/").await.is(200, "");
+    other.get("/kv/a%2Fb//c/").await.assert_status(200, "");
 
     // An empty value differs from a missing key.
-    one.put("/kv/empty", "").await.is(201, "");
-    assert_eq!(other.get("/kv/empty").await.is(200, "").header("content-length"), Some("0"));
+    one.put("/kv/empty", "").await.assert_status(201, "");
+    assert_eq!(other.get("/kv/empty").await.assert_status(200, "").header("content-length"), Some("0"));
 
     // JSON is stored as a document, with numbers preserved exactly.
-    one.send_json("PUT", "/kv/doc", r#"{"b": 1.0, "a": [1e400]}"#).await.is(201, "");
+    one.send_json("PUT", "/kv/doc", r#"{"b": 1.0, "a": [1e400]}"#).await.assert_status(201, "");
     let found = other.get("/kv/doc").await;
     assert_eq!((found.body.as_slice(), found.header("content-type")), (&br#"{"a":[1e400],"b":1.0}"#[..], Some("application/json")));
 
     // HEAD returns the same status and headers as GET.
     for path in ["/kv/a", "/kv/doc", "/kv/missing", "/kv/", "/doc/doc/b", "/status?x", "/nowhere", "/healthz"] {
-        let without = |answer: Answer| {
-            let headers: Vec<_> = answer.headers.into_iter().filter(|(name, _)| name != "date").collect();
-            (answer.status, headers)
+        let without_date = |response: Response| {
+            let headers: Vec<_> = response.headers.into_iter().filter(|(name, _)| name != "date").collect();
+            (response.status, headers)
         };
-        let (get, head) = (one.get(path).await, one.ask("HEAD", path, &[], None).await);
+        let (get, head) = (one.get(path).await, one.request("HEAD", path, &[], None).await);
         assert_eq!(head.body, b"");
         // Two reads of the same state return the same context.
-        assert_eq!(without(head), without(get), "{path}");
+        assert_eq!(without_date(head), without_date(get), "{path}");
     }
 
     // Receipts are returned on request.
-    let receipt = one.put("/kv/a?receipt&w=all&ttl=3600&strict", "again").await.is(201, "").json();
+    let receipt = one.put("/kv/a?receipt&w=all&ttl=3600&strict", "again").await.assert_status(201, "").json();
     assert_eq!((receipt["acks"].as_array().map(Vec::len), &receipt["key"], &receipt["written"]), (Some(3), &json!("a"), &json!(1)));
 
-    assert_eq!(other.ask("DELETE", "/kv/a", &[], None).await.is(204, "").body, b"");
-    one.get("/kv/a").await.is(404, "not-found");
-    other.ask("DELETE", "/kv/doc?receipt", &[], None).await.is(200, "").json();
+    assert_eq!(other.request("DELETE", "/kv/a", &[], None).await.assert_status(204, "").body, b"");
+    one.get("/kv/a").await.assert_status(404, "not-found");
+    other.request("DELETE", "/kv/doc?receipt", &[], None).await.assert_status(200, "").json();
     cluster.check_events();
 }
 
 #[tokio::test]
 async fn documents_are_read_and_changed_path_by_path() {
-    let (cluster, sites) = three("http-documents").await;
-    let [one, other] = [&sites[0], &sites[1]];
-    one.send_json("PUT", "/doc/ada", r#"{"name":"Ada","home":{"city":"London","zip.code":1}}"#).await.is(201, "");
-    assert_eq!(other.get("/doc/ada/home").await.is(200, "").json(), json!({"city": "London", "zip.code": 1}));
-    assert_eq!(other.get("/doc/ada/home/zip.code").await.is(200, "").json(), json!(1));
-    other.get("/doc/ada/home/street").await.is(404, "not-found");
+    let (cluster, endpoints) = http_cluster("http-documents").await;
+    let [one, other] = [&endpoints[0], &endpoints[1]];
+    one.send_json("PUT", "/doc/ada", r#"{"name":"Ada","home":{"city":"London","zip.code":1}}"#).await.assert_status(201, "");
+    assert_eq!(other.get("/doc/ada/home").await.assert_status(200, "").json(), json!({"city": "London", "zip.code": 1}));
+    assert_eq!(other.get("/doc/ada/home/zip.code").await.assert_status(200, "").json(), json!(1));
+    other.get("/doc/ada/home/street").await.assert_status(404, "not-found");
 
-    other.send_json("PUT", "/doc/ada/home/city", r#""Paris""#).await.is(201, "");
+    other.send_json("PUT", "/doc/ada/home/city", r#""Paris""#).await.assert_status(201, "");
     let merge = ("Content-Type", "application/merge-patch+json; charset=utf-8");
-    one.ask("PATCH", "/doc/ada/home", &[merge], Some(br#"{"zip.code":null,"a/b":{"c":true}}"#)).await.is(204, "");
-    one.send_json("PATCH", "/doc/ada", r#"{"born":1815}"#).await.is(204, "");
+    one.request("PATCH", "/doc/ada/home", &[merge], Some(br#"{"zip.code":null,"a/b":{"c":true}}"#)).await.assert_status(204, "");
+    one.send_json("PATCH", "/doc/ada", r#"{"born":1815}"#).await.assert_status(204, "");
     let whole = json!({"name": "Ada", "born": 1815, "home": {"city": "Paris", "a/b": {"c": true}}});
     assert_eq!(other.get("/doc/ada").await.json(), whole);
-    one.ask("DELETE", "/doc/ada/home/a%2Fb", &[], None).await.is(204, "");
+    one.request("DELETE", "/doc/ada/home/a%2Fb", &[], None).await.assert_status(204, "");
     assert_eq!(other.get("/doc/ada/home").await.json(), json!({"city": "Paris"}));
 
     // The key is one path segment under /doc/, but the whole remaining path under /kv/.
-    one.send_json("PUT", "/kv/x/y", r#"{"z":7}"#).await.is(201, "");
+    one.send_json("PUT", "/kv/x/y", r#"{"z":7}"#).await.assert_status(201, "");
     assert_eq!(other.get("/doc/x%2Fy/z").await.json(), json!(7));
 
-    one.put("/kv/plain", "bytes").await.is(201, "");
-    other.get("/doc/plain").await.is(409, "not-a-document");
+    one.put("/kv/plain", "bytes").await.assert_status(201, "");
+    other.get("/doc/plain").await.assert_status(409, "not-a-document");
     for (method, path, headers, kind) in [
         ("PATCH", "/doc/ada", vec![], "unsupported-type"),
         ("PATCH", "/doc/ada", vec![("Content-Type", "text/plain")], "unsupported-type"),
         ("PUT", "/doc/ada", vec![("Content-Type", "application/merge-patch+json")], "unsupported-type"),
         ("PUT", "/doc/ada", vec![JSON, ("Content-Encoding", "gzip")], "unsupported-type"),
     ] {
-        one.ask(method, path, &headers, Some(b"{}")).await.is(415, kind);
+        one.request(method, path, &headers, Some(b"{}")).await.assert_status(415, kind);
     }
     for body in ["{", "", "nonsense", r#"1},"b":{"c":2"#] {
-        let problem = one.send_json("PATCH", "/doc/ada/home", body).await.is(400, "").json();
-        says(problem["detail"].as_str().unwrap(), &["line"]);
+        let problem = one.send_json("PATCH", "/doc/ada/home", body).await.assert_status(400, "").json();
+        assert_contains(problem["detail"].as_str().unwrap(), &["line"]);
     }
-    one.ask("DELETE", "/doc/ada", &[], None).await.is(204, "");
-    other.get("/doc/ada").await.is(404, "not-found");
+    one.request("DELETE", "/doc/ada", &[], None).await.assert_status(204, "");
+    other.get("/doc/ada").await.assert_status(404, "not-found");
     cluster.check_events();
 }
 
 #[tokio::test]
 async fn concurrent_writes_are_returned_as_siblings_until_resolved() {
-    let (cluster, sites) = three("http-siblings").await;
-    let [one, other] = [&sites[0], &sites[1]];
+    let (cluster, endpoints) = http_cluster("http-siblings").await;
+    let [one, other] = [&endpoints[0], &endpoints[1]];
     let created = one.put("/kv/plain?w=all", "first").await;
-    let context = created.is(201, "").context().to_string();
+    let context = created.assert_status(201, "").context().to_string();
     let with = |context: &str| vec![("Henge-Context".to_string(), context.to_string())];
-    let put = async |site: &Site, context: &str, body: &[u8]| {
+    let put = async |endpoint: &Endpoint, context: &str, body: &[u8]| {
         let headers = with(context);
         let headers: Vec<(&str, &str)> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        site.ask("PUT", "/kv/plain?w=all", &headers, Some(body)).await.is(201, "");
+        endpoint.request("PUT", "/kv/plain?w=all", &headers, Some(body)).await.assert_status(201, "");
     };
     put(one, &context, b"left").await;
     put(other, &context, b"\xff\xfe").await;
     let both = one.get("/kv/plain").await;
-    let siblings = both.is(300, "").json();
+    let siblings = both.assert_status(300, "").json();
     assert_eq!((&siblings["value"], &siblings["conflicts"][0]["path"]), (&Value::Null, &json!("")));
     let mut values: Vec<String> = siblings["conflicts"][0]["values"].as_array().unwrap().iter().map(ToString::to_string).collect();
     values.sort();
@@ -260,32 +260,34 @@ async fn concurrent_writes_are_returned_as_siblings_until_resolved() {
     assert_eq!(both.header("etag"), None);
 
     let newest = other.get("/kv/plain?lww").await;
-    assert_eq!((newest.is(200, "").body.as_slice(), newest.header("henge-hidden")), (&b"\xff\xfe"[..], Some("1")));
+    assert_eq!((newest.assert_status(200, "").body.as_slice(), newest.header("henge-hidden")), (&b"\xff\xfe"[..], Some("1")));
 
     // A write whose context includes all siblings replaces them.
     put(one, both.context(), b"resolved").await;
     let resolved = other.get("/kv/plain").await;
-    assert_eq!(resolved.is(200, "").body, b"resolved");
+    assert_eq!(resolved.assert_status(200, "").body, b"resolved");
 
     // In a document, only the path changed by both writes conflicts.
-    one.send_json("PUT", "/doc/d?w=all", r#"{"a":1,"b":2}"#).await.is(201, "");
+    one.send_json("PUT", "/doc/d?w=all", r#"{"a":1,"b":2}"#).await.assert_status(201, "");
     let seen = one.get("/doc/d").await;
     let headers = [JSON, ("Henge-Context", seen.context())];
-    one.ask("PATCH", "/doc/d?w=all", &headers, Some(br#"{"a":"left","x":1}"#)).await.is(204, "");
-    other.ask("PATCH", "/doc/d?w=all", &headers, Some(br#"{"a":"right","y":2}"#)).await.is(204, "");
-    let both = other.get("/doc/d").await.is(300, "").json();
+    one.request("PATCH", "/doc/d?w=all", &headers, Some(br#"{"a":"left","x":1}"#)).await.assert_status(204, "");
+    other.request("PATCH", "/doc/d?w=all", &headers, Some(br#"{"a":"right","y":2}"#)).await.assert_status(204, "");
+    let both = other.get("/doc/d").await.assert_status(300, "").json();
     assert_eq!((&both["value"], &both["conflicts"][0]["path"]), (&json!({"b": 2, "x": 1, "y": 2}), &json!("a")));
-    assert_eq!(one.get("/doc/d/b").await.is(200, "").json(), json!(2));
+    assert_eq!(one.get("/doc/d/b").await.assert_status(200, "").json(), json!(2));
     let seen = one.get("/doc/d/a").await;
-    one.ask("PUT", "/doc/d/a", &[JSON, ("Henge-Context", seen.is(300, "").context())], Some(b"\"both\"")).await.is(201, "");
-    assert_eq!(other.get("/doc/d").await.is(200, "").json(), json!({"a": "both", "b": 2, "x": 1, "y": 2}));
+    one.request("PUT", "/doc/d/a", &[JSON, ("Henge-Context", seen.assert_status(300, "").context())], Some(b"\"both\""))
+        .await
+        .assert_status(201, "");
+    assert_eq!(other.get("/doc/d").await.assert_status(200, "").json(), json!({"a": "both", "b": 2, "x": 1, "y": 2}));
 
     // A context works as a read session token. Invalid contexts are rejected.
     let written = one.put("/kv/mine", "1").await;
     let session = [("Henge-Context", written.context())];
-    assert_eq!(other.ask("GET", "/kv/mine?r=one", &session, None).await.is(200, "").body, b"1");
+    assert_eq!(other.request("GET", "/kv/mine?r=one", &session, None).await.assert_status(200, "").body, b"1");
     for wrong in ["", "AAEC", "no context", resolved.context()] {
-        one.ask("PUT", "/kv/mine", &[("Henge-Context", wrong)], Some(b"2")).await.is(400, "bad-context");
+        one.request("PUT", "/kv/mine", &[("Henge-Context", wrong)], Some(b"2")).await.assert_status(400, "bad-context");
     }
     assert_eq!(other.get("/kv/mine").await.body, b"1");
     cluster.check_events();
@@ -294,24 +296,24 @@ async fn concurrent_writes_are_returned_as_siblings_until_resolved() {
 /// The start of a PNG file; not valid UTF-8.
 const PICTURE: &[u8] = b"\x89PNG\r\n\x1a\n\0\xff";
 
-fn of_type(content_type: &str) -> [(&str, &str); 1] {
+fn type_header(content_type: &str) -> [(&str, &str); 1] {
     [("Content-Type", content_type)]
 }
 
 #[tokio::test]
 async fn content_types_survive_replication_restart_and_repair() {
-    let (mut cluster, sites) = three("http-types").await;
-    let [one, other] = [&sites[0], &sites[1]];
-    one.ask("PUT", "/kv/cat?w=all", &of_type("image/png"), Some(PICTURE)).await.is(201, "");
-    for site in &sites {
-        let found = site.get("/kv/cat").await;
-        assert_eq!((found.is(200, "").body.as_slice(), found.header("content-type")), (PICTURE, Some("image/png")));
-        assert_eq!(site.ask("HEAD", "/kv/cat", &[], None).await.is(200, "").headers.len(), found.headers.len());
-        let part = site.ask("GET", "/kv/cat", &[("Range", "bytes=1-3")], None).await;
-        assert_eq!((part.is(206, "").body.as_slice(), part.header("content-type")), (&b"PNG"[..], Some("image/png")));
+    let (mut cluster, endpoints) = http_cluster("http-types").await;
+    let [one, other] = [&endpoints[0], &endpoints[1]];
+    one.request("PUT", "/kv/cat?w=all", &type_header("image/png"), Some(PICTURE)).await.assert_status(201, "");
+    for endpoint in &endpoints {
+        let found = endpoint.get("/kv/cat").await;
+        assert_eq!((found.assert_status(200, "").body.as_slice(), found.header("content-type")), (PICTURE, Some("image/png")));
+        assert_eq!(endpoint.request("HEAD", "/kv/cat", &[], None).await.assert_status(200, "").headers.len(), found.headers.len());
+        let part = endpoint.request("GET", "/kv/cat", &[("Range", "bytes=1-3")], None).await;
+        assert_eq!((part.assert_status(206, "").body.as_slice(), part.header("content-type")), (&b"PNG"[..], Some("image/png")));
     }
     // Content types are stored verbatim after trimming, except that empty, plain octet-stream and JSON types are normalised.
-    for (said, kept) in [
+    for (sent, kept) in [
         ("Text/HTML;Charset=\"utf-8\"", "Text/HTML;Charset=\"utf-8\""),
         ("  text/plain ; x=y  ", "text/plain ; x=y"),
         ("application/x-www-form-urlencoded", "application/x-www-form-urlencoded"),
@@ -320,12 +322,12 @@ async fn content_types_survive_replication_restart_and_repair() {
         ("", "application/octet-stream"),
         ("application/JSON; charset=utf-8", "application/json"),
     ] {
-        one.ask("PUT", "/kv/said", &of_type(said), Some(b"1")).await.is(201, "");
-        let found = other.get("/kv/said").await;
-        assert_eq!((found.is(200, "").body.as_slice(), found.header("content-type")), (&b"1"[..], Some(kept)), "{said}");
+        one.request("PUT", "/kv/typed", &type_header(sent), Some(b"1")).await.assert_status(201, "");
+        let found = other.get("/kv/typed").await;
+        assert_eq!((found.assert_status(200, "").body.as_slice(), found.header("content-type")), (&b"1"[..], Some(kept)), "{sent}");
     }
     // Stored content must not run in this origin or be embeddable by another site.
-    one.ask("PUT", "/kv/page", &of_type("text/html"), Some(b"<script>alert(1)</script>")).await.is(201, "");
+    one.request("PUT", "/kv/page", &type_header("text/html"), Some(b"<script>alert(1)</script>")).await.assert_status(201, "");
     let page = other.get("/kv/page").await;
     for (name, value) in [
         ("content-type", "text/html"),
@@ -335,44 +337,49 @@ async fn content_types_survive_replication_restart_and_repair() {
     ] {
         assert_eq!(page.header(name), Some(value), "{name}");
     }
-    other.get("/doc/page").await.is(409, "not-a-document");
+    other.get("/doc/page").await.assert_status(409, "not-a-document");
     for wrong in ["image", "image/", "a/b/c", "a b/c", "a/b; \u{e9}", &format!("a/{}", "b".repeat(126))] {
-        let problem = one.ask("PUT", "/kv/page", &of_type(wrong), Some(b"x")).await.is(400, "bad-header").json();
-        says(problem["detail"].as_str().unwrap(), &["Content-Type"]);
+        let problem = one.request("PUT", "/kv/page", &type_header(wrong), Some(b"x")).await.assert_status(400, "bad-header").json();
+        assert_contains(problem["detail"].as_str().unwrap(), &["Content-Type"]);
     }
-    one.ask("PUT", "/kv/page", &[of_type("a/b")[0], of_type("a/b")[0]], Some(b"x")).await.is(400, "bad-header");
+    one.request("PUT", "/kv/page", &[type_header("a/b")[0], type_header("a/b")[0]], Some(b"x"))
+        .await
+        .assert_status(400, "bad-header");
     assert_eq!(other.get("/kv/page").await.header("etag"), page.header("etag"), "nothing was written");
 
     // Values that differ only in content type are distinct siblings and have different ETags.
     let context = page.context();
     for content_type in ["text/html", "text/plain"] {
-        let headers = [of_type(content_type)[0], ("Henge-Context", context)];
-        one.ask("PUT", "/kv/page?w=all", &headers, Some(b"<p>")).await.is(201, "");
+        let headers = [type_header(content_type)[0], ("Henge-Context", context)];
+        one.request("PUT", "/kv/page?w=all", &headers, Some(b"<p>")).await.assert_status(201, "");
     }
-    let both = other.get("/kv/page").await.is(300, "").json();
+    let both = other.get("/kv/page").await.assert_status(300, "").json();
     let mut values: Vec<String> = both["conflicts"][0]["values"].as_array().unwrap().iter().map(ToString::to_string).collect();
     values.sort();
     let shown = ["html", "plain"].map(|kind| format!(r#"{{"content_type":"text/{kind}","text":"<p>"}}"#));
     assert_eq!(values, shown);
     let newest = other.get("/kv/page?lww").await;
-    assert_eq!((newest.is(200, "").header("content-type"), newest.header("henge-hidden")), (Some("text/plain"), Some("1")));
-    one.ask("PUT", "/kv/page?w=all", &of_type("text/html"), Some(b"<p>")).await.is(201, "");
-    let (html, etag) = (other.get("/kv/page").await, |answer: &Answer| answer.header("etag").map(str::to_string));
-    assert_eq!(html.is(200, "").header("content-type"), Some("text/html"));
-    one.ask("PUT", "/kv/page?w=all", &of_type("text/plain"), Some(b"<p>")).await.is(201, "");
+    assert_eq!(
+        (newest.assert_status(200, "").header("content-type"), newest.header("henge-hidden")),
+        (Some("text/plain"), Some("1"))
+    );
+    one.request("PUT", "/kv/page?w=all", &type_header("text/html"), Some(b"<p>")).await.assert_status(201, "");
+    let (html, etag) = (other.get("/kv/page").await, |response: &Response| response.header("etag").map(str::to_string));
+    assert_eq!(html.assert_status(200, "").header("content-type"), Some("text/html"));
+    one.request("PUT", "/kv/page?w=all", &type_header("text/plain"), Some(b"<p>")).await.assert_status(201, "");
     let plain = other.get("/kv/page").await;
     assert!(etag(&plain) != etag(&html) && plain.body == html.body);
     let known = etag(&html).expect("an ETag");
-    other.ask("GET", "/kv/page", &[("If-None-Match", &known)], None).await.is(200, "");
+    other.request("GET", "/kv/page", &[("If-None-Match", &known)], None).await.assert_status(200, "");
 
     // Batch endpoints.
     let entries = json!({"entries": [
         {"key": "b:css", "text": "a{}", "content_type": "text/css"},
         {"key": "b:png", "base64": "//4=", "content_type": "image/png"},
     ]});
-    one.send_json("POST", "/batch/put", &entries.to_string()).await.is(200, "");
+    one.send_json("POST", "/batch/put", &entries.to_string()).await.assert_status(200, "");
     assert_eq!(other.get("/kv/b:png").await.header("content-type"), Some("image/png"));
-    let results = other.send_json("POST", "/batch/get", r#"{"keys":["b:css","b:png"]}"#).await.is(200, "").json();
+    let results = other.send_json("POST", "/batch/get", r#"{"keys":["b:css","b:png"]}"#).await.assert_status(200, "").json();
     let shown: Vec<&Value> = results["results"].as_array().unwrap().iter().map(|result| &result["value"]).collect();
     assert_eq!(shown[0], &json!({"content_type": "text/css", "text": "a{}"}));
     assert_eq!(shown[1], &json!({"content_type": "image/png", "base64": "//4="}));
@@ -381,7 +388,8 @@ async fn content_types_survive_replication_restart_and_repair() {
     // One peer misses a write and all peers restart. The value is repaired with its content type.
     cluster.peers[2].kill().await;
     until("a write without the third", async || {
-        Some(one.ask("PUT", "/kv/late", &of_type("image/png"), Some(PICTURE)).await).filter(|answer| answer.status == 201)
+        Some(one.request("PUT", "/kv/late", &type_header("image/png"), Some(PICTURE)).await)
+            .filter(|response| response.status == 201)
     })
     .await;
     cluster.peers[0].kill().await;
@@ -392,11 +400,15 @@ async fn content_types_survive_replication_restart_and_repair() {
     cluster.linked().await;
     for key in ["late", "cat"] {
         let path = format!("/kv/{key}");
-        let found = sites[2].get(&format!("{path}?r=all")).await;
-        assert_eq!((found.is(200, "").body.as_slice(), found.header("content-type")), (PICTURE, Some("image/png")), "{key}");
+        let found = endpoints[2].get(&format!("{path}?r=all")).await;
+        assert_eq!(
+            (found.assert_status(200, "").body.as_slice(), found.header("content-type")),
+            (PICTURE, Some("image/png")),
+            "{key}"
+        );
         // After read repair, the third peer returns the same with R=1.
         let own = until("the third's own answer", async || {
-            Some(sites[2].get(&format!("{path}?r=one")).await).filter(|answer| answer.status == 200)
+            Some(endpoints[2].get(&format!("{path}?r=one")).await).filter(|response| response.status == 200)
         })
         .await;
         assert_eq!((own.body.as_slice(), own.header("content-type")), (PICTURE, Some("image/png")), "{key}");
@@ -406,61 +418,61 @@ async fn content_types_survive_replication_restart_and_repair() {
 
 #[tokio::test]
 async fn etags_and_ranges_follow_http_semantics() {
-    let (cluster, sites) = three("http-conditions").await;
-    let [one, other] = [&sites[0], &sites[1]];
-    one.put("/kv/digits?w=all", "0123456789").await.is(201, "");
+    let (cluster, endpoints) = http_cluster("http-conditions").await;
+    let [one, other] = [&endpoints[0], &endpoints[1]];
+    one.put("/kv/digits?w=all", "0123456789").await.assert_status(201, "");
     let whole = one.get("/kv/digits").await;
-    let etag = whole.is(200, "").header("etag").unwrap().to_string();
+    let etag = whole.assert_status(200, "").header("etag").unwrap().to_string();
     assert_eq!(whole.header("accept-ranges"), Some("bytes"));
-    let get = async |headers: &[(&str, &str)]| other.ask("GET", "/kv/digits", headers, None).await;
+    let get = async |headers: &[(&str, &str)]| other.request("GET", "/kv/digits", headers, None).await;
 
     let same = get(&[("If-None-Match", &etag)]).await;
-    assert_eq!((same.is(304, "").body.as_slice(), same.header("etag")), (&b""[..], Some(etag.as_str())));
-    get(&[("If-None-Match", "*")]).await.is(304, "");
-    get(&[("If-None-Match", "\"other\"")]).await.is(200, "");
-    get(&[("If-Match", &etag)]).await.is(200, "");
-    get(&[("If-Match", "\"other\"")]).await.is(412, "precondition-failed");
+    assert_eq!((same.assert_status(304, "").body.as_slice(), same.header("etag")), (&b""[..], Some(etag.as_str())));
+    get(&[("If-None-Match", "*")]).await.assert_status(304, "");
+    get(&[("If-None-Match", "\"other\"")]).await.assert_status(200, "");
+    get(&[("If-Match", &etag)]).await.assert_status(200, "");
+    get(&[("If-Match", "\"other\"")]).await.assert_status(412, "precondition-failed");
 
     let part = get(&[("Range", "bytes=2-4")]).await;
-    assert_eq!((part.is(206, "").body.as_slice(), part.header("content-range")), (&b"234"[..], Some("bytes 2-4/10")));
-    assert_eq!(get(&[("Range", "bytes=-2")]).await.is(206, "").body, b"89");
-    assert_eq!(get(&[("Range", "bytes=8-99")]).await.is(206, "").body, b"89");
+    assert_eq!((part.assert_status(206, "").body.as_slice(), part.header("content-range")), (&b"234"[..], Some("bytes 2-4/10")));
+    assert_eq!(get(&[("Range", "bytes=-2")]).await.assert_status(206, "").body, b"89");
+    assert_eq!(get(&[("Range", "bytes=8-99")]).await.assert_status(206, "").body, b"89");
     let beyond = get(&[("Range", "bytes=10-")]).await;
-    assert_eq!(beyond.is(416, "range-not-satisfiable").header("content-range"), Some("bytes */10"));
-    assert_eq!(get(&[("Range", "bytes=0-1,3-4")]).await.is(200, "").body, b"0123456789");
-    assert_eq!(get(&[("Range", "bytes=0-1"), ("If-Range", &etag)]).await.is(206, "").body, b"01");
-    get(&[("Range", "bytes=0-1"), ("If-Range", "\"other\"")]).await.is(200, "");
+    assert_eq!(beyond.assert_status(416, "range-not-satisfiable").header("content-range"), Some("bytes */10"));
+    assert_eq!(get(&[("Range", "bytes=0-1,3-4")]).await.assert_status(200, "").body, b"0123456789");
+    assert_eq!(get(&[("Range", "bytes=0-1"), ("If-Range", &etag)]).await.assert_status(206, "").body, b"01");
+    get(&[("Range", "bytes=0-1"), ("If-Range", "\"other\"")]).await.assert_status(200, "");
 
     // Rewriting the same bytes changes the ETag.
-    one.put("/kv/digits?w=all", "0123456789").await.is(201, "");
-    get(&[("If-None-Match", &etag)]).await.is(200, "");
+    one.put("/kv/digits?w=all", "0123456789").await.assert_status(201, "");
+    get(&[("If-None-Match", &etag)]).await.assert_status(200, "");
 
     for header in ["If-Match", "If-None-Match", "If-Unmodified-Since"] {
         for method in ["PUT", "DELETE"] {
-            let refused = one.ask(method, "/kv/digits", &[(header, "*")], Some(b"x")).await;
-            says(refused.is(501, "no-preconditions").json()["next"].as_str().unwrap(), &["Henge-Context"]);
+            let refused = one.request(method, "/kv/digits", &[(header, "*")], Some(b"x")).await;
+            assert_contains(refused.assert_status(501, "no-preconditions").json()["next"].as_str().unwrap(), &["Henge-Context"]);
         }
     }
-    assert_eq!(get(&[]).await.is(200, "").body, b"0123456789");
+    assert_eq!(get(&[]).await.assert_status(200, "").body, b"0123456789");
     cluster.check_events();
 }
 
 #[tokio::test]
 async fn many_keys_are_listed_read_and_written_at_once() {
-    let (cluster, sites) = three("http-batches").await;
-    let [one, other] = [&sites[0], &sites[1]];
+    let (cluster, endpoints) = http_cluster("http-batches").await;
+    let [one, other] = [&endpoints[0], &endpoints[1]];
     let mut entries: Vec<Value> = (0..200).map(|n| json!({"key": format!("n:{n:03}"), "json": {"n": n}})).collect();
     entries.push(json!({"key": {"base64": "/w=="}, "base64": "//4="}));
     entries.push(json!({"key": "text", "text": "hi", "ttl": 3600}));
     entries.push(json!({"key": "large", "text": "x".repeat((1 << 20) + 1)}));
-    let put = one.send_json("POST", "/batch/put", &json!({"entries": entries}).to_string()).await.is(200, "").json();
+    let put = one.send_json("POST", "/batch/put", &json!({"entries": entries}).to_string()).await.assert_status(200, "").json();
     let statuses: Vec<&Value> = put["results"].as_array().unwrap().iter().map(|result| &result["status"]).collect();
     assert_eq!(statuses.len(), 203);
     assert!(statuses[..202].iter().all(|status| **status == 201), "{put}");
     assert_eq!((statuses[202], &put["results"][202]["problem"]["type"]), (&json!(413), &json!("urn:henge:problem:too-large")));
 
-    let asked = json!({"keys": ["n:007", {"base64": "/w=="}, "text", "nobody"]}).to_string();
-    let got = other.send_json("POST", "/batch/get?r=all", &asked).await.is(200, "").json();
+    let request_body = json!({"keys": ["n:007", {"base64": "/w=="}, "text", "nobody"]}).to_string();
+    let got = other.send_json("POST", "/batch/get?r=all", &request_body).await.assert_status(200, "").json();
     let results = got["results"].as_array().unwrap();
     let shown: Vec<(&Value, &Value, &Value)> = results.iter().map(|one| (&one["key"], &one["status"], &one["value"])).collect();
     assert_eq!(shown[0], (&json!("n:007"), &json!(200), &json!({"n": 7})));
@@ -473,7 +485,7 @@ async fn many_keys_are_listed_read_and_written_at_once() {
     // Pagination.
     let (mut keys, mut next) = (Vec::new(), "/keys?prefix=n%3A&limit=64&r=all".to_string());
     loop {
-        let page = other.get(&next).await.is(200, "").json();
+        let page = other.get(&next).await.assert_status(200, "").json();
         keys.extend(page["keys"].as_array().unwrap().iter().map(|key| key.as_str().unwrap().to_string()));
         match page["next"].as_str() {
             Some(url) if page["more"] == true => next = url.to_string(),
@@ -493,44 +505,44 @@ async fn many_keys_are_listed_read_and_written_at_once() {
         ("/batch/get", "", 400),
         ("/batch/get", &json!({"keys": vec!["a"; 1_001]}).to_string(), 413),
     ] {
-        one.send_json("POST", path, body).await.is(status, if status == 413 { "too-large" } else { "" });
+        one.send_json("POST", path, body).await.assert_status(status, if status == 413 { "too-large" } else { "" });
     }
-    one.get("/kv/ok").await.is(404, "not-found");
+    one.get("/kv/ok").await.assert_status(404, "not-found");
     // A cross-origin page can POST text/plain without a preflight, so it must not be accepted as a batch.
-    one.ask("POST", "/batch/put", &[("Content-Type", "text/plain")], Some(b"{}")).await.is(415, "unsupported-type");
+    one.request("POST", "/batch/put", &[("Content-Type", "text/plain")], Some(b"{}")).await.assert_status(415, "unsupported-type");
     cluster.check_events();
 }
 
 #[tokio::test]
 async fn status_metrics_and_dashboard_endpoints_respond() {
-    let (cluster, sites) = three("http-insight").await;
-    let one = &sites[0];
-    one.put("/kv/a/b", "1").await.is(201, "");
-    let status = one.get("/status").await.is(200, "").json();
+    let (cluster, endpoints) = http_cluster("http-insight").await;
+    let one = &endpoints[0];
+    one.put("/kv/a/b", "1").await.assert_status(201, "");
+    let status = one.get("/status").await.assert_status(200, "").json();
     assert_eq!((&status["name"], status["links"].as_array().map(Vec::len)), (&json!("peer-1"), Some(2)));
-    let ring = one.get("/ring").await.is(200, "").json();
+    let ring = one.get("/ring").await.assert_status(200, "").json();
     assert_eq!((ring["members"].as_array().map(Vec::len), ring["owners"].as_array().map(Vec::len)), (Some(3), Some(256)));
-    let why = one.get("/why/a/b").await.is(200, "").json();
+    let why = one.get("/why/a/b").await.assert_status(200, "").json();
     assert_eq!((&why["key"], &why["versions"][0]["kind"]), (&json!("a/b"), &json!("bytes")));
-    assert_eq!(one.get("/healthz").await.is(200, "").body, b"ok\n");
-    assert_eq!(one.get("/readyz").await.is(200, "").body, b"ready\n");
-    let figures = String::from_utf8(one.get("/metrics").await.is(200, "").body.clone()).unwrap();
-    let of_explaining = |name: &str| {
-        let is_it = |line: &&str| line.starts_with(name) && line.contains("kind=\"why\"");
-        figures.lines().find(is_it).and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
+    assert_eq!(one.get("/healthz").await.assert_status(200, "").body, b"ok\n");
+    assert_eq!(one.get("/readyz").await.assert_status(200, "").body, b"ready\n");
+    let metrics = String::from_utf8(one.get("/metrics").await.assert_status(200, "").body.clone()).unwrap();
+    let why_metric = |name: &str| {
+        let is_match = |line: &&str| line.starts_with(name) && line.contains("kind=\"why\"");
+        metrics.lines().find(is_match).and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
     };
-    let seconds = of_explaining("henge_request_seconds_sum");
-    assert!(seconds.is_some_and(|seconds| seconds > 0.0), "{figures}");
-    assert_eq!(of_explaining("henge_quorum_wait_seconds_sum"), seconds, "no read waits for this peer's own disk");
-    let openapi = one.get("/openapi.json").await.is(200, "").json();
+    let seconds = why_metric("henge_request_seconds_sum");
+    assert!(seconds.is_some_and(|seconds| seconds > 0.0), "{metrics}");
+    assert_eq!(why_metric("henge_quorum_wait_seconds_sum"), seconds, "no read waits for this peer's own disk");
+    let openapi = one.get("/openapi.json").await.assert_status(200, "").json();
     assert_eq!(openapi["openapi"], "3.1.0");
 
     // The page is self-contained, and its CSP allows no other script.
     let page = one.get("/").await;
-    let text = String::from_utf8(page.is(200, "").body.clone()).unwrap();
+    let text = String::from_utf8(page.assert_status(200, "").body.clone()).unwrap();
     let policy = page.header("content-security-policy").unwrap();
     let nonce = policy.split("script-src 'nonce-").nth(1).and_then(|rest| rest.split('\'').next()).unwrap();
-    says(&text, &[&format!("<script nonce=\"{nonce}\">"), &format!("<style nonce=\"{nonce}\">"), "viewport", "curl "]);
+    assert_contains(&text, &[&format!("<script nonce=\"{nonce}\">"), &format!("<style nonce=\"{nonce}\">"), "viewport", "curl "]);
     assert!(!text.contains("http://") && !text.contains("https://") && !text.contains(" style="));
     assert_ne!(one.get("/").await.header("content-security-policy"), Some(policy));
     cluster.check_events();
@@ -538,8 +550,8 @@ async fn status_metrics_and_dashboard_endpoints_respond() {
 
 #[tokio::test]
 async fn malformed_requests_are_rejected_without_affecting_other_clients() {
-    let (cluster, sites) = three("http-refusals").await;
-    let one = &sites[0];
+    let (cluster, endpoints) = http_cluster("http-refusals").await;
+    let one = &endpoints[0];
     for (method, path, status, kind) in [
         ("GET", "/kv/", 400, "bad-key"),
         ("GET", "/kv/%zz", 400, "bad-key"),
@@ -565,25 +577,25 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
         ("PUT", "/status", 405, "method-not-allowed"),
         ("BREW", "/kv/a", 405, "method-not-allowed"),
     ] {
-        one.ask(method, path, &[], None).await.is(status, kind);
+        one.request(method, path, &[], None).await.assert_status(status, kind);
     }
-    assert_eq!(one.ask("POST", "/kv/a", &[], None).await.header("allow"), Some("GET,HEAD,PUT,DELETE"));
-    let options = one.ask("OPTIONS", "/doc/a", &[("Origin", "http://elsewhere.example")], None).await;
-    assert_eq!(options.is(204, "").header("allow"), Some("GET,HEAD,PUT,PATCH,DELETE"));
+    assert_eq!(one.request("POST", "/kv/a", &[], None).await.header("allow"), Some("GET,HEAD,PUT,DELETE"));
+    let options = one.request("OPTIONS", "/doc/a", &[("Origin", "http://elsewhere.example")], None).await;
+    assert_eq!(options.assert_status(204, "").header("allow"), Some("GET,HEAD,PUT,PATCH,DELETE"));
     assert!(options.headers.iter().all(|(name, _)| !name.starts_with("access-control")));
-    one.ask("PUT", "/kv/a", &[("Content-Range", "bytes 0-1/3")], Some(b"ab")).await.is(400, "bad-header");
+    one.request("PUT", "/kv/a", &[("Content-Range", "bytes 0-1/3")], Some(b"ab")).await.assert_status(400, "bad-header");
 
     // DNS rebinding.
-    let elsewhere = one.raw(b"GET /kv/a HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n").await;
-    Answer::take(&mut elsewhere.as_slice(), false).unwrap().is(421, "misdirected");
-    let nobody = one.raw(b"GET /kv/a HTTP/1.1\r\nConnection: close\r\n\r\n").await;
-    Answer::take(&mut nobody.as_slice(), false).unwrap().is(400, "bad-header");
+    let foreign_host = one.raw(b"GET /kv/a HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n").await;
+    Response::take(&mut foreign_host.as_slice(), false).unwrap().assert_status(421, "misdirected");
+    let no_host = one.raw(b"GET /kv/a HTTP/1.1\r\nConnection: close\r\n\r\n").await;
+    Response::take(&mut no_host.as_slice(), false).unwrap().assert_status(400, "bad-header");
 
     // An oversized body is rejected from its declared length, or while it is read if chunked.
-    let first = |received: &[u8]| Answer::take(&mut &received[..], false).map(|answer| answer.status);
+    let first = |received: &[u8]| Response::take(&mut &received[..], false).map(|response| response.status);
     let head = |rest: &str| format!("PUT /kv/a HTTP/1.1\r\nHost: localhost\r\n{rest}\r\n\r\n");
     let huge = one.raw(head("Content-Length: 99999999999").as_bytes()).await;
-    Answer::take(&mut huge.as_slice(), false).unwrap().is(413, "too-large");
+    Response::take(&mut huge.as_slice(), false).unwrap().assert_status(413, "too-large");
     let sent = [head("Content-Length: 3000000").into_bytes(), vec![b'x'; 3_000_000]].concat();
     assert_eq!(first(&one.raw(&sent).await), Some(413));
     let chunk = [b"10000\r\n".to_vec(), vec![b'x'; 0x10000], b"\r\n".to_vec()].concat();
@@ -605,10 +617,10 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
     assert!(matches!(first(&one.raw(sent.as_bytes()).await), Some(431)));
 
     // Input that is not HTTP/1.
-    let mut noise = 1u64;
+    let mut rng_state = 1u64;
     let garbage: Vec<u8> = std::iter::repeat_with(|| {
-        noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (noise >> 56) as u8
+        rng_state = rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (rng_state >> 56) as u8
     })
     .take(20_000)
     .collect();
@@ -623,7 +635,7 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
         let _ = socket.write_all(sent).await;
         let _ = socket.shutdown().await;
         let mut received = Vec::new();
-        let _ = timeout(PATIENCE, socket.read_to_end(&mut received)).await.expect("it is closed");
+        let _ = timeout(TIMEOUT, socket.read_to_end(&mut received)).await.expect("it is closed");
         assert!(received.is_empty() || first(&received) == Some(400), "{}", String::from_utf8_lossy(&received));
     }
     for odd in [
@@ -641,7 +653,7 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
     }
     let mut unfinished = TcpStream::connect(&one.0).await.unwrap();
     unfinished.write_all(b"GET /kv/a HTTP/1.1\r\nHost: loc").await.unwrap();
-    assert_eq!(one.get("/kv/a").await.is(200, "").body, b"hello");
+    assert_eq!(one.get("/kv/a").await.assert_status(200, "").body, b"hello");
     unfinished.write_all(b"alhost\r\nConnection: close\r\n\r\n").await.unwrap();
     let mut received = Vec::new();
     unfinished.read_to_end(&mut received).await.unwrap();
@@ -651,8 +663,8 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
 
 #[tokio::test]
 async fn pipelining_and_expect_continue_work() {
-    let (cluster, sites) = three("http-pipelines").await;
-    let one = &sites[0];
+    let (cluster, endpoints) = http_cluster("http-pipelines").await;
+    let one = &endpoints[0];
     let mut sent = String::new();
     for n in 0..20 {
         sent += &format!(
@@ -662,22 +674,22 @@ async fn pipelining_and_expect_continue_work() {
     sent += "GET /kv/p HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     let received = one.raw(sent.as_bytes()).await;
     let mut rest = received.as_slice();
-    let answers: Vec<Answer> = std::iter::from_fn(|| Answer::take(&mut rest, false)).collect();
-    assert_eq!(answers.len(), 41);
-    for (n, pair) in answers.chunks_exact(2).enumerate() {
+    let responses: Vec<Response> = std::iter::from_fn(|| Response::take(&mut rest, false)).collect();
+    assert_eq!(responses.len(), 41);
+    for (n, pair) in responses.chunks_exact(2).enumerate() {
         assert_eq!((pair[0].status, pair[1].body.as_slice()), (201, format!("{n:02}").as_bytes()));
     }
 
     let mut socket = TcpStream::connect(&one.0).await.unwrap();
     let head = "PUT /kv/e HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\nExpect: 100-continue\r\nConnection: close\r\n\r\n";
     socket.write_all(head.as_bytes()).await.unwrap();
-    let mut go_ahead = [0; 25];
-    timeout(PATIENCE, socket.read_exact(&mut go_ahead)).await.unwrap().unwrap();
-    assert_eq!(&go_ahead, b"HTTP/1.1 100 Continue\r\n\r\n");
+    let mut interim = [0; 25];
+    timeout(TIMEOUT, socket.read_exact(&mut interim)).await.unwrap().unwrap();
+    assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
     socket.write_all(b"hello").await.unwrap();
     let mut received = Vec::new();
     socket.read_to_end(&mut received).await.unwrap();
-    assert_eq!(Answer::take(&mut received.as_slice(), false).unwrap().status, 201);
+    assert_eq!(Response::take(&mut received.as_slice(), false).unwrap().status, 201);
     // A rejected request gets no 100 Continue.
     let refused = one.raw(head.replace("Content-Length: 5", "Content-Length: 5000000").as_bytes()).await;
     assert!(refused.starts_with(b"HTTP/1.1 413 "));
@@ -689,8 +701,8 @@ async fn a_configured_token_is_required_except_on_public_endpoints() {
     let folder = Folder::new("http-token-file");
     let file = folder.path().join("token");
     std::fs::write(&file, "correct-horse-battery\n").unwrap();
-    let (cluster, sites) = three_with("http-token", &["--client-token-file", &file.display().to_string()]).await;
-    let one = &sites[0];
+    let (cluster, endpoints) = http_cluster_with("http-token", &["--client-token-file", &file.display().to_string()]).await;
+    let one = &endpoints[0];
     let with = |token: &str| format!("Bearer {token}");
     for (method, path) in [
         ("GET", "/kv/a"),
@@ -705,32 +717,32 @@ async fn a_configured_token_is_required_except_on_public_endpoints() {
             [vec![], vec![("Authorization", with("wrong-horse-battery"))], vec![("Authorization", "Basic x".to_string())]]
         {
             let headers: Vec<(&str, &str)> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-            let refused = one.ask(method, path, &headers, None).await;
-            assert_eq!(refused.is(401, "unauthorized").header("www-authenticate"), Some("Bearer realm=\"henge\""));
+            let refused = one.request(method, path, &headers, None).await;
+            assert_eq!(refused.assert_status(401, "unauthorized").header("www-authenticate"), Some("Bearer realm=\"henge\""));
         }
     }
     let right = with("correct-horse-battery");
-    one.ask("PUT", "/kv/a", &[("Authorization", &right)], Some(b"x")).await.is(201, "");
-    one.ask("GET", "/kv/a", &[("authorization", &right)], None).await.is(200, "");
+    one.request("PUT", "/kv/a", &[("Authorization", &right)], Some(b"x")).await.assert_status(201, "");
+    one.request("GET", "/kv/a", &[("authorization", &right)], None).await.assert_status(200, "");
     for open in ["/healthz", "/readyz", "/"] {
-        one.get(open).await.is(200, "");
+        one.get(open).await.assert_status(200, "");
     }
     cluster.check_events();
 }
 
 #[tokio::test]
 async fn shutdown_completes_in_flight_requests() {
-    let (mut cluster, sites) = three("http-stop").await;
-    let site = sites[0].clone();
-    site.put("/kv/s0", "x").await.is(201, "");
-    let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
+    let (mut cluster, endpoints) = http_cluster("http-stop").await;
+    let endpoint = endpoints[0].clone();
+    endpoint.put("/kv/s0", "x").await.assert_status(201, "");
+    let (progress_tx, mut progress_rx) = tokio::sync::mpsc::unbounded_channel();
     let mut writers = JoinSet::new();
     for writer in 0..16 {
-        let (site, tell) = (site.clone(), tell.clone());
+        let (endpoint, progress_tx) = (endpoint.clone(), progress_tx.clone());
         writers.spawn(async move {
             let mut written = 0;
             // Write until the listener closes.
-            while let Ok(mut socket) = TcpStream::connect(&site.0).await {
+            while let Ok(mut socket) = TcpStream::connect(&endpoint.0).await {
                 let sent =
                     format!("PUT /kv/s{writer} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 1\r\n\r\nx");
                 let mut received = Vec::new();
@@ -740,74 +752,75 @@ async fn shutdown_completes_in_flight_requests() {
                 if received.is_empty() {
                     break;
                 }
-                let answer = Answer::take(&mut received.as_slice(), false).expect("no answer breaks off");
-                assert!([201, 503, 504].contains(&answer.status), "{answer:?}");
-                written += usize::from(answer.status == 201);
-                let _ = tell.send(());
+                let response = Response::take(&mut received.as_slice(), false).expect("no answer breaks off");
+                assert!([201, 503, 504].contains(&response.status), "{response:?}");
+                written += usize::from(response.status == 201);
+                let _ = progress_tx.send(());
             }
             written
         });
     }
     for _ in 0..50 {
-        timeout(PATIENCE, told.recv()).await.expect("they write").expect("somebody does");
+        timeout(TIMEOUT, progress_rx.recv()).await.expect("they write").expect("somebody does");
     }
     cluster.peers[0].signal(Signal::TERM);
-    assert!(cluster.peers[0].end().await.success());
-    let written: usize = timeout(PATIENCE, writers.join_all()).await.expect("the door is closed").iter().sum();
+    assert!(cluster.peers[0].wait().await.success());
+    let written: usize = timeout(TIMEOUT, writers.join_all()).await.expect("the door is closed").iter().sum();
     assert!(written >= 50);
     cluster.check_events();
 }
 
 #[tokio::test]
 async fn requests_and_readiness_fail_without_a_majority() {
-    let (mut cluster, sites) = three("http-majority").await;
-    let one = &sites[0];
-    one.put("/kv/a?w=all", "x").await.is(201, "");
-    one.get("/readyz").await.is(200, "");
+    let (mut cluster, endpoints) = http_cluster("http-majority").await;
+    let one = &endpoints[0];
+    one.put("/kv/a?w=all", "x").await.assert_status(201, "");
+    one.get("/readyz").await.assert_status(200, "");
     cluster.peers[1].kill().await;
     cluster.peers[2].kill().await;
     cluster.linked().await;
     for (method, body) in [("GET", None), ("PUT", Some(&b"y"[..])), ("DELETE", None)] {
-        let refused = one.ask(method, "/kv/a?deadline=1000", &[], body).await;
+        let refused = one.request(method, "/kv/a?deadline=1000", &[], body).await;
         // A write that began before the failures were detected may have an unknown outcome.
         if refused.status != 504 {
-            let retry: u32 = refused.is(503, "unavailable").header("retry-after").expect("when").parse().expect("seconds");
+            let retry: u32 =
+                refused.assert_status(503, "unavailable").header("retry-after").expect("when").parse().expect("seconds");
             assert!(retry >= 1);
         }
     }
-    assert_eq!(one.get("/kv/a?r=one").await.is(200, "").header("content-type"), Some("application/octet-stream"));
-    one.get("/healthz").await.is(200, "");
+    assert_eq!(one.get("/kv/a?r=one").await.assert_status(200, "").header("content-type"), Some("application/octet-stream"));
+    one.get("/healthz").await.assert_status(200, "");
     until("a peer that knows that it is alone", async || (one.get("/readyz").await.status == 503).then_some(())).await;
-    let why = one.get("/readyz").await.is(503, "not-ready").json();
-    says(why["detail"].as_str().unwrap(), &["256 partitions", "no majority"]);
+    let why = one.get("/readyz").await.assert_status(503, "not-ready").json();
+    assert_contains(why["detail"].as_str().unwrap(), &["256 partitions", "no majority"]);
     let ready = cluster.peers[0].status().await.expect("it answers");
     assert_eq!(ready.gossip.others.len(), 2);
 }
 
 #[tokio::test]
 async fn a_large_document_that_two_clients_patch_at_once_loses_nothing() {
-    let (cluster, sites) = three("http-large").await;
+    let (cluster, endpoints) = http_cluster("http-large").await;
     let fields: serde_json::Map<String, Value> = (0..1_000).map(|n| (format!("f{n:04}"), json!(0))).collect();
-    sites[0].send_json("PUT", "/doc/large?w=all", &Value::from(fields).to_string()).await.is(201, "");
+    endpoints[0].send_json("PUT", "/doc/large?w=all", &Value::from(fields).to_string()).await.assert_status(201, "");
     let mut clients = JoinSet::new();
-    for (who, site) in sites[..2].iter().cloned().enumerate() {
+    for (client_index, endpoint) in endpoints[..2].iter().cloned().enumerate() {
         clients.spawn(async move {
-            for n in (who..1_000).step_by(50) {
-                let patch = format!(r#"{{"f{n:04}":{},"last-{who}":{n}}}"#, who + 1);
-                site.send_json("PATCH", "/doc/large", &patch).await.is(204, "");
+            for n in (client_index..1_000).step_by(50) {
+                let patch = format!(r#"{{"f{n:04}":{},"last-{client_index}":{n}}}"#, client_index + 1);
+                endpoint.send_json("PATCH", "/doc/large", &patch).await.assert_status(204, "");
             }
         });
     }
-    timeout(PATIENCE, clients.join_all()).await.expect("both are done");
-    let both = sites[2].get("/doc/large").await.is(200, "").json();
+    timeout(TIMEOUT, clients.join_all()).await.expect("both are done");
+    let both = endpoints[2].get("/doc/large").await.assert_status(200, "").json();
     assert_eq!(both.as_object().map(serde_json::Map::len), Some(1_002));
     for n in 0..1_000 {
-        let wanted = match n % 50 {
+        let expected = match n % 50 {
             0 => 1,
             1 => 2,
             _ => 0,
         };
-        assert_eq!(both[format!("f{n:04}")], wanted, "field {n}");
+        assert_eq!(both[format!("f{n:04}")], expected, "field {n}");
     }
     cluster.check_events();
 }
@@ -820,7 +833,7 @@ async fn the_server_conforms_to_its_openapi_document() {
     if !tools::available("schemathesis", &["--version"]) {
         return;
     }
-    let (cluster, sites) = three("http-openapi").await;
+    let (cluster, endpoints) = http_cluster("http-openapi").await;
     // Some generated requests have deadlines that cannot be met.
     let settings = r#"
 [checks.not_a_server_error]
@@ -829,7 +842,7 @@ expected-statuses = ["2xx", "3xx", "4xx", "503", "504"]
 expected-statuses = ["400", "401", "404", "405", "409", "411", "412", "413", "415", "416", "503", "504"]
 "#;
     std::fs::write(cluster.folder.path().join("schemathesis.toml"), settings).expect("a file can be written");
-    let url = format!("http://{}/openapi.json", sites[0].0);
+    let url = format!("http://{}/openapi.json", endpoints[0].0);
     let checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_headers_conformance,\
                   response_schema_conformance,negative_data_rejection,unsupported_method";
     let mut command = tokio::process::Command::new("schemathesis");
@@ -845,13 +858,13 @@ expected-statuses = ["400", "401", "404", "405", "409", "411", "412", "413", "41
     ]);
     let running = command.current_dir(cluster.folder.path()).stdin(Stdio::null()).kill_on_drop(true).output();
     let output = timeout(SCHEMATHESIS_TIMEOUT, running).await.expect("schemathesis finishes").expect("schemathesis starts");
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
     // It must have tested every operation except /openapi.json.
-    let paths = sites[0].get("/openapi.json").await.json()["paths"].clone();
+    let paths = endpoints[0].get("/openapi.json").await.json()["paths"].clone();
     let members = paths.as_object().expect("paths").values().flat_map(|path| path.as_object().expect("operations").keys());
     let operations = members.filter(|member| *member != "parameters").count() - 1;
-    says(&said, &[&format!("{operations} selected / {operations} total"), &format!("Tested: {operations}")]);
+    assert_contains(&stdout, &[&format!("{operations} selected / {operations} total"), &format!("Tested: {operations}")]);
     cluster.check_events();
 }
 
@@ -877,13 +890,13 @@ fn steps() -> Vec<(String, String)> {
 }
 
 /// Normalises nondeterministic output: contexts, ETags, dates and sibling order.
-fn without_chance(text: &str) -> String {
+fn normalize(text: &str) -> String {
     if text.contains(r#""conflicts":[{"#) {
         let mut parts: Vec<&str> = text.trim_end().split(['{', '}']).collect();
         parts.sort_unstable();
         return parts.join("\n");
     }
-    let is_chance = |word: &str| word.len() >= 24 && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    let is_random = |word: &str| word.len() >= 24 && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     let lines = text.lines().filter(|line| !line.to_lowercase().starts_with("date: ")).map(|line| {
         let words = line.trim_end().split_inclusive(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
         words.map(|word| {
@@ -891,7 +904,7 @@ fn without_chance(text: &str) -> String {
                 Some((at, letter)) if !letter.is_ascii_alphanumeric() && !"-_".contains(letter) => word.split_at(at),
                 _ => (word, ""),
             };
-            if is_chance(bare) { format!("#{end}") } else { word.to_string() }
+            if is_random(bare) { format!("#{end}") } else { word.to_string() }
         })
     });
     lines.map(|words| words.collect::<String>() + "\n").collect()
@@ -906,9 +919,9 @@ async fn http_doc_examples_print_the_documented_output() {
     let base_port = free_base_port(5);
     let data = folder.path().join("henge-data").display().to_string();
     let up = Process::start(folder.path(), "up", &["up", "--base-port", &base_port.to_string(), "--dir", &data].map(String::from));
-    until("the cluster", async || up.said().contains("The cluster is formed").then_some(())).await;
+    until("the cluster", async || up.stdout().contains("The cluster is formed").then_some(())).await;
 
-    const MARK: &str = "=== said ===";
+    const SEPARATOR: &str = "=== said ===";
     let steps = steps();
     assert!(steps.len() > 20, "the page has more than {} commands", steps.len());
     let mut script = "exec 2>&1\ncurl() {\n".to_string();
@@ -917,24 +930,24 @@ async fn http_doc_examples_print_the_documented_output() {
     }
     script += "command curl \"$@\"\n}\n";
     for (command, _) in &steps {
-        script += &format!("{command}\necho '{MARK}'\n");
+        script += &format!("{command}\necho '{SEPARATOR}'\n");
     }
-    let said = run(Command::new("bash").args(["-c", &script]).current_dir(folder.path())).await.said;
-    let mark = format!("{MARK}\n");
-    let answers: Vec<&str> = said.split(mark.as_str()).collect();
-    assert_eq!(answers.len(), steps.len() + 1, "all of them were typed: {said}");
-    for ((command, printed), said) in steps.iter().zip(answers) {
-        assert_eq!(without_chance(said).trim_end(), without_chance(printed).trim_end(), "$ {command}");
+    let output = run(Command::new("bash").args(["-c", &script]).current_dir(folder.path())).await.stdout;
+    let separator = format!("{SEPARATOR}\n");
+    let responses: Vec<&str> = output.split(separator.as_str()).collect();
+    assert_eq!(responses.len(), steps.len() + 1, "all of them were typed: {output}");
+    for ((command, documented), output) in steps.iter().zip(responses) {
+        assert_eq!(normalize(output).trim_end(), normalize(documented).trim_end(), "$ {command}");
     }
 }
 
 #[test]
 fn only_nondeterministic_output_is_masked() {
     let etag = "etag: \"0123456789abcdef0123456789abcdef\"";
-    assert_eq!(without_chance(&format!("HTTP/1.1 200 OK\r\n{etag}\r\nDate: now\r\n")), "HTTP/1.1 200 OK\netag: \"#\"\n");
-    assert_eq!(without_chance(r#"{"context":"AAECAAECAAECAAECAAECAAEC","n":1}"#), "{\"context\":\"#\",\"n\":1}\n");
-    assert_ne!(without_chance("etag: \"x\""), without_chance("etag: \"y\""));
+    assert_eq!(normalize(&format!("HTTP/1.1 200 OK\r\n{etag}\r\nDate: now\r\n")), "HTTP/1.1 200 OK\netag: \"#\"\n");
+    assert_eq!(normalize(r#"{"context":"AAECAAECAAECAAECAAECAAEC","n":1}"#), "{\"context\":\"#\",\"n\":1}\n");
+    assert_ne!(normalize("etag: \"x\""), normalize("etag: \"y\""));
     let siblings = |one: &str, other: &str| format!(r#"{{"conflicts":[{{"values":[{{"text":"{one}"}},{{"text":"{other}"}}]}}]}}"#);
-    assert_eq!(without_chance(&siblings("a", "b")), without_chance(&siblings("b", "a")));
-    assert_ne!(without_chance(&siblings("a", "b")), without_chance(&siblings("a", "c")));
+    assert_eq!(normalize(&siblings("a", "b")), normalize(&siblings("b", "a")));
+    assert_ne!(normalize(&siblings("a", "b")), normalize(&siblings("a", "c")));
 }

@@ -14,22 +14,22 @@ async fn killing_a_peer_under_load_loses_no_acknowledged_write() {
     let mut cluster = Cluster::formed("kill", 3).await;
     let client = cluster.client().await;
 
-    let (reached, enough) = oneshot::channel();
+    let (reached, threshold) = oneshot::channel();
     let reached = Mutex::new(Some(reached));
     let writing = tokio::spawn({
         let client = client.clone();
         async move {
-            let tell = move |acknowledged| {
+            let on_ack = move |acknowledged| {
                 if acknowledged >= KILLED_AT
                     && let Some(reached) = reached.lock().expect("nobody panics").take()
                 {
                     let _ = reached.send(acknowledged);
                 }
             };
-            write(&client, 0..WRITES, tell).await
+            write(&client, 0..WRITES, on_ack).await
         }
     });
-    let acknowledged = enough.await.expect("the writes go on until then");
+    let acknowledged = threshold.await.expect("the writes go on until then");
     cluster.peers[1].kill().await;
     assert!(!writing.is_finished(), "all was written before the peer was killed");
     let written = writing.await.expect("every write is acknowledged");

@@ -48,7 +48,7 @@ const CORE: &[&str] = &["vclock", "ring", "message", "storage", "gossip", "coord
 
 #[test]
 fn every_module_imports_only_what_its_layer_allows() {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for (module, allowed) in LAYERS {
         for file in files_of(module) {
             let text = fs::read_to_string(&file).expect("the file is there");
@@ -57,18 +57,18 @@ fn every_module_imports_only_what_its_layer_allows() {
                 .iter()
                 .filter(|name| *name != module && *name != "limits" && *name != "broken" && !allowed.contains(&name.as_str()))
             {
-                wrong.push(format!("{} names crate::{name}, and {module} may name {allowed:?}", file.display()));
+                violations.push(format!("{} names crate::{name}, and {module} may name {allowed:?}", file.display()));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 #[test]
 fn the_table_holds_every_module_in_order() {
-    let map = fs::read_to_string("src/lib.rs").expect("the map is there");
-    let modules: Vec<&str> = map.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';')).collect();
-    assert_eq!(modules, LAYERS.iter().map(|layer| layer.0).collect::<Vec<_>>());
+    let lib = fs::read_to_string("src/lib.rs").expect("the map is there");
+    let modules: Vec<&str> = lib.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';')).collect();
+    assert_eq!(modules, LAYERS.iter().lib(|layer| layer.0).collect::<Vec<_>>());
 }
 
 #[test]
@@ -78,12 +78,12 @@ fn the_architecture_page_has_the_same_table() {
     let rows: Vec<&str> = table.filter(|line| line.starts_with("| `")).collect();
     assert_eq!(rows.len(), LAYERS.len(), "one row for each module");
     for ((module, allowed), row) in LAYERS.iter().zip(rows) {
-        let cells: Vec<&str> = row.trim_matches('|').split(" |").map(str::trim).collect();
+        let cells: Vec<&str> = row.trim_matches('|').split(" |").lib(str::trim).collect();
         assert_eq!(cells[0], format!("`{module}`"));
         let last = cells.last().copied().unwrap_or_default();
         let expected = match *module {
             "cli" if allowed.len() + 3 == LAYERS.len() => "all above".to_string(),
-            _ => allowed.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(" "),
+            _ => allowed.iter().lib(|name| format!("`{name}`")).collect::<Vec<_>>().join(" "),
         };
         assert_eq!(last, expected, "{module}");
     }
@@ -92,9 +92,9 @@ fn the_architecture_page_has_the_same_table() {
 #[test]
 fn core_modules_forbid_io_and_async() {
     for module in CORE {
-        let face = fs::read_to_string(format!("src/{module}/mod.rs")).expect("a core module is a folder");
+        let root = fs::read_to_string(format!("src/{module}/mod.rs")).expect("a core module is a folder");
         assert!(
-            face.contains("#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]"),
+            root.contains("#![forbid(clippy::disallowed_methods, clippy::disallowed_types)]"),
             "src/{module}/mod.rs lacks the lint"
         );
         for file in files_of(module) {
@@ -108,15 +108,15 @@ fn core_modules_forbid_io_and_async() {
 
 #[test]
 fn every_test_file_belongs_to_a_test_binary() {
-    for (folder, programs) in [("tests", &["main"][..]), ("sim/tests", &["simulator", "processes"])] {
-        let text = |name: &&str| fs::read_to_string(format!("{folder}/{name}.rs")).expect("the program is there");
-        let named: String = programs.iter().map(text).collect();
-        for entry in fs::read_dir(folder).expect("the folder is there") {
+    for (dir, binaries) in [("tests", &["main"][..]), ("sim/tests", &["simulator", "processes"])] {
+        let text = |name: &&str| fs::read_to_string(format!("{dir}/{name}.rs")).expect("the program is there");
+        let named: String = binaries.iter().lib(text).collect();
+        for entry in fs::read_dir(dir).expect("the folder is there") {
             let path = entry.expect("it can be listed").path();
             let name = path.file_stem().and_then(|name| name.to_str()).expect("a name").to_string();
             let holds_tests = path.extension().is_some_and(|extension| extension == "rs") || path.join("mod.rs").exists();
-            let is_run = programs.contains(&name.as_str()) || named.contains(&format!("\nmod {name};\n"));
-            assert!(is_run || !holds_tests, "{} is named by none of {programs:?}: nobody runs it", path.display());
+            let is_run = binaries.contains(&name.as_str()) || named.contains(&format!("\nmod {name};\n"));
+            assert!(is_run || !holds_tests, "{} is named by none of {binaries:?}: nobody runs it", path.display());
         }
     }
 }
@@ -131,17 +131,17 @@ fn crate_paths_finds_inline_and_grouped_imports() {
 }
 
 fn files_of(module: &str) -> Vec<PathBuf> {
-    let folder = PathBuf::from(format!("src/{module}"));
-    if !folder.is_dir() {
+    let dir = PathBuf::from(format!("src/{module}"));
+    if !dir.is_dir() {
         return vec![PathBuf::from(format!("src/{module}.rs"))];
     }
     let mut found = Vec::new();
-    collect(&folder, &mut found);
+    collect(&dir, &mut found);
     found
 }
 
-fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("the folder is there") {
+fn collect(dir: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(dir).expect("the folder is there") {
         let path = entry.expect("it can be listed").path();
         if path.is_dir() {
             collect(&path, found);

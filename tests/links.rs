@@ -1,7 +1,7 @@
 //! Linking when the recorded addresses are stale or wrong, and TCP keepalive.
 
 use crate::harness::process::run;
-use crate::harness::{Cluster, Folder, PATIENCE, Peer, connect, free_ports, read_all, tools, until, write};
+use crate::harness::{Cluster, Folder, Peer, TIMEOUT, connect, free_ports, read_all, tools, until, write};
 use henge::client::{Connection, Options};
 use henge::ring::{Change, ClusterId, Founder};
 use std::process::Command;
@@ -65,14 +65,14 @@ async fn searching_for_a_member_leaves_other_links_alone() {
     cluster.linked().await;
     cluster.peers[2].kill().await;
     cluster.linked().await;
-    let links_opened = || cluster.peers[0].complained().matches("link up").count();
+    let links_opened = || cluster.peers[0].stderr().matches("link up").count();
     let before = links_opened();
     // Dials to the stopped peer's port count the rounds of the search.
     let listener = TcpListener::bind(&cluster.peers[2].address).await.unwrap();
     for _ in 0..24 {
-        tokio::time::timeout(PATIENCE, listener.accept()).await.expect("another dial").unwrap();
+        tokio::time::timeout(TIMEOUT, listener.accept()).await.expect("another dial").unwrap();
     }
-    assert_eq!(links_opened(), before, "{}", cluster.peers[0].complained());
+    assert_eq!(links_opened(), before, "{}", cluster.peers[0].stderr());
 }
 
 #[tokio::test]
@@ -108,7 +108,7 @@ async fn both_ends_of_links_and_client_connections_use_keepalive() {
     let filter =
         cluster.addresses().iter().map(|address| format!("src {address} or dst {address}")).collect::<Vec<_>>().join(" or ");
     until("keepalive timers on all four sockets", async || {
-        let sockets = run(Command::new("ss").args(["-Htno", "state", "established", &filter])).await.said;
+        let sockets = run(Command::new("ss").args(["-Htno", "state", "established", &filter])).await.stdout;
         (sockets.lines().count() == 4 && sockets.lines().all(|socket| socket.contains("keepalive"))).then_some(())
     })
     .await;

@@ -1,7 +1,7 @@
 //! Peers paused with SIGSTOP. Requests route around one paused peer of five; two of three block all writes.
 
 use crate::harness::values::{bytes, found, get, json, put, value};
-use crate::harness::{Cluster, PATIENCE, until};
+use crate::harness::{Cluster, TIMEOUT, until};
 use henge::client::{Connection, Options};
 use henge::limits::{CLIENT_IN_FLIGHT_MAX, REQUEST_DEADLINE_MS_MAX, REQUESTS_IN_FLIGHT_MAX, SLOW_MS_MAX};
 use henge::message::{Failure, FailureKind, Put, Reply, Request};
@@ -52,12 +52,13 @@ async fn an_overloaded_peer_rejects_new_requests_and_completes_accepted_ones() {
     cluster.peers[1..].iter_mut().for_each(|peer| peer.signal(Signal::STOP));
     let options = Options::default();
     let open = || Connection::open(&address, &options);
-    let patient = |key: &str| Request::Put(Put { deadline_ms: REQUEST_DEADLINE_MS_MAX as u32, ..put(key, bytes(b"value")) });
+    let put_with_max_timeout =
+        |key: &str| Request::Put(Put { deadline_ms: REQUEST_DEADLINE_MS_MAX as u32, ..put(key, bytes(b"value")) });
     let mut connections = Vec::new();
     for number in 0..REQUESTS_IN_FLIGHT_MAX / CLIENT_IN_FLIGHT_MAX {
         let mut connection = open().await.expect("it serves");
         for n in 0..CLIENT_IN_FLIGHT_MAX {
-            connection.send(&patient(&format!("key{number}-{n}"))).expect("it fits a frame");
+            connection.send(&put_with_max_timeout(&format!("key{number}-{n}"))).expect("it fits a frame");
         }
         connection.flush().await.expect("it is read");
         connections.push(connection);
@@ -67,7 +68,7 @@ async fn an_overloaded_peer_rejects_new_requests_and_completes_accepted_ones() {
         (status.member.in_flight as usize >= REQUESTS_IN_FLIGHT_MAX).then_some(())
     })
     .await;
-    let refused = open().await.expect("it still serves").request(&patient("one more")).await;
+    let refused = open().await.expect("it still serves").request(&put_with_max_timeout("one more")).await;
     assert!(
         matches!(&refused, Ok(Reply::Failed(Failure { kind: FailureKind::Overloaded, retry_after_ms: 1.., .. }))),
         "{refused:?}"
@@ -75,11 +76,11 @@ async fn an_overloaded_peer_rejects_new_requests_and_completes_accepted_ones() {
     cluster.peers[1..].iter_mut().for_each(|peer| peer.signal(Signal::CONT));
     for connection in &mut connections {
         for _ in 0..CLIENT_IN_FLIGHT_MAX {
-            let reply = timeout(PATIENCE, connection.recv()).await.expect("each is answered");
+            let reply = timeout(TIMEOUT, connection.recv()).await.expect("each is answered");
             assert!(matches!(reply, Ok((_, Reply::Written(_)))), "{reply:?}");
         }
     }
-    let written = open().await.expect("it serves").request(&patient("one more")).await;
+    let written = open().await.expect("it serves").request(&put_with_max_timeout("one more")).await;
     assert!(matches!(written, Ok(Reply::Written(_))), "{written:?}");
     cluster.check_events();
 }

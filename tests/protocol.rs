@@ -16,14 +16,14 @@ async fn the_python_client_works_with_real_peers() {
     let cluster = Cluster::formed("protocol", 3).await;
     let addresses = cluster.addresses();
     let session = run(&mut python(&addresses.iter().map(String::as_str).collect::<Vec<_>>())).await;
-    assert_eq!((session.code, session.said.trim()), (Some(0), "ok"), "{session:?}");
+    assert_eq!((session.code, session.stdout.trim()), (Some(0), "ok"), "{session:?}");
     cluster.check_events();
 }
 
 #[tokio::test]
 async fn the_python_client_matches_the_golden_files() {
     let selftest = run(&mut python(&["--selftest"])).await;
-    assert_eq!((selftest.code, selftest.said.trim()), (Some(0), "ok"), "{selftest:?}");
+    assert_eq!((selftest.code, selftest.stdout.trim()), (Some(0), "ok"), "{selftest:?}");
 }
 
 #[tokio::test]

@@ -14,37 +14,37 @@ use std::process::Command;
 use tokio::task::JoinSet;
 
 /// A cluster with RESP enabled on every peer, and the RESP addresses.
-async fn with_doors(name: &str, peers: usize, arguments: &[&str]) -> (Cluster, Vec<String>) {
+async fn resp_cluster(name: &str, peers: usize, arguments: &[&str]) -> (Cluster, Vec<String>) {
     let folder = Folder::new(name);
-    let doors: Vec<String> = (0..peers).map(|_| format!("127.0.0.1:{}", free_ports(1))).collect();
-    let peers = doors.iter().enumerate().map(|(index, door)| {
+    let addresses: Vec<String> = (0..peers).map(|_| format!("127.0.0.1:{}", free_ports(1))).collect();
+    let peers = addresses.iter().enumerate().map(|(index, address)| {
         let mut peer = Peer::new(folder.path(), &format!("peer-{}", index + 1));
-        peer.arguments = ["--resp", door].iter().chain(arguments).map(ToString::to_string).collect();
+        peer.arguments = ["--resp", address].iter().chain(arguments).map(ToString::to_string).collect();
         peer
     });
     let peers = peers.collect();
-    (Cluster::of(peers, folder).await, doors)
+    (Cluster::from_peers(peers, folder).await, addresses)
 }
 
 /// A numeric field of INFO.
 async fn info_number(redis: &mut Redis, field: &str) -> u64 {
-    let info = redis.ask("INFO").await;
+    let info = redis.call("INFO").await;
     let number = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok());
     number.unwrap_or_else(|| panic!("no {field} in {info}"))
 }
 
 /// Sends the commands one by one and checks each response.
-async fn session(redis: &mut Redis, lines: &[(&str, &str)]) {
+async fn assert_replies(redis: &mut Redis, lines: &[(&str, &str)]) {
     for (command, expected) in lines {
-        assert_eq!(redis.ask(command).await, *expected, "{command}");
+        assert_eq!(redis.call(command).await, *expected, "{command}");
     }
 }
 
 #[tokio::test]
 async fn strings_keys_and_scans_work_as_in_redis() {
-    let (cluster, doors) = with_doors("resp-strings", 3, &[]).await;
-    let mut redis = Redis::connect(&doors[0]).await;
-    session(
+    let (cluster, addresses) = resp_cluster("resp-strings", 3, &[]).await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+    assert_replies(
         &mut redis,
         &[
             ("PING", "+PONG"),
@@ -88,29 +88,29 @@ async fn strings_keys_and_scans_work_as_in_redis() {
     let all: Vec<u8> = (0..=255).collect();
     redis.send(&[&b"*3\r\n$3\r\nSET\r\n$5\r\nb\r\nin\r\n$256\r\n"[..], &all, b"\r\n"].concat()).await;
     assert_eq!(redis.next().await.as_deref(), Some("+OK"));
-    let mut other = Redis::connect(&doors[1]).await;
-    assert_eq!(other.ask_words(&["STRLEN", "b\r\nin"]).await, ":256");
-    assert_eq!(other.ask("QUIT").await, "+OK");
+    let mut other = Redis::connect(&addresses[1]).await;
+    assert_eq!(other.call_args(&["STRLEN", "b\r\nin"]).await, ":256");
+    assert_eq!(other.call("QUIT").await, "+OK");
     assert_eq!(other.next().await, None);
     // A half-closed connection still gets its pending responses.
-    let mut done = Redis::connect(&doors[1]).await;
+    let mut done = Redis::connect(&addresses[1]).await;
     done.send(b"SET last 1\r\nGET last\r\nGET la").await;
     done.finish().await;
     assert_eq!([done.next().await, done.next().await, done.next().await], [Some("+OK".to_string()), Some("1".to_string()), None]);
-    scans(&doors).await;
-    refusals(&doors[0]).await;
+    check_scans(&addresses).await;
+    check_unsupported_commands(&addresses[0]).await;
     cluster.check_events();
 }
 
 /// A paged scan returns every key once. A cursor is valid only on the peer that issued it.
-async fn scans(doors: &[String]) {
-    let mut redis = Redis::connect(&doors[0]).await;
+async fn check_scans(addresses: &[String]) {
+    let mut redis = Redis::connect(&addresses[0]).await;
     let keys: Vec<String> = (0..250).map(|number| format!("scan:{number:03}")).collect();
     let sets: Vec<String> = keys.iter().map(|key| format!("SET {key} x")).collect();
-    assert!(redis.pipeline(&sets).await.iter().all(|answer| answer == "+OK"));
+    assert!(redis.pipeline(&sets).await.iter().all(|response| response == "+OK"));
     let (mut cursor, mut found, mut pages) = ("0".to_string(), Vec::new(), 0);
     loop {
-        let page = redis.ask(&format!("SCAN {cursor} MATCH scan:* COUNT 40 TYPE string")).await;
+        let page = redis.call(&format!("SCAN {cursor} MATCH scan:* COUNT 40 TYPE string")).await;
         let (next, listed) = page.trim_start_matches('[').trim_end_matches("]").split_once(" [").expect("a cursor and keys");
         found.extend(listed.split_whitespace().map(str::to_string));
         cursor = next.to_string();
@@ -118,21 +118,21 @@ async fn scans(doors: &[String]) {
         if cursor == "0" {
             break;
         }
-        let foreign = Redis::connect(&doors[1]).await.ask(&format!("SCAN {cursor}")).await;
+        let foreign = Redis::connect(&addresses[1]).await.call(&format!("SCAN {cursor}")).await;
         assert!(
             foreign.starts_with("-ERR invalid cursor: it has expired, predates a restart or belongs to another peer"),
             "{foreign}"
         );
     }
     assert_eq!((found, pages), (keys, 7));
-    assert_eq!(redis.ask("SCAN 0 MATCH scan:* TYPE set").await.matches("scan:").count(), 0);
-    assert_eq!(redis.ask("SCAN x").await, "-ERR invalid cursor");
+    assert_eq!(redis.call("SCAN 0 MATCH scan:* TYPE set").await.matches("scan:").count(), 0);
+    assert_eq!(redis.call("SCAN x").await, "-ERR invalid cursor");
 }
 
 /// Unsupported commands fail with a reason and an alternative.
-async fn refusals(door: &str) {
-    let mut redis = Redis::connect(door).await;
-    for (command, says) in [
+async fn check_unsupported_commands(address: &str) {
+    let mut redis = Redis::connect(address).await;
+    for (command, message) in [
         ("SET a 1 NX", "two clients could both succeed"),
         ("SET a 1 XX", "EXISTS"),
         ("SET a 1 GET", "Use GET, then SET"),
@@ -155,26 +155,26 @@ async fn refusals(door: &str) {
         ("CLUSTER SLOTS", "cluster support disabled"),
         ("CONFIG SET save x", "only CONFIG GET"),
     ] {
-        let refused = redis.ask(command).await;
-        assert!(refused.starts_with("-ERR ") && refused.contains(says), "{command}: {refused}");
+        let refused = redis.call(command).await;
+        assert!(refused.starts_with("-ERR ") && refused.contains(message), "{command}: {refused}");
     }
-    assert_eq!(redis.ask("GETEX a").await, "nil");
+    assert_eq!(redis.call("GETEX a").await, "nil");
     // No command in a pipelined transaction is executed.
     let transaction: Vec<String> = ["MULTI", "SET a 1", "INCR b", "EXEC", "GET a", "SET a 2"].map(str::to_string).into();
-    let answers = redis.pipeline(&transaction).await;
-    assert!(answers[0].contains("transactions are not supported") && answers[3] == answers[0], "{answers:?}");
-    assert!(answers[1].starts_with("-ERR not executed: the preceding MULTI") && answers[2] == answers[1], "{answers:?}");
-    assert_eq!(answers[4..], ["nil", "+OK"]);
+    let responses = redis.pipeline(&transaction).await;
+    assert!(responses[0].contains("transactions are not supported") && responses[3] == responses[0], "{responses:?}");
+    assert!(responses[1].starts_with("-ERR not executed: the preceding MULTI") && responses[2] == responses[1], "{responses:?}");
+    assert_eq!(responses[4..], ["nil", "+OK"]);
 }
 
 #[tokio::test]
 async fn pipelines_preserve_per_key_order_and_response_order() {
-    let (cluster, doors) = with_doors("resp-order", 3, &[]).await;
-    let mut redis = Redis::connect(&doors[2]).await;
+    let (cluster, addresses) = resp_cluster("resp-order", 3, &[]).await;
+    let mut redis = Redis::connect(&addresses[2]).await;
     let (mut commands, mut expected) = (Vec::new(), Vec::new());
     for number in 0..200 {
         // Mix one hot key, distinct keys and whole-keyspace commands.
-        for (command, answer) in [
+        for (command, response) in [
             (format!("SET same {number}"), "+OK".to_string()),
             ("GET same".to_string(), number.to_string()),
             (format!("SET key{number} {number}"), "+OK".to_string()),
@@ -182,7 +182,7 @@ async fn pipelines_preserve_per_key_order_and_response_order() {
             ("PING".to_string(), "+PONG".to_string()),
         ] {
             commands.push(command);
-            expected.push(answer);
+            expected.push(response);
         }
         if number % 50 == 0 {
             commands.extend([format!("DEL key{number}"), "DBSIZE".to_string(), format!("SET key{number} x")]);
@@ -191,16 +191,16 @@ async fn pipelines_preserve_per_key_order_and_response_order() {
     }
     assert_eq!(redis.pipeline(&commands).await, expected);
     // A change of connection state affects only later commands in the pipeline.
-    let answers: Vec<u8> = ["GET nothing", "HELLO 3", "GET nothing", "HELLO 2", "GET nothing"]
+    let pipeline: Vec<u8> = ["GET nothing", "HELLO 3", "GET nothing", "HELLO 2", "GET nothing"]
         .iter()
         .flat_map(|command| encoded(&command.split(' ').collect::<Vec<_>>()))
         .collect();
-    redis.send(&answers).await;
+    redis.send(&pipeline).await;
     assert_eq!(redis.next().await.as_deref(), Some("nil"));
-    redis.three = true;
+    redis.resp3 = true;
     assert!(redis.next().await.is_some_and(|hello| hello.contains("proto=:3")));
     assert_eq!(redis.next().await.as_deref(), Some("null"));
-    redis.three = false;
+    redis.resp3 = false;
     assert!(redis.next().await.is_some_and(|hello| hello.contains("proto :2")));
     assert_eq!(redis.next().await.as_deref(), Some("nil"));
     cluster.check_events();
@@ -208,26 +208,26 @@ async fn pipelines_preserve_per_key_order_and_response_order() {
 
 #[tokio::test]
 async fn counters_and_sets_lose_nothing_and_keys_expire() {
-    let (cluster, doors) = with_doors("resp-counters", 3, &[]).await;
+    let (cluster, addresses) = resp_cluster("resp-counters", 3, &[]).await;
     let mut clients = JoinSet::new();
-    for (number, door) in doors.iter().cloned().chain(doors.iter().cloned()).enumerate() {
+    for (number, address) in addresses.iter().cloned().chain(addresses.iter().cloned()).enumerate() {
         clients.spawn(async move {
-            let mut redis = Redis::connect(&door).await;
+            let mut redis = Redis::connect(&address).await;
             for round in 0..25 {
-                let answers =
+                let responses =
                     redis.pipeline(&[format!("INCRBY hits {}", round + 1), format!("SADD tags {number}:{round} all")]).await;
-                assert!(answers[0].starts_with(':'), "{answers:?}");
-                assert!(matches!(answers[1].as_str(), ":0" | ":1" | ":2"), "{answers:?}");
+                assert!(responses[0].starts_with(':'), "{responses:?}");
+                assert!(matches!(responses[1].as_str(), ":0" | ":1" | ":2"), "{responses:?}");
             }
         });
     }
     while let Some(client) = clients.join_next().await {
         client.expect("no client has failed");
     }
-    let mut redis = Redis::connect(&doors[0]).await;
-    redis.three = true;
-    assert!(redis.ask("HELLO 3").await.contains("proto=:3"));
-    session(
+    let mut redis = Redis::connect(&addresses[0]).await;
+    redis.resp3 = true;
+    assert!(redis.call("HELLO 3").await.contains("proto=:3"));
+    assert_replies(
         &mut redis,
         &[
             ("GET hits", "1950"),
@@ -253,30 +253,30 @@ async fn counters_and_sets_lose_nothing_and_keys_expire() {
         ],
     )
     .await;
-    let refused = redis.ask("INCR plain").await;
+    let refused = redis.call("INCR plain").await;
     assert!(refused.starts_with("-WRONGTYPE the key holds a string, not a counter"), "{refused}");
-    expiry(&mut redis).await;
+    check_expiry(&mut redis).await;
     cluster.check_events();
 }
 
-async fn expiry(redis: &mut Redis) {
-    session(
+async fn check_expiry(redis: &mut Redis) {
+    assert_replies(
         redis,
         &[
-            ("SET mortal 1 EX 100", "+OK"),
-            ("SET mortal 2 KEEPTTL", "+OK"),
-            ("GET mortal", "2"),
+            ("SET volatile 1 EX 100", "+OK"),
+            ("SET volatile 2 KEEPTTL", "+OK"),
+            ("GET volatile", "2"),
             ("EXPIRE nothing 10", ":0"),
             ("TTL nothing", ":-2"),
-            ("EXPIREAT mortal 4000000000", ":1"),
-            ("EXPIRETIME mortal", ":4000000000"),
-            ("PEXPIRETIME mortal", ":4000000000000"),
-            ("PERSIST mortal", ":1"),
-            ("PERSIST mortal", ":0"),
-            ("TTL mortal", ":-1"),
-            ("SETEX mortal 1000 3", "+OK"),
-            ("PEXPIRE mortal -1", ":1"),
-            ("GET mortal", "null"),
+            ("EXPIREAT volatile 4000000000", ":1"),
+            ("EXPIRETIME volatile", ":4000000000"),
+            ("PEXPIRETIME volatile", ":4000000000000"),
+            ("PERSIST volatile", ":1"),
+            ("PERSIST volatile", ":0"),
+            ("TTL volatile", ":-1"),
+            ("SETEX volatile 1000 3", "+OK"),
+            ("PEXPIRE volatile -1", ":1"),
+            ("GET volatile", "null"),
             ("PSETEX soon 1 x", "+OK"),
             ("SET over x PXAT 1", "+OK"),
             ("INCR count", ":1"),
@@ -286,10 +286,10 @@ async fn expiry(redis: &mut Redis) {
     )
     .await;
     for key in ["soon", "over"] {
-        until("the end of a value", async || (redis.ask(&format!("GET {key}")).await == "null").then_some(())).await;
+        until("the end of a value", async || (redis.call(&format!("GET {key}")).await == "null").then_some(())).await;
     }
     // An increment preserves the counter's TTL.
-    let ttl: i64 = redis.ask("TTL count").await.trim_start_matches(':').parse().expect("a number");
+    let ttl: i64 = redis.call("TTL count").await.trim_start_matches(':').parse().expect("a number");
     assert!((900..=1_000).contains(&ttl), "{ttl}");
 }
 
@@ -298,9 +298,9 @@ async fn commands_require_authentication() {
     let folder = Folder::new("resp-token");
     let token = folder.path().join("token");
     std::fs::write(&token, "correct-horse-battery\n").expect("a file");
-    let (cluster, doors) = with_doors("resp-auth", 1, &["--client-token-file", &token.display().to_string()]).await;
-    let mut redis = Redis::connect(&doors[0]).await;
-    session(
+    let (cluster, addresses) = resp_cluster("resp-auth", 1, &["--client-token-file", &token.display().to_string()]).await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+    assert_replies(
         &mut redis,
         &[
             ("GET a", "-NOAUTH Authentication required."),
@@ -319,20 +319,20 @@ async fn commands_require_authentication() {
         ],
     )
     .await;
-    let mut other = Redis::connect(&doors[0]).await;
-    assert!(other.ask("HELLO 3").await.starts_with("-NOAUTH HELLO must be called"));
+    let mut other = Redis::connect(&addresses[0]).await;
+    assert!(other.call("HELLO 3").await.starts_with("-NOAUTH HELLO must be called"));
     other.send(&encoded(&["HELLO", "3", "AUTH", "default", "correct-horse-battery", "SETNAME", "ada"])).await;
-    other.three = true;
+    other.resp3 = true;
     assert!(other.next().await.is_some_and(|hello| hello.contains("proto=:3")));
-    assert_eq!(other.ask("CLIENT GETNAME").await, "ada");
-    assert_eq!(redis.ask("CLIENT LIST").await.matches(" addr=").count(), 2);
+    assert_eq!(other.call("CLIENT GETNAME").await, "ada");
+    assert_eq!(redis.call("CLIENT LIST").await.matches(" addr=").count(), 2);
     // An unauthenticated client is limited to commands just large enough to authenticate.
-    for (lie, says) in [("*11\r\n", "invalid multibulk length"), ("*2\r\n$20000\r\n", "invalid bulk length")] {
-        let mut stranger = Redis::connect(&doors[0]).await;
-        stranger.send(lie.as_bytes()).await;
-        let refused = stranger.next().await.expect("a reason");
-        assert!(refused.starts_with("-ERR Protocol error") && refused.contains(says), "{refused}");
-        assert_eq!(stranger.next().await, None);
+    for (input, message) in [("*11\r\n", "invalid multibulk length"), ("*2\r\n$20000\r\n", "invalid bulk length")] {
+        let mut anonymous = Redis::connect(&addresses[0]).await;
+        anonymous.send(input.as_bytes()).await;
+        let refused = anonymous.next().await.expect("a reason");
+        assert!(refused.starts_with("-ERR Protocol error") && refused.contains(message), "{refused}");
+        assert_eq!(anonymous.next().await, None);
     }
     cluster.check_events();
 }
@@ -342,12 +342,12 @@ const WRONG_PASSWORD: &str =
 
 #[tokio::test]
 async fn misbehaving_clients_do_not_affect_others() {
-    let (cluster, doors) = with_doors("resp-harm", 1, &[]).await;
-    let door = &doors[0];
-    let mut good = Redis::connect(door).await;
+    let (cluster, addresses) = resp_cluster("resp-harm", 1, &[]).await;
+    let address = &addresses[0];
+    let mut good = Redis::connect(address).await;
     // Invalid lengths, nested arrays and malformed commands.
     let deep = "*1\r\n".repeat(100_000);
-    for (lie, says) in [
+    for (input, message) in [
         ("*2147483647\r\n", "invalid multibulk length"),
         ("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1073741824\r\n", "invalid bulk length"),
         ("*1\r\n$-1\r\n", "invalid bulk length"),
@@ -355,61 +355,62 @@ async fn misbehaving_clients_do_not_affect_others() {
         ("*1\r\n$4\r\nPINGxx", "does not end"),
         ("SET a \"b\r\n", "unbalanced quotes"),
     ] {
-        let mut liar = Redis::connect(door).await;
-        liar.send(lie.as_bytes()).await;
-        let refused = liar.next().await.expect("a reason");
-        assert!(refused.contains(says), "{refused}");
+        let mut sender = Redis::connect(address).await;
+        sender.send(input.as_bytes()).await;
+        let refused = sender.next().await.expect("a reason");
+        assert!(refused.contains(message), "{refused}");
     }
     // A client that never reads its responses gets backpressure and a bounded buffer.
     let value = "x".repeat(1 << 20);
-    assert_eq!(good.ask_words(&["SET", "large", &value]).await, "+OK");
-    let mut deaf = Redis::connect(door).await;
-    deaf.send(&encoded(&["GET", "large"]).repeat(300)).await;
+    assert_eq!(good.call_args(&["SET", "large", &value]).await, "+OK");
+    let mut non_reader = Redis::connect(address).await;
+    non_reader.send(&encoded(&["GET", "large"]).repeat(300)).await;
     // A client that declares a large value and then stalls.
-    let mut slow = Redis::connect(door).await;
+    let mut slow = Redis::connect(address).await;
     slow.send(b"*3\r\n$3\r\nSET\r\n$4\r\nslow\r\n$1048576\r\nx").await;
-    let held = async |redis: &mut Redis| info_number(redis, "used_memory_buffers").await;
-    until("answers that nobody takes", async || (held(&mut good).await > 4 << 20).then_some(())).await;
+    let buffered = async |redis: &mut Redis| info_number(redis, "used_memory_buffers").await;
+    until("answers that nobody takes", async || (buffered(&mut good).await > 4 << 20).then_some(())).await;
     for number in 0..20 {
-        assert_eq!(good.ask(&format!("SET fine {number}")).await, "+OK");
-        assert!(held(&mut good).await < 160 << 20);
+        assert_eq!(good.call(&format!("SET fine {number}")).await, "+OK");
+        assert!(buffered(&mut good).await < 160 << 20);
     }
     // The non-reading client is eventually disconnected and its buffers are freed.
-    until("the end of the one who does not read", async || (held(&mut good).await < 1 << 20).then_some(())).await;
+    until("the end of the one who does not read", async || (buffered(&mut good).await < 1 << 20).then_some(())).await;
     // A client that keeps reading gets every response, whatever the total size.
-    let mut greedy = Redis::connect(door).await;
-    greedy.send(&encoded(&["GET", "large"]).repeat(100)).await;
+    let mut reader = Redis::connect(address).await;
+    reader.send(&encoded(&["GET", "large"]).repeat(100)).await;
     for _ in 0..100 {
-        assert_eq!(greedy.next().await.map(|answer| answer.len()), Some(1 << 20));
+        assert_eq!(reader.next().await.map(|response| response.len()), Some(1 << 20));
     }
     cluster.check_events();
 }
 
 #[tokio::test]
 async fn writes_continue_with_one_peer_down_and_fail_without_a_quorum() {
-    let (mut cluster, doors) = with_doors("resp-gone", 3, &[]).await;
-    let mut redis = Redis::connect(&doors[0]).await;
-    assert_eq!(redis.ask("SET a before").await, "+OK");
+    let (mut cluster, addresses) = resp_cluster("resp-gone", 3, &[]).await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+    assert_eq!(redis.call("SET a before").await, "+OK");
     cluster.peers[2].kill().await;
     for number in 0..200 {
-        let answers = redis.pipeline(&[format!("SET key{} {number}", number % 7), format!("GET key{}", number % 7)]).await;
+        let responses = redis.pipeline(&[format!("SET key{} {number}", number % 7), format!("GET key{}", number % 7)]).await;
         // A write in flight to the killed peer may have an unknown outcome. Acknowledged writes must be visible.
-        if answers[0] == "+OK" {
-            assert_eq!(answers[1], number.to_string());
+        if responses[0] == "+OK" {
+            assert_eq!(responses[1], number.to_string());
         } else {
-            assert!(answers[0].starts_with("-UN"), "{answers:?}");
+            assert!(responses[0].starts_with("-UN"), "{responses:?}");
         }
     }
     cluster.linked().await;
-    assert_eq!(redis.ask("GET a").await, "before");
-    assert_eq!(redis.ask("DEL a").await, ":1");
+    assert_eq!(redis.call("GET a").await, "before");
+    assert_eq!(redis.call("DEL a").await, ":1");
     cluster.peers[1].kill().await;
-    let refused = until("a refusal", async || Some(redis.ask("SET a after").await).filter(|answer| answer.starts_with('-'))).await;
+    let refused =
+        until("a refusal", async || Some(redis.call("SET a after").await).filter(|response| response.starts_with('-'))).await;
     assert!(refused.starts_with("-UNAVAILABLE ") || refused.starts_with("-UNKNOWN "), "{refused}");
-    assert!(redis.ask("MGET a b").await.starts_with("-UNAVAILABLE "));
+    assert!(redis.call("MGET a b").await.starts_with("-UNAVAILABLE "));
     // A clean shutdown closes client connections.
-    let mut stopping = Redis::connect(&doors[0]).await;
-    assert_eq!(stopping.ask("PING").await, "+PONG");
+    let mut stopping = Redis::connect(&addresses[0]).await;
+    assert_eq!(stopping.call("PING").await, "+PONG");
     assert_eq!(cluster.peers[0].stop().await.code(), Some(0));
     assert_eq!(stopping.next().await, None);
     cluster.check_events();
@@ -417,7 +418,7 @@ async fn writes_continue_with_one_peer_down_and_fail_without_a_quorum() {
 
 #[tokio::test]
 async fn reads_resolve_and_count_conflicts_and_return_documents_as_json() {
-    let (cluster, doors) = with_doors("resp-conflicts", 3, &[]).await;
+    let (cluster, addresses) = resp_cluster("resp-conflicts", 3, &[]).await;
     let client = cluster.client().await;
     let first = client.put(put("both", Body::Bytes("first".into()))).await.expect("written");
     for value in ["left", "right"] {
@@ -427,8 +428,8 @@ async fn reads_resolve_and_count_conflicts_and_return_documents_as_json() {
     let typed = henge::message::Typed::new("text/plain", b"typed").expect("a content type");
     client.put(put("typed", Body::Typed(typed))).await.expect("written");
     client.put(put("ada", json(&serde_json::json!({ "name": "Ada" })))).await.expect("written");
-    let mut redis = Redis::connect(&doors[1]).await;
-    session(
+    let mut redis = Redis::connect(&addresses[1]).await;
+    assert_replies(
         &mut redis,
         &[
             ("GET both", "right"),
@@ -448,11 +449,11 @@ async fn reads_resolve_and_count_conflicts_and_return_documents_as_json() {
     .await;
     let kept = henge::message::Typed::new("text/plain", b"typed").expect("a content type");
     assert_eq!(harness::read(&client, "typed").await.value, Some(henge::message::Value::Typed(kept)), "an expiry changes no type");
-    let info = redis.ask("INFO stats").await;
+    let info = redis.call("INFO stats").await;
     assert!(info.contains("conflicts_resolved:1\r\n") && info.contains("conflicts_hidden_siblings:1\r\n"), "{info}");
     // A RESP write supersedes both siblings.
-    session(&mut redis, &[("SET both one", "+OK"), ("GET both", "one")]).await;
-    assert!(redis.ask("INFO stats").await.contains("conflicts_resolved:1\r\n"));
+    assert_replies(&mut redis, &[("SET both one", "+OK"), ("GET both", "one")]).await;
+    assert!(redis.call("INFO stats").await.contains("conflicts_resolved:1\r\n"));
     cluster.check_events();
 }
 
@@ -461,12 +462,12 @@ async fn redis_cli_and_redis_benchmark_work() {
     if !tools::available("redis-cli", &["--version"]) {
         return;
     }
-    let (cluster, doors) = with_doors("resp-tools", 3, &[]).await;
-    let port = doors[0].rsplit_once(':').expect("a port").1.to_string();
+    let (cluster, addresses) = resp_cluster("resp-tools", 3, &[]).await;
+    let port = addresses[0].rsplit_once(':').expect("a port").1.to_string();
     let cli = async |arguments: &[&str]| {
-        let ended = harness::process::run(Command::new("redis-cli").args(["-p", &port]).args(arguments)).await;
-        assert_eq!(ended.code, Some(0), "{ended:?}");
-        ended.said
+        let output = harness::process::run(Command::new("redis-cli").args(["-p", &port]).args(arguments)).await;
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output.stdout
     };
     assert_eq!(cli(&["set", "a", "1"]).await, "OK\n");
     assert_eq!(cli(&["-3", "mget", "a", "b"]).await, "1\n\n");
@@ -474,9 +475,9 @@ async fn redis_cli_and_redis_benchmark_work() {
     assert_eq!(cli(&["-r", "10", "incr", "n"]).await.lines().last(), Some("10"));
     if tools::available("redis-benchmark", &["--version"]) {
         let arguments = ["-p", &port, "-t", "set,get,mset,incr,ping", "-n", "2000", "-P", "16", "-c", "20", "-r", "1000", "-q"];
-        let ended = harness::process::run(Command::new("redis-benchmark").args(arguments)).await;
-        assert_eq!(ended.code, Some(0), "{ended:?}");
-        assert!(ended.said.contains("MSET (10 keys): ") && !ended.said.contains("rror"), "{ended:?}");
+        let output = harness::process::run(Command::new("redis-benchmark").args(arguments)).await;
+        assert_eq!(output.code, Some(0), "{output:?}");
+        assert!(output.stdout.contains("MSET (10 keys): ") && !output.stdout.contains("rror"), "{output:?}");
     }
     cluster.check_events();
 }
@@ -486,10 +487,10 @@ async fn a_redis_py_session_works() {
     if !tools::available("python3", &["-c", "import redis"]) {
         return;
     }
-    let (cluster, doors) = with_doors("resp-python", 3, &[]).await;
+    let (cluster, addresses) = resp_cluster("resp-python", 3, &[]).await;
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/resp_session.py");
-    let ports: Vec<&str> = doors.iter().map(|door| door.rsplit_once(':').expect("a port").1).collect();
-    let ended = harness::process::run(Command::new("python3").arg(script).args(ports)).await;
-    assert_eq!((ended.code, ended.said.trim()), (Some(0), "ok"), "{ended:?}");
+    let ports: Vec<&str> = addresses.iter().map(|address| address.rsplit_once(':').expect("a port").1).collect();
+    let output = harness::process::run(Command::new("python3").arg(script).args(ports)).await;
+    assert_eq!((output.code, output.stdout.trim()), (Some(0), "ok"), "{output:?}");
     cluster.check_events();
 }

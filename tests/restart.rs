@@ -2,7 +2,7 @@
 
 use crate::harness;
 use crate::harness::values::{read_all, write};
-use crate::harness::{Cluster, Folder, Process, connect, free_base_port, says, until};
+use crate::harness::{Cluster, Folder, Process, assert_contains, connect, free_base_port, until};
 use rustix::process::Signal;
 use std::path::Path;
 
@@ -17,12 +17,12 @@ struct Up<'f> {
 }
 
 impl Up<'_> {
-    /// Starts `henge up` and waits until it prints `word`.
-    async fn start(&self, word: &str) -> Process {
+    /// Starts `henge up` and waits until it prints `expected`.
+    async fn start(&self, expected: &str) -> Process {
         let mut up = Process::start(self.folder, "up", &self.arguments);
-        until(&format!("`up` saying {word:?}"), async || {
-            assert!(up.ended().is_none(), "it has ended: {}", up.complained());
-            up.said().contains(word).then_some(())
+        until(&format!("`up` saying {expected:?}"), async || {
+            assert!(up.exit_status().is_none(), "it has ended: {}", up.stderr());
+            up.stdout().contains(expected).then_some(())
         })
         .await;
         up
@@ -33,7 +33,7 @@ impl Up<'_> {
     }
 
     /// The PID in a peer's lock file.
-    fn process_of(&self, peer: u16) -> u32 {
+    fn pid_of(&self, peer: u16) -> u32 {
         let lock = self.folder.join(format!("data/peer-{peer}/LOCK"));
         std::fs::read_to_string(lock).expect("a lock").trim().parse().expect("the number of a process")
     }
@@ -51,9 +51,9 @@ async fn acknowledged_writes_survive_stopping_and_killing_all_peers() {
     let written = write(&connect(&cluster.addresses()).await, 0..DOCUMENTS, |_| {}).await;
     assert_eq!((written.acknowledged, written.unknown), (DOCUMENTS, 0));
     up.signal(Signal::TERM);
-    assert_eq!(up.end().await.code(), Some(0), "{}", up.complained());
-    says(&up.complained(), &["stopping 5 peers"]);
-    assert!(!up.complained().contains("did not stop"), "{}", up.complained());
+    assert_eq!(up.wait().await.code(), Some(0), "{}", up.stderr());
+    assert_contains(&up.stderr(), &["stopping 5 peers"]);
+    assert!(!up.stderr().contains("did not stop"), "{}", up.stderr());
 
     let mut up = cluster.start("The cluster is back").await;
     read_all(&connect(&cluster.addresses()).await, 0..DOCUMENTS).await;
@@ -62,27 +62,27 @@ async fn acknowledged_writes_survive_stopping_and_killing_all_peers() {
     let written = write(&client, DOCUMENTS..2 * DOCUMENTS, |_| {}).await;
     assert_eq!(written.acknowledged, DOCUMENTS);
     for peer in 1..=PEERS {
-        harness::process::kill_grandchild(cluster.process_of(peer), up.id());
+        harness::process::kill_grandchild(cluster.pid_of(peer), up.id());
     }
     until("five lines that bring the peers back", async || {
-        let lines = up.complained();
-        let told = (1..=PEERS).all(|peer| lines.contains(&format!("peer-{peer} exited (killed by signal 9)")));
-        (told && lines.matches(" serve --dir ").count() == usize::from(PEERS)).then_some(())
+        let lines = up.stderr();
+        let all_exited = (1..=PEERS).all(|peer| lines.contains(&format!("peer-{peer} exited (killed by signal 9)")));
+        (all_exited && lines.matches(" serve --dir ").count() == usize::from(PEERS)).then_some(())
     })
     .await;
     up.signal(Signal::INT);
-    assert_eq!(up.end().await.code(), Some(0), "{}", up.complained());
+    assert_eq!(up.wait().await.code(), Some(0), "{}", up.stderr());
 
-    let back = up.said().matches("The cluster is back").count();
+    let restarts = up.stdout().matches("The cluster is back").count();
     let mut up = Process::start(cluster.folder, "up", &cluster.arguments);
     until("`up` being back", async || {
-        assert!(up.ended().is_none(), "it has ended: {}", up.complained());
-        (up.said().matches("The cluster is back").count() > back).then_some(())
+        assert!(up.exit_status().is_none(), "it has ended: {}", up.stderr());
+        (up.stdout().matches("The cluster is back").count() > restarts).then_some(())
     })
     .await;
     read_all(&connect(&cluster.addresses()).await, 0..2 * DOCUMENTS).await;
     up.signal(Signal::TERM);
-    assert_eq!(up.end().await.code(), Some(0), "{}", up.complained());
+    assert_eq!(up.wait().await.code(), Some(0), "{}", up.stderr());
 }
 
 #[tokio::test]

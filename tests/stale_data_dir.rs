@@ -3,7 +3,7 @@
 
 use crate::harness;
 use crate::harness::values::{read_all, write};
-use crate::harness::{Cluster, says, until};
+use crate::harness::{Cluster, assert_contains, until};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -18,7 +18,7 @@ async fn a_stale_data_directory_is_rejected_after_a_full_restart_without_data_lo
     // Copy after a clean stop, then write more in a new generation.
     assert!(cluster.peers[0].stop().await.success());
     let (dir, copy) = (cluster.peers[0].dir.clone(), cluster.peers[0].dir.with_extension("copy"));
-    copy_folder(&dir, &copy);
+    copy_dir(&dir, &copy);
     cluster.peers[0].start().await;
     cluster.linked().await;
     let written = write(&cluster.client().await, DOCUMENTS..2 * DOCUMENTS, |_| {}).await;
@@ -31,7 +31,7 @@ async fn a_stale_data_directory_is_rejected_after_a_full_restart_without_data_lo
         assert!(peer.stop().await.success());
     }
     std::fs::remove_dir_all(&dir).expect("removed");
-    copy_folder(&copy, &dir);
+    copy_dir(&copy, &dir);
     // The generation is the current Unix time in seconds, if that exceeds the directory's last generation.
     let seconds = || SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
     until("the next second", async || (seconds() > u64::from(newest.0)).then_some(())).await;
@@ -43,10 +43,10 @@ async fn a_stale_data_directory_is_rejected_after_a_full_restart_without_data_lo
     for peer in &mut cluster.peers[1..] {
         peer.start().await;
     }
-    let (code, said) = cluster.peers[0].refuse().await;
-    assert_eq!(code, Some(1), "{said}");
-    says(
-        &said,
+    let (code, stderr) = cluster.peers[0].run_until_exit().await;
+    assert_eq!(code, Some(1), "{stderr}");
+    assert_contains(
+        &stderr,
         &[
             "old copy of its data directory",
             "has no record of",
@@ -69,13 +69,13 @@ async fn a_stale_data_directory_is_rejected_after_a_full_restart_without_data_lo
     read_all(&harness::connect(&cluster.addresses()[..1]).await, 0..2 * DOCUMENTS).await;
 }
 
-pub fn copy_folder(from: &Path, to: &Path) {
+pub fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("a folder");
     for entry in std::fs::read_dir(from).expect("a folder") {
         let path = entry.expect("listed").path();
         let target = to.join(path.file_name().expect("a name"));
         if path.is_dir() {
-            copy_folder(&path, &target);
+            copy_dir(&path, &target);
         } else {
             std::fs::copy(&path, &target).expect("copied");
         }

@@ -37,44 +37,46 @@ fn steps() -> Vec<Step> {
 }
 
 /// Runs the commands in one shell and captures the output of each.
-fn typed(steps: &[Step], folder: &Path, peer: &str) -> Vec<Step> {
-    const MARK: &str = "=== said ===";
+fn run_steps(steps: &[Step], folder: &Path, peer: &str) -> Vec<Step> {
+    const SEPARATOR: &str = "=== said ===";
     let mut script = format!("henge() {{ '{PROGRAM}' \"$@\"; }}\n");
     for step in steps {
-        script += &format!("{}\necho '{MARK}'\n", step.command);
+        script += &format!("{}\necho '{SEPARATOR}'\n", step.command);
     }
     let mut shell = Command::new("bash");
     shell.args(["-c", &format!("exec 2>&1\n{script}")]).current_dir(folder).env("HENGE_PEER", peer);
-    let said = String::from_utf8(shell.output().expect("bash is there").stdout).expect("text");
-    let mark = format!("{MARK}\n");
-    let answers = said.split(mark.as_str());
-    let answer = |(step, said): (&Step, &str)| Step { block: step.block, command: step.command.clone(), printed: said.to_string() };
-    steps.iter().zip(answers).map(answer).collect()
+    let actual = String::from_utf8(shell.output().expect("bash is there").stdout).expect("text");
+    let separator = format!("{SEPARATOR}\n");
+    let responses = actual.split(separator.as_str());
+    let response =
+        |(step, actual): (&Step, &str)| Step { block: step.block, command: step.command.clone(), printed: actual.to_string() };
+    steps.iter().zip(responses).map(response).collect()
 }
 
 /// False if the command needs an external tool that is not installed.
-fn is_possible(step: &Step) -> bool {
+fn has_required_tool(step: &Step) -> bool {
     let program = step.command.split(' ').next().unwrap_or_default();
     !["curl", "redis-cli"].contains(&program) || tools::available(program, &["--version"])
 }
 
 /// Replaces the README's HTTP and RESP ports with the test cluster's.
-fn at_doors_of(command: &str, base_port: u16) -> String {
-    let doors = (1..=5).flat_map(|peer| [("localhost:", 100 + peer), ("-p ", 200 + peer)]);
-    doors.fold(command.to_string(), |command, (before, door)| {
-        command.replace(&format!("{before}{}", 7_400 + door), &format!("{before}{}", base_port + door))
+fn with_test_ports(command: &str, base_port: u16) -> String {
+    let listeners = (1..=5).flat_map(|peer| [("localhost:", 100 + peer), ("-p ", 200 + peer)]);
+    listeners.fold(command.to_string(), |command, (before, offset)| {
+        command.replace(&format!("{before}{}", 7_400 + offset), &format!("{before}{}", base_port + offset))
     })
 }
 
 /// Normalises nondeterministic output: times, rates, retry counts and sibling order.
-fn without_chance(text: &str) -> String {
+fn normalize(text: &str) -> String {
     if text.contains(": sibling ") {
         let mut lines: Vec<&str> = text.lines().collect();
         lines.sort_unstable();
         return lines.join("\n");
     }
-    let text =
-        [" resent after an unknown outcome", " retried"].iter().fold(text.to_string(), |text, of| without_count_before(&text, of));
+    let text = [" resent after an unknown outcome", " retried"]
+        .iter()
+        .fold(text.to_string(), |text, suffix| without_count_before(&text, suffix));
     let is_number = |word: &str| word.trim_end_matches("/s").parse::<f64>().is_ok();
     let masked = text.split_inclusive([' ', '\n']).map(|word| {
         let (bare, end) = word.split_at(word.trim_end().len());
@@ -84,8 +86,8 @@ fn without_chance(text: &str) -> String {
     masked.collect()
 }
 
-fn without_count_before(text: &str, of: &str) -> String {
-    match text.split_once(of) {
+fn without_count_before(text: &str, suffix: &str) -> String {
+    match text.split_once(suffix) {
         Some((before, after)) => format!("{}{after}", before.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches(", ")),
         None => text.to_string(),
     }
@@ -98,31 +100,31 @@ async fn readme_examples_print_the_documented_output() {
     let data = folder.path().join("henge-data").display().to_string();
     let arguments = ["up", "--base-port", &base_port.to_string(), "--dir", &data].map(String::from);
     let up = Process::start(folder.path(), "up", &arguments);
-    until("the cluster", async || up.said().contains("The cluster is formed").then_some(())).await;
+    until("the cluster", async || up.stdout().contains("The cluster is formed").then_some(())).await;
 
     let mut steps = steps();
     assert!(steps.len() > 20, "the tour is longer than {} commands", steps.len());
     // Skip whole blocks, since commands within a block depend on each other.
-    let lacking: BTreeSet<usize> = steps.iter().filter(|step| !is_possible(step)).map(|step| step.block).collect();
-    steps.retain(|step| !lacking.contains(&step.block));
-    steps.iter_mut().for_each(|step| step.command = at_doors_of(&step.command, base_port));
-    let typed = typed(&steps, folder.path(), &format!("127.0.0.1:{}", base_port + 1));
-    assert_eq!(typed.len(), steps.len(), "all of them were typed");
-    for (printed, said) in steps.iter().zip(typed) {
+    let skipped: BTreeSet<usize> = steps.iter().filter(|step| !has_required_tool(step)).map(|step| step.block).collect();
+    steps.retain(|step| !skipped.contains(&step.block));
+    steps.iter_mut().for_each(|step| step.command = with_test_ports(&step.command, base_port));
+    let results = run_steps(&steps, folder.path(), &format!("127.0.0.1:{}", base_port + 1));
+    assert_eq!(results.len(), steps.len(), "all of them were typed");
+    for (expected, actual) in steps.iter().zip(results) {
         // The output of `why` is too long to show in full.
-        if !printed.command.starts_with("henge why") {
-            assert_eq!(without_chance(&said.printed), without_chance(&printed.printed), "$ {}", printed.command);
+        if !expected.command.starts_with("henge why") {
+            assert_eq!(normalize(&actual.printed), normalize(&expected.printed), "$ {}", expected.command);
         } else {
-            assert!(said.printed.contains("owners"), "$ {}\n{}", printed.command, said.printed);
+            assert!(actual.printed.contains("owners"), "$ {}\n{}", expected.command, actual.printed);
         }
     }
 }
 
 #[test]
 fn only_nondeterministic_output_is_masked() {
-    assert_eq!(without_chance("20 lines: 2 refused; 2.0 s, 9767/s\nnext"), "20 lines: 2 refused; # s, #\nnext");
-    assert_eq!(without_chance("9 acknowledged, 12 resent after an unknown outcome, 3 retried"), "9 acknowledged");
-    assert_eq!(without_chance("--- a: sibling 1 of 2\nx\ny\n"), without_chance("--- a: sibling 1 of 2\ny\nx\n"));
-    assert_ne!(without_chance("--- a: sibling 1 of 2\nx\ny\n"), without_chance("--- a: sibling 1 of 2\nx\nz\n"));
-    assert_ne!(without_chance("{\"born\":1815}"), without_chance("{\"born\":1816}"));
+    assert_eq!(normalize("20 lines: 2 refused; 2.0 s, 9767/s\nnext"), "20 lines: 2 refused; # s, #\nnext");
+    assert_eq!(normalize("9 acknowledged, 12 resent after an unknown outcome, 3 retried"), "9 acknowledged");
+    assert_eq!(normalize("--- a: sibling 1 of 2\nx\ny\n"), normalize("--- a: sibling 1 of 2\ny\nx\n"));
+    assert_ne!(normalize("--- a: sibling 1 of 2\nx\ny\n"), normalize("--- a: sibling 1 of 2\nx\nz\n"));
+    assert_ne!(normalize("{\"born\":1815}"), normalize("{\"born\":1816}"));
 }

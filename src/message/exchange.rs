@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 /// An anti-entropy message.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Comparing {
+pub enum ExchangeMessage {
     /// Requests a summary of a partition.
     Compare(Compare),
     /// Response to `Compare`, read atomically.
@@ -166,37 +166,37 @@ pub struct Declined {
     pub reason: String,
 }
 
-impl Comparing {
+impl ExchangeMessage {
     /// The ID of the pull this message belongs to.
     pub fn pull(&self) -> OperationId {
         match self {
-            Comparing::Compare(Compare { pull, .. })
-            | Comparing::Compared(Compared { pull, .. })
-            | Comparing::Walk(Walk { pull, .. })
-            | Comparing::Walked(Walked { pull, .. })
-            | Comparing::FetchEntries(FetchEntries { pull, .. })
-            | Comparing::Entries(Entries { pull, .. })
-            | Comparing::Declined(Declined { pull, .. }) => *pull,
+            ExchangeMessage::Compare(Compare { pull, .. })
+            | ExchangeMessage::Compared(Compared { pull, .. })
+            | ExchangeMessage::Walk(Walk { pull, .. })
+            | ExchangeMessage::Walked(Walked { pull, .. })
+            | ExchangeMessage::FetchEntries(FetchEntries { pull, .. })
+            | ExchangeMessage::Entries(Entries { pull, .. })
+            | ExchangeMessage::Declined(Declined { pull, .. }) => *pull,
         }
     }
 
     /// Approximate frame size in bytes, for limits and metrics.
-    pub fn bytes_about(&self) -> u64 {
+    pub fn approx_bytes(&self) -> u64 {
         const HEADER: usize = 20;
         let body = match self {
-            Comparing::Compare(_) => 12,
-            Comparing::Compared(compared) => {
-                let contexts = compared.contexts.iter().map(KeyContext::bytes_about).sum::<usize>();
-                24 + compared.clock.as_ref().map_or(0, seen_bytes_about) + contexts
+            ExchangeMessage::Compare(_) => 12,
+            ExchangeMessage::Compared(compared) => {
+                let contexts = compared.contexts.iter().map(KeyContext::approx_bytes).sum::<usize>();
+                24 + compared.clock.as_ref().map_or(0, dot_set_approx_bytes) + contexts
             }
-            Comparing::Walk(walk) => 8 + walk.prefixes.iter().map(|prefix| 3 + prefix.bytes.len() / 2).sum::<usize>(),
-            Comparing::Walked(walked) => 4 + walked.steps.iter().map(Step::bytes_about).sum::<usize>(),
-            Comparing::FetchEntries(fetch) => 16 + fetch.keys.iter().map(|key| key.len() + 2).sum::<usize>(),
-            Comparing::Entries(entries) => {
-                let clock = entries.clock.as_ref().map_or(0, seen_bytes_about);
+            ExchangeMessage::Walk(walk) => 8 + walk.prefixes.iter().map(|prefix| 3 + prefix.bytes.len() / 2).sum::<usize>(),
+            ExchangeMessage::Walked(walked) => 4 + walked.steps.iter().map(Step::approx_bytes).sum::<usize>(),
+            ExchangeMessage::FetchEntries(fetch) => 16 + fetch.keys.iter().map(|key| key.len() + 2).sum::<usize>(),
+            ExchangeMessage::Entries(entries) => {
+                let clock = entries.clock.as_ref().map_or(0, dot_set_approx_bytes);
                 16 + clock + entries.entries.iter().map(|entry| entry.1.len() + 5).sum::<usize>()
             }
-            Comparing::Declined(declined) => declined.reason.len(),
+            ExchangeMessage::Declined(declined) => declined.reason.len(),
         };
         (HEADER + body) as u64
     }
@@ -204,14 +204,14 @@ impl Comparing {
 
 impl KeyContext {
     /// Approximate encoded size in bytes.
-    pub fn bytes_about(&self) -> usize {
-        self.key.len() + 14 + seen_bytes_about(&self.context)
+    pub fn approx_bytes(&self) -> usize {
+        self.key.len() + 14 + dot_set_approx_bytes(&self.context)
     }
 }
 
 impl Step {
     /// Approximate encoded size in bytes.
-    pub fn bytes_about(&self) -> usize {
+    pub fn approx_bytes(&self) -> usize {
         match self {
             Step::Sums { beyond, own, sums } => 8 + beyond.len() / 2 + own.map_or(0, |_| 8) + 8 * sums.len(),
             Step::Keys(keys) => 6 + keys.iter().map(|(rest, _)| rest.len() + 9).sum::<usize>(),
@@ -220,6 +220,6 @@ impl Step {
 }
 
 /// Approximate encoded size of a dot set, in bytes.
-pub fn seen_bytes_about(seen: &Seen) -> usize {
-    2 + seen.runs().map(|(_, intervals)| 10 + 10 * intervals.len()).sum::<usize>()
+pub fn dot_set_approx_bytes(dots: &Seen) -> usize {
+    2 + dots.runs().map(|(_, intervals)| 10 + 10 * intervals.len()).sum::<usize>()
 }

@@ -11,7 +11,7 @@ pub struct MemberRecord {
     /// The actor under which its store writes.
     pub actor: Actor,
     /// Its retired actors, which never write again. Sorted; at most `limits::ENDED_ACTORS_MAX`.
-    pub ended: Vec<EndedActor>,
+    pub ended: Vec<RetiredActor>,
     /// Its generation.
     pub start: Start,
     /// Random value drawn at startup. Distinguishes cloned peers that have the same generation.
@@ -28,7 +28,7 @@ pub struct MemberRecord {
 
 /// A retired actor, which never writes again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct EndedActor {
+pub struct RetiredActor {
     /// The actor.
     pub actor: Actor,
     /// The last generation that used it.
@@ -70,14 +70,14 @@ impl MemberRecord {
     }
 
     /// The last generation of `actor`, if it is retired.
-    pub fn ended_at(&self, actor: Actor) -> Option<Start> {
+    pub fn retired_at(&self, actor: Actor) -> Option<Start> {
         self.ended.iter().find(|ended| ended.actor == actor).map(|ended| ended.last)
     }
 }
 
 /// A gossip broadcast.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum News {
+pub enum Broadcast {
     /// A member's own record, which doubles as SWIM's alive message.
     Record(Box<MemberRecord>),
     /// A probe of the member has failed.
@@ -98,28 +98,28 @@ pub enum News {
     },
 }
 
-impl News {
+impl Broadcast {
     /// Upper bound on the encoded size, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
-            News::Record(record) => 64 + record.name.len() + record.address.len() + 16 * record.ended.len(),
-            News::Suspect { .. } => 54,
-            News::Dead { .. } => 36,
+            Broadcast::Record(record) => 64 + record.name.len() + record.address.len() + 16 * record.ended.len(),
+            Broadcast::Suspect { .. } => 54,
+            Broadcast::Dead { .. } => 36,
         }
     }
 
     /// The member this broadcast is about.
     pub fn member(&self) -> MemberId {
         match self {
-            News::Record(record) => record.member,
-            News::Suspect { member, .. } | News::Dead { member, .. } => *member,
+            Broadcast::Record(record) => record.member,
+            Broadcast::Suspect { member, .. } | Broadcast::Dead { member, .. } => *member,
         }
     }
 }
 
 /// Summary of one member's state in a peer's view.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Standing {
+pub struct MemberSummary {
     /// The member.
     pub member: MemberId,
     /// Rank of its record; `Rank::default()` if there is none.
@@ -138,7 +138,7 @@ pub struct Probe {
     /// Digest of the sender's membership view. Equal views have equal digests.
     pub digest: u64,
     /// Piggybacked broadcasts.
-    pub news: Vec<News>,
+    pub news: Vec<Broadcast>,
 }
 
 /// A gossip message.
@@ -155,7 +155,7 @@ pub enum Gossip {
         /// Member to probe.
         target: MemberId,
         /// Piggybacked broadcasts.
-        news: Vec<News>,
+        news: Vec<Broadcast>,
     },
     /// The indirect probe also went unanswered (Lifeguard's nack).
     ProbeMissed {
@@ -165,17 +165,17 @@ pub enum Gossip {
     /// Broadcasts sent without waiting for a probe.
     Tell {
         /// The broadcasts.
-        news: Vec<News>,
+        news: Vec<Broadcast>,
     },
     /// A summary of the sender's whole view, sent when views differ.
     Compare {
         /// One entry per member known to the sender.
-        standings: Vec<Standing>,
+        standings: Vec<MemberSummary>,
     },
     /// Sends state that is newer at the sender and requests records that are newer at the recipient.
     CatchUp {
         /// Updates the recipient lacks.
-        news: Vec<News>,
+        news: Vec<Broadcast>,
         /// Members whose records the sender lacks.
         wanted: Vec<MemberId>,
     },

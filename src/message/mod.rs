@@ -2,6 +2,7 @@
 
 #![forbid(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod compat;
 mod exchange;
 mod fence;
 mod gossip;
@@ -11,17 +12,20 @@ mod request;
 mod why;
 
 #[doc(hidden)]
+pub use compat::*;
+#[doc(hidden)]
 pub use exchange::{
-    Compare, Compared, Comparing, Declined, Entries, FetchEntries, KeyContext, Prefix, Step, Walk, Walked, seen_bytes_about,
+    Compare, Compared, Declined, Entries, ExchangeMessage, FetchEntries, KeyContext, Prefix, Step, Walk, Walked,
+    dot_set_approx_bytes,
 };
 #[doc(hidden)]
 pub use fence::{ActorAsk, ActorDenial, FenceAsk, FencePromise};
 #[doc(hidden)]
-pub use gossip::{EndedActor, Gossip, MemberRecord, News, Probe, Rank, Standing};
+pub use gossip::{Broadcast, Gossip, MemberRecord, MemberSummary, Probe, Rank, RetiredActor};
 #[doc(hidden)]
 pub use peer::{
-    Agreed, Applied, Apply, Confirm, Confirmed, Fetch, FetchMode, Fetched, Forward, Forwarded, Message, Naming, OperationId,
-    Position, Recipients, ScanAsk, ScanItem, ScanPage, Scope, Serves, Uncovered,
+    Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Lsn, Message,
+    OperationId, OperationOwner, Recipients, ScanAsk, ScanItem, ScanPage, Scope,
 };
 pub use reply::{
     Ack, Acks, ComparisonStatus, Conflict, DebtStatus, Description, Failure, FailureKind, Found, GossipStatus, LinkStatus, Listed,
@@ -29,4 +33,4 @@ pub use reply::{
     TypedError, Value, ViewState,
 };
 pub use request::{Attempt, Body, Expire, Form, Get, List, PatchBody, Put, Quorum, Remove, Request, Retry, TTL_ABSOLUTE, Update};
-pub use why::{Choice, Explained, Fate, Held, Holding, Judged, Replica, Says, Why, Would};
+pub use why::{Choice, Explained, Fate, Held, Judged, Replica, ReplicaDiagnostics, Says, Why, Would};

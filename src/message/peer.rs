@@ -1,6 +1,6 @@
 //! Peer-to-peer messages.
 
-use super::{ActorAsk, ActorDenial, Comparing, FenceAsk, FencePromise, Gossip, Holding, Reply, Request, SyncMode};
+use super::{ActorAsk, ActorDenial, ExchangeMessage, FenceAsk, FencePromise, Gossip, ReplicaDiagnostics, Reply, Request, SyncMode};
 use crate::ring::{MemberId, PartitionId};
 use crate::vclock::{Dots, Entry, Path, Timestamp};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// A log sequence number (LSN) in the write-ahead log. 0 precedes the first record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
-pub struct Position(pub u64);
+pub struct Lsn(pub u64);
 
 /// Identifies an operation at its coordinator. Each generation counts up from a different base, so a response delayed past a
 /// restart matches no operation. 0 is reserved for messages that belong to none.
@@ -26,7 +26,7 @@ pub type Recipients = SmallVec<[MemberId; 3]>;
 pub enum Message {
     /// Coordinator to replica: applies an entry.
     Apply(Apply),
-    /// Coordinator to replica: applies a batch of entries in order. Never empty; each satisfies [`Apply::is_usual`].
+    /// Coordinator to replica: applies a batch of entries in order. Never empty; each satisfies [`Apply::is_batchable`].
     ApplyAll(Vec<Apply>),
     /// Replica to coordinator: acks a write, with the durability of the replica's sync mode.
     Applied(Applied),
@@ -49,7 +49,7 @@ pub enum Message {
     /// The owner's response to a forwarded request.
     Forwarded(Box<Forwarded>),
     /// Anti-entropy between two owners.
-    Comparing(Box<Comparing>),
+    Comparing(Box<ExchangeMessage>),
     /// Membership and failure detection.
     Gossip(Box<Gossip>),
     /// Asks a member to fence an actor's old generations, so that a clock gap can be sealed.
@@ -64,7 +64,7 @@ pub enum Message {
 
 /// Which side owns the operation IDs in a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Serves {
+pub enum OperationOwner {
     /// The sender: the message is a request.
     Sender,
     /// The recipient: the message is a response.
@@ -77,7 +77,7 @@ impl Message {
     pub fn applies(&self) -> &[Apply] {
         match self {
             Message::Apply(apply) => slice::from_ref(apply),
-            Message::ApplyAll(all) => all,
+            Message::ApplyAll(batch) => batch,
             _ => &[],
         }
     }
@@ -86,17 +86,17 @@ impl Message {
     pub fn applies_mut(&mut self) -> &mut [Apply] {
         match self {
             Message::Apply(apply) => slice::from_mut(apply),
-            Message::ApplyAll(all) => all,
+            Message::ApplyAll(batch) => batch,
             _ => &mut [],
         }
     }
 
     /// The message's name and the client operations it belongs to; `None` for background traffic.
-    pub fn serves(&self) -> Option<(&'static str, Serves, SmallVec<[OperationId; 1]>)> {
-        use Serves::{Recipient, Sender};
-        let (name, whose, operation) = match self {
+    pub fn client_operations(&self) -> Option<(&'static str, OperationOwner, SmallVec<[OperationId; 1]>)> {
+        use OperationOwner::{Recipient, Sender};
+        let (name, owner, operation) = match self {
             Message::Apply(apply) => ("apply", Sender, apply.operation),
-            Message::ApplyAll(all) => return Some(("apply", Sender, all.iter().map(|apply| apply.operation).collect())),
+            Message::ApplyAll(batch) => return Some(("apply", Sender, batch.iter().map(|apply| apply.operation).collect())),
             Message::Applied(applied) => return Some(("applied", Recipient, applied.operations.clone())),
             Message::Fetch(fetch) => ("fetch", Sender, fetch.operation),
             Message::Fetched(fetched) => ("fetched", Recipient, fetched.operation),
@@ -104,14 +104,14 @@ impl Message {
             // These serve a batch of reads but carry only the first one's ID.
             Message::Confirm(confirm) => ("confirm", Sender, confirm.operation),
             Message::Confirmed(confirmed) => ("confirmed", Recipient, confirmed.operation),
-            Message::ScanAsk(ask) => ("scan", Sender, ask.operation),
+            Message::ScanAsk(request) => ("scan", Sender, request.operation),
             Message::ScanPage(page) => ("scanned", Recipient, page.operation),
             Message::Forward(forward) => ("forward", Sender, forward.operation),
             Message::Forwarded(forwarded) => ("forwarded", Recipient, forwarded.operation),
             Message::Comparing(_) | Message::Gossip(_) | Message::FenceAsk(_) | Message::FencePromise(_) => return None,
             Message::ActorAsk(_) | Message::ActorDenial(_) => return None,
         };
-        Some((name, whose, smallvec![operation]))
+        Some((name, owner, smallvec![operation]))
     }
 }
 
@@ -125,7 +125,7 @@ pub struct Apply {
     /// The packed entry (`vclock::packed`): versions and context.
     pub entry: Bytes,
     /// Which versions the replica should report if the write does not supersede them.
-    pub naming: Naming,
+    pub naming: DotReport,
     /// Hint targets, sorted. If empty, the recipient applies the entry as an owner; otherwise it stores a hint for these owners.
     pub owed: Vec<MemberId>,
     /// Sync before acking, in every sync mode, because the sender discards its copy on the ack.
@@ -133,26 +133,26 @@ pub struct Apply {
 }
 
 impl Apply {
-    /// Whether this is the common case: a whole-value write to an owner, with [`Naming::Rest`] and no forced sync.
-    pub fn is_usual(&self) -> bool {
-        matches!(self.naming, Naming::Rest) && self.owed.is_empty() && !self.relief
+    /// Whether this is the common case: a whole-value write to an owner, with [`DotReport::Rest`] and no forced sync.
+    pub fn is_batchable(&self) -> bool {
+        matches!(self.naming, DotReport::Rest) && self.owed.is_empty() && !self.relief
     }
 }
 
 /// Selects the live dots a replica reports in its ack: those that a write without a context should have superseded but did not.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Naming {
+pub enum DotReport {
     /// None: the write has a context or is not a client write.
     Nothing,
     /// All that are older than the entry's versions, which form a new whole value. The common case.
     Rest,
     /// Those that match the filter.
-    Of(Arc<Uncovered>),
+    Of(Arc<DotFilter>),
 }
 
 /// Filter for the live dots that a write without a context has yet to supersede.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Uncovered {
+pub struct DotFilter {
     /// The paths the write replaces.
     pub scope: Scope,
     /// The write's own dots. The replica reports nothing unless all are live after the merge: otherwise the write has itself been
@@ -165,11 +165,11 @@ pub struct Uncovered {
     pub before: Timestamp,
 }
 
-impl Uncovered {
+impl DotFilter {
     /// The filter for a whole-value write. `written` must contain only that write's versions.
-    pub fn by_whole(written: &Entry) -> Uncovered {
+    pub fn for_whole_value(written: &Entry) -> DotFilter {
         let before = written.versions().first().map_or(Timestamp(u64::MAX), |version| version.time);
-        Uncovered { scope: Scope::whole(), dots: written.dots().collect(), before }
+        DotFilter { scope: Scope::whole(), dots: written.dots().collect(), before }
     }
 }
 
@@ -205,7 +205,7 @@ pub struct Applied {
     pub operations: SmallVec<[OperationId; 1]>,
     /// The replica's sync mode.
     pub sync: SyncMode,
-    /// The dots selected by the request's [`Naming`].
+    /// The dots selected by the request's [`DotReport`].
     pub uncovered: Dots,
     /// Human-readable reason, if the write was rejected.
     pub refused: Option<String>,
@@ -250,7 +250,7 @@ pub struct Fetched {
     /// Whether the replica has no unrepaired data loss, so that absence is authoritative.
     pub complete: bool,
     /// Diagnostics, with `FetchMode::Explain`.
-    pub holding: Option<Box<Holding>>,
+    pub holding: Option<Box<ReplicaDiagnostics>>,
 }
 
 /// Digest match: the replica has the same live state as the coordinator. Their causal contexts may still differ.

@@ -18,7 +18,7 @@ pub struct Why {
 
 /// Diagnostics that a replica returns along with a key's entry.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Holding {
+pub struct ReplicaDiagnostics {
     /// Number of intervals in the key's explicit context.
     pub context_intervals: u32,
     /// The hint targets, if the replica is a fallback node.

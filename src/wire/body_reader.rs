@@ -25,16 +25,16 @@ impl<'a> BodyReader<'a> {
     }
 
     #[cold]
-    pub(super) fn malformed(&self, field: &str, wrong: &str) -> WireError {
-        WireError::Malformed { kind: self.kind, what: format!("{field}: {wrong}") }
+    pub(super) fn malformed(&self, field: &str, problem: &str) -> WireError {
+        WireError::Malformed { kind: self.kind, what: format!("{field}: {problem}") }
     }
 
     /// Enters an array of at least `known` positional fields. Returns the number of extra fields from a newer version, which the
     /// caller must `skip` after reading the known ones.
     #[inline(always)]
     pub(super) fn fields(&mut self, field: &str, known: u32) -> Result<u32, WireError> {
-        let sent = self.array_length().ok_or_else(|| self.malformed(field, "expected an array"))?;
-        sent.checked_sub(known).ok_or_else(|| self.malformed(field, &format!("{sent} fields where {known} are needed")))
+        let count = self.array_length().ok_or_else(|| self.malformed(field, "expected an array"))?;
+        count.checked_sub(known).ok_or_else(|| self.malformed(field, &format!("{count} fields where {known} are needed")))
     }
 
     /// Skips values of any type. Does not recurse, so deep nesting cannot overflow the stack.
@@ -49,7 +49,7 @@ impl<'a> BodyReader<'a> {
 
     /// Consumes `values` if the input starts with those bytes.
     #[inline]
-    pub(super) fn passes(&mut self, values: &[u8]) -> bool {
+    pub(super) fn consume_prefix(&mut self, values: &[u8]) -> bool {
         let rest = self.rest.strip_prefix(values);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
@@ -76,9 +76,9 @@ impl<'a> BodyReader<'a> {
     #[inline]
     fn array_length(&mut self) -> Option<u32> {
         match *self.rest {
-            [mark @ 0x90..=0x9f, ref rest @ ..] => {
+            [marker @ 0x90..=0x9f, ref rest @ ..] => {
                 self.rest = rest;
-                Some(u32::from(mark & 0x0f))
+                Some(u32::from(marker & 0x0f))
             }
             _ => decode::read_array_len(&mut self.rest).ok(),
         }
@@ -127,7 +127,7 @@ impl<'a> BodyReader<'a> {
     }
 
     /// Expects nil.
-    pub(super) fn nothing(&mut self, field: &str) -> Result<(), WireError> {
+    pub(super) fn nil(&mut self, field: &str) -> Result<(), WireError> {
         match self.rest.split_first() {
             Some((&first, rest)) if first == Marker::Null.to_u8() => {
                 self.rest = rest;
@@ -198,18 +198,18 @@ impl<'a> BodyReader<'a> {
 
     /// Like `list`, but stores short lists inline.
     #[inline]
-    pub(super) fn few<A: Array>(
+    pub(super) fn small_list<A: Array>(
         &mut self,
         field: &str,
         item_bytes_min: usize,
         mut read: impl FnMut(&mut Self) -> Result<A::Item, WireError>,
     ) -> Result<SmallVec<A>, WireError> {
         let length = self.list_length(field, item_bytes_min)?;
-        let mut few = SmallVec::with_capacity(length);
+        let mut small_list = SmallVec::with_capacity(length);
         for _ in 0..length {
-            few.push(read(self)?);
+            small_list.push(read(self)?);
         }
-        Ok(few)
+        Ok(small_list)
     }
 
     #[inline]
@@ -230,7 +230,7 @@ impl<'a> BodyReader<'a> {
 
     #[inline]
     pub(super) fn dots(&mut self, field: &str) -> Result<Dots, WireError> {
-        self.few(field, 3, |body| {
+        self.small_list(field, 3, |body| {
             let extra = body.fields(field, 2)?;
             let dot = Dot { actor: Actor(body.number(field)?), counter: body.number(field)? };
             body.skip(extra)?;
@@ -246,9 +246,9 @@ impl<'a> BodyReader<'a> {
     #[inline(always)]
     pub(super) fn sync(&mut self, field: &str) -> Result<SyncMode, WireError> {
         let extra = self.fields(field, 2)?;
-        let (number, every_ms) = (self.number(field)?, self.number(field)?);
+        let (number, interval_ms) = (self.number(field)?, self.number(field)?);
         self.skip(extra)?;
-        sync_from_wire(number, every_ms).ok_or_else(|| self.malformed(field, "expected 0, 1 or 2"))
+        sync_from_wire(number, interval_ms).ok_or_else(|| self.malformed(field, "expected 0, 1 or 2"))
     }
 
     #[inline]
@@ -277,16 +277,16 @@ impl<'a> BodyReader<'a> {
 /// Returns the input after the first `values` values, or `None` if they are malformed or truncated. A count of pending values
 /// replaces recursion; it is bounded because each value takes at least one byte.
 pub(super) fn skip_values(mut bytes: &[u8], values: u64) -> Option<&[u8]> {
-    let mut to_come = values;
-    while to_come > 0 {
-        if to_come > bytes.len() as u64 {
+    let mut pending = values;
+    while pending > 0 {
+        if pending > bytes.len() as u64 {
             return None;
         }
-        to_come -= 1;
-        let (&mark, rest) = bytes.split_first()?;
+        pending -= 1;
+        let (&marker, rest) = bytes.split_first()?;
         bytes = rest;
         // Width of the length field, values and bytes per unit of length, and fixed extra bytes.
-        let (length_bytes, values_per, bytes_per, more) = match Marker::from_u8(mark) {
+        let (length_bytes, values_per, bytes_per, fixed_bytes) = match Marker::from_u8(marker) {
             Marker::FixPos(_) | Marker::FixNeg(_) | Marker::Null | Marker::True | Marker::False => (0, 0, 0, 0),
             Marker::U8 | Marker::I8 => (0, 0, 0, 1),
             Marker::U16 | Marker::I16 => (0, 0, 0, 2),
@@ -294,11 +294,11 @@ pub(super) fn skip_values(mut bytes: &[u8], values: u64) -> Option<&[u8]> {
             Marker::U64 | Marker::I64 | Marker::F64 => (0, 0, 0, 8),
             Marker::FixStr(length) => (0, 0, 0, u64::from(length)),
             Marker::FixArray(length) => {
-                to_come += u64::from(length);
+                pending += u64::from(length);
                 (0, 0, 0, 0)
             }
             Marker::FixMap(length) => {
-                to_come += 2 * u64::from(length);
+                pending += 2 * u64::from(length);
                 (0, 0, 0, 0)
             }
             Marker::Str8 | Marker::Bin8 => (1, 0, 1, 0),
@@ -320,17 +320,17 @@ pub(super) fn skip_values(mut bytes: &[u8], values: u64) -> Option<&[u8]> {
         };
         let (length, rest) = bytes.split_at_checked(length_bytes)?;
         let length = length.iter().fold(0u64, |length, byte| length << 8 | u64::from(*byte));
-        to_come += length * values_per;
-        bytes = rest.split_at_checked(usize::try_from(length * bytes_per + more).ok()?)?.1;
+        pending += length * values_per;
+        bytes = rest.split_at_checked(usize::try_from(length * bytes_per + fixed_bytes).ok()?)?.1;
     }
     Some(bytes)
 }
 
-/// Inverse of `sync_to_wire`; `None` for an unknown mode. `every_ms` applies only to the interval mode.
-pub(super) fn sync_from_wire(number: u8, every_ms: u32) -> Option<SyncMode> {
+/// Inverse of `sync_to_wire`; `None` for an unknown mode. `interval_ms` applies only to the interval mode.
+pub(super) fn sync_from_wire(number: u8, interval_ms: u32) -> Option<SyncMode> {
     match number {
         0 => Some(SyncMode::Always),
-        1 => Some(SyncMode::Interval(every_ms)),
+        1 => Some(SyncMode::Interval(interval_ms)),
         2 => Some(SyncMode::Never),
         _ => None,
     }

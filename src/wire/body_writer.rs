@@ -10,12 +10,12 @@ use rmp::Marker;
 pub(super) const DOT_BYTES: usize = 19;
 
 /// Size of the staging buffer, which amortises the per-call cost of appending to the send buffer.
-const GATHERED_BYTES: usize = 256;
+const STAGING_BYTES: usize = 256;
 
 /// Encodes MessagePack into a growable send buffer, so it cannot fail. Integers and lengths use their shortest form.
 pub(super) struct BodyWriter<'a> {
     out: &'a mut BytesMut,
-    gathered: [u8; GATHERED_BYTES],
+    staging: [u8; STAGING_BYTES],
     used: usize,
 }
 
@@ -23,41 +23,41 @@ impl BodyWriter<'_> {
     /// Runs `write` and flushes its output to `out`.
     #[inline]
     pub(super) fn write(out: &mut BytesMut, write: impl FnOnce(&mut BodyWriter<'_>)) {
-        let mut body = BodyWriter { out, gathered: [0; GATHERED_BYTES], used: 0 };
+        let mut body = BodyWriter { out, staging: [0; STAGING_BYTES], used: 0 };
         write(&mut body);
         body.flush();
     }
 
     fn flush(&mut self) {
-        self.out.put_slice(&self.gathered[..self.used]);
+        self.out.put_slice(&self.staging[..self.used]);
         self.used = 0;
     }
 
     #[inline]
     fn put<const N: usize>(&mut self, bytes: [u8; N]) {
-        if self.used + N > GATHERED_BYTES {
+        if self.used + N > STAGING_BYTES {
             self.flush();
         }
-        self.gathered[self.used..self.used + N].copy_from_slice(&bytes);
+        self.staging[self.used..self.used + N].copy_from_slice(&bytes);
         self.used += N;
     }
 
     #[inline]
     fn put_all(&mut self, bytes: &[u8]) {
-        if self.used + bytes.len() > GATHERED_BYTES {
+        if self.used + bytes.len() > STAGING_BYTES {
             self.flush();
             self.out.put_slice(bytes);
         } else {
-            self.gathered[self.used..self.used + bytes.len()].copy_from_slice(bytes);
+            self.staging[self.used..self.used + bytes.len()].copy_from_slice(bytes);
             self.used += bytes.len();
         }
     }
 
     /// Appends a marker and an `N`-byte number. `M` must be `N + 1`.
     #[inline]
-    fn put_marked<const N: usize, const M: usize>(&mut self, mark: Marker, number: [u8; N]) {
+    fn put_with_marker<const N: usize, const M: usize>(&mut self, marker: Marker, number: [u8; N]) {
         let mut bytes = [0; M];
-        bytes[0] = mark.to_u8();
+        bytes[0] = marker.to_u8();
         bytes[1..].copy_from_slice(&number);
         self.put(bytes);
     }
@@ -66,8 +66,8 @@ impl BodyWriter<'_> {
     pub(super) fn array(&mut self, length: usize) {
         match length {
             0..16 => self.put([Marker::FixArray(length as u8).to_u8()]),
-            16..65_536 => self.put_marked::<2, 3>(Marker::Array16, (length as u16).to_be_bytes()),
-            _ => self.put_marked::<4, 5>(Marker::Array32, length_u32(length).to_be_bytes()),
+            16..65_536 => self.put_with_marker::<2, 3>(Marker::Array16, (length as u16).to_be_bytes()),
+            _ => self.put_with_marker::<4, 5>(Marker::Array32, length_u32(length).to_be_bytes()),
         }
     }
 
@@ -75,17 +75,17 @@ impl BodyWriter<'_> {
     pub(super) fn number(&mut self, number: impl Into<u64>) {
         match number.into() {
             number @ 0..128 => self.put([number as u8]),
-            number @ 0x1_0000_0000.. => self.put_marked::<8, 9>(Marker::U64, number.to_be_bytes()),
-            number => self.middling_number(number as u32),
+            number @ 0x1_0000_0000.. => self.put_with_marker::<8, 9>(Marker::U64, number.to_be_bytes()),
+            number => self.medium_number(number as u32),
         }
     }
 
     #[inline(never)]
-    fn middling_number(&mut self, number: u32) {
+    fn medium_number(&mut self, number: u32) {
         match number {
             number @ 0..256 => self.put([Marker::U8.to_u8(), number as u8]),
-            number @ 256..65_536 => self.put_marked::<2, 3>(Marker::U16, (number as u16).to_be_bytes()),
-            number => self.put_marked::<4, 5>(Marker::U32, number.to_be_bytes()),
+            number @ 256..65_536 => self.put_with_marker::<2, 3>(Marker::U16, (number as u16).to_be_bytes()),
+            number => self.put_with_marker::<4, 5>(Marker::U32, number.to_be_bytes()),
         }
     }
 
@@ -93,9 +93,9 @@ impl BodyWriter<'_> {
         match number {
             -32..0 => self.put([Marker::FixNeg(number as i8).to_u8()]),
             -0x80..-32 => self.put([Marker::I8.to_u8(), number as i8 as u8]),
-            -0x8000..-0x80 => self.put_marked::<2, 3>(Marker::I16, (number as i16).to_be_bytes()),
-            -0x8000_0000..-0x8000 => self.put_marked::<4, 5>(Marker::I32, (number as i32).to_be_bytes()),
-            i64::MIN..-0x8000_0000 => self.put_marked::<8, 9>(Marker::I64, number.to_be_bytes()),
+            -0x8000..-0x80 => self.put_with_marker::<2, 3>(Marker::I16, (number as i16).to_be_bytes()),
+            -0x8000_0000..-0x8000 => self.put_with_marker::<4, 5>(Marker::I32, (number as i32).to_be_bytes()),
+            i64::MIN..-0x8000_0000 => self.put_with_marker::<8, 9>(Marker::I64, number.to_be_bytes()),
             0.. => self.number(number.unsigned_abs()),
         }
     }
@@ -114,8 +114,8 @@ impl BodyWriter<'_> {
     pub(super) fn bytes(&mut self, bytes: &[u8]) {
         match bytes.len() {
             length @ 0..256 => self.put([Marker::Bin8.to_u8(), length as u8]),
-            length @ 256..65_536 => self.put_marked::<2, 3>(Marker::Bin16, (length as u16).to_be_bytes()),
-            length => self.put_marked::<4, 5>(Marker::Bin32, length_u32(length).to_be_bytes()),
+            length @ 256..65_536 => self.put_with_marker::<2, 3>(Marker::Bin16, (length as u16).to_be_bytes()),
+            length => self.put_with_marker::<4, 5>(Marker::Bin32, length_u32(length).to_be_bytes()),
         }
         self.put_all(bytes);
     }
@@ -125,8 +125,8 @@ impl BodyWriter<'_> {
         match text.len() {
             length @ 0..32 => self.put([Marker::FixStr(length as u8).to_u8()]),
             length @ 32..256 => self.put([Marker::Str8.to_u8(), length as u8]),
-            length @ 256..65_536 => self.put_marked::<2, 3>(Marker::Str16, (length as u16).to_be_bytes()),
-            length => self.put_marked::<4, 5>(Marker::Str32, length_u32(length).to_be_bytes()),
+            length @ 256..65_536 => self.put_with_marker::<2, 3>(Marker::Str16, (length as u16).to_be_bytes()),
+            length => self.put_with_marker::<4, 5>(Marker::Str32, length_u32(length).to_be_bytes()),
         }
         self.put_all(text.as_bytes());
     }
@@ -169,10 +169,10 @@ impl BodyWriter<'_> {
 
     #[inline(always)]
     pub(super) fn sync(&mut self, sync: SyncMode) {
-        let (number, every_ms) = sync_to_wire(sync);
+        let (number, interval_ms) = sync_to_wire(sync);
         self.array(2);
         self.number(number);
-        self.number(every_ms);
+        self.number(interval_ms);
     }
 
     #[inline]
@@ -202,7 +202,7 @@ fn length_u32(length: usize) -> u32 {
 pub(super) fn sync_to_wire(sync: SyncMode) -> (u8, u32) {
     match sync {
         SyncMode::Always => (0, 0),
-        SyncMode::Interval(every_ms) => (1, every_ms),
+        SyncMode::Interval(interval_ms) => (1, interval_ms),
         SyncMode::Never => (2, 0),
     }
 }

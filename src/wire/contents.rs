@@ -17,7 +17,7 @@ pub(super) struct Contents<'a> {
 impl<'a> Contents<'a> {
     /// The contents of a whole frame. `expected` describes the acceptable kinds, for error messages.
     #[inline]
-    pub(super) fn of(frame: &'a Frame, expected: &'static str) -> Result<Contents<'a>, WireError> {
+    pub(super) fn from_frame(frame: &'a Frame, expected: &'static str) -> Result<Contents<'a>, WireError> {
         let kind = kind(frame.kind(), expected)?;
         let whole = frame.bytes();
         let (body, payload) = frame.parts();
@@ -25,7 +25,7 @@ impl<'a> Contents<'a> {
     }
 
     /// The contents of a nested message. Its kind and body are inside this body, and it shares the frame's payload.
-    pub(super) fn wrapped(&self, expected: &'static str) -> Result<Contents<'a>, WireError> {
+    pub(super) fn nested(&self, expected: &'static str) -> Result<Contents<'a>, WireError> {
         let mut reader = BodyReader::new(self.kind, self.frame, self.body);
         let extra = reader.fields("wrapped", 2)?;
         let number = reader.number("wrapped kind")?;
@@ -52,7 +52,7 @@ impl<'a> Contents<'a> {
 
     /// Like `read`, for kinds that must have no payload.
     #[inline]
-    pub(super) fn read_alone<T>(
+    pub(super) fn read_without_payload<T>(
         &self,
         known: u32,
         read: impl FnOnce(&mut BodyReader<'a>) -> Result<T, WireError>,

@@ -26,8 +26,8 @@ pub(super) struct ActorBody {
     actor: Actor,
 }
 
-pub(super) fn write_ask(ask: &FenceAsk, out: &mut BytesMut) {
-    positional::write(out, &FenceAskBody { actor: ask.actor, member: ask.member, below: ask.below });
+pub(super) fn write_request(request: &FenceAsk, out: &mut BytesMut) {
+    positional::write(out, &FenceAskBody { actor: request.actor, member: request.member, below: request.below });
 }
 
 pub(super) fn write_promise(promise: &FencePromise, out: &mut BytesMut) {
@@ -40,23 +40,23 @@ pub(super) fn write_actor(actor: Actor, out: &mut BytesMut) {
 }
 
 impl ActorBody {
-    pub(super) fn asked(self) -> ActorAsk {
+    pub(super) fn into_request(self) -> ActorAsk {
         ActorAsk { actor: self.actor }
     }
 
-    pub(super) fn denied(self) -> ActorDenial {
+    pub(super) fn into_denial(self) -> ActorDenial {
         ActorDenial { actor: self.actor }
     }
 }
 
 impl FenceAskBody {
-    pub(super) fn under(self, operation: OperationId) -> FenceAsk {
+    pub(super) fn with_operation(self, operation: OperationId) -> FenceAsk {
         FenceAsk { operation, actor: self.actor, member: self.member, below: self.below }
     }
 }
 
 impl FencePromiseBody {
-    pub(super) fn under(self, operation: OperationId) -> FencePromise {
+    pub(super) fn with_operation(self, operation: OperationId) -> FencePromise {
         FencePromise { operation, actor: self.actor, below: self.below, hinted: self.hinted }
     }
 }

@@ -16,15 +16,15 @@ use crate::message::Prefix;
 use bytes::Bytes;
 
 /// A bounds-checked cursor over a byte string.
-pub(super) struct Taker<'a> {
+pub(super) struct Cursor<'a> {
     kind: Kind,
     field: &'static str,
     rest: &'a [u8],
 }
 
-impl<'a> Taker<'a> {
-    pub(super) fn new(kind: Kind, field: &'static str, rest: &'a [u8]) -> Taker<'a> {
-        Taker { kind, field, rest }
+impl<'a> Cursor<'a> {
+    pub(super) fn new(kind: Kind, field: &'static str, rest: &'a [u8]) -> Cursor<'a> {
+        Cursor { kind, field, rest }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -32,8 +32,8 @@ impl<'a> Taker<'a> {
     }
 
     #[cold]
-    pub(super) fn malformed(&self, wrong: &str) -> WireError {
-        WireError::Malformed { kind: self.kind, what: format!("{}: {wrong}", self.field) }
+    pub(super) fn malformed(&self, problem: &str) -> WireError {
+        WireError::Malformed { kind: self.kind, what: format!("{}: {problem}", self.field) }
     }
 
     pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], WireError> {
@@ -68,93 +68,93 @@ pub(super) fn put_short(out: &mut Vec<u8>, number: usize) {
 }
 
 pub(super) fn write_keys(out: &mut BodyWriter<'_>, keys: &[Bytes]) {
-    let mut coded = Vec::with_capacity(keys.iter().map(|key| key.len() + 2).sum());
-    let mut before: &[u8] = &[];
+    let mut encoded = Vec::with_capacity(keys.iter().map(|key| key.len() + 2).sum());
+    let mut previous: &[u8] = &[];
     for key in keys {
-        let shared = before.iter().zip(key.iter()).take_while(|(a, b)| a == b).count();
-        put_short(&mut coded, shared);
-        put_short(&mut coded, key.len() - shared);
-        coded.extend(&key[shared..]);
-        before = key;
+        let shared = previous.iter().zip(key.iter()).take_while(|(a, b)| a == b).count();
+        put_short(&mut encoded, shared);
+        put_short(&mut encoded, key.len() - shared);
+        encoded.extend(&key[shared..]);
+        previous = key;
     }
-    out.bytes(&coded);
+    out.bytes(&encoded);
 }
 
 pub(super) fn read_keys(kind: Kind, field: &'static str, body: &mut BodyReader<'_>) -> Result<Vec<Bytes>, WireError> {
-    let coded = body.bytes(field)?;
-    let mut taker = Taker::new(kind, field, &coded);
+    let encoded = body.bytes(field)?;
+    let mut cursor = Cursor::new(kind, field, &encoded);
     let (mut keys, mut total): (Vec<Bytes>, usize) = (Vec::new(), 0);
-    while !taker.is_empty() {
-        let (shared, rest) = (taker.short()?, taker.short()?);
-        let before = keys.last().map_or(&[][..], |key| key);
-        let beginning =
-            before.get(..shared).ok_or_else(|| taker.malformed("the shared prefix is longer than the previous item"))?;
+    while !cursor.is_empty() {
+        let (shared, rest) = (cursor.short()?, cursor.short()?);
+        let previous = keys.last().map_or(&[][..], |key| key);
+        let shared_prefix =
+            previous.get(..shared).ok_or_else(|| cursor.malformed("the shared prefix is longer than the previous item"))?;
         total += shared + rest;
         if shared + rest > KEY_BYTES_MAX || total > FRONT_CODED_BYTES_MAX {
-            return Err(taker.malformed("too long"));
+            return Err(cursor.malformed("too long"));
         }
-        keys.push([beginning, taker.take(rest)?].concat().into());
+        keys.push([shared_prefix, cursor.take(rest)?].concat().into());
     }
     Ok(keys)
 }
 
 pub(super) fn write_prefixes(out: &mut BodyWriter<'_>, prefixes: &[Prefix]) {
-    let mut coded = Vec::with_capacity(prefixes.len() * 6);
-    let mut before: Vec<u8> = Vec::new();
+    let mut encoded = Vec::with_capacity(prefixes.len() * 6);
+    let mut previous: Vec<u8> = Vec::new();
     for prefix in prefixes {
-        let halves = halves(prefix);
-        let shared = before.iter().zip(&halves).take_while(|(a, b)| a == b).count();
-        put_short(&mut coded, shared);
-        put_short(&mut coded, halves.len() - shared);
-        put_halves(&mut coded, &halves[shared..]);
-        before = halves;
+        let nibbles = nibbles(prefix);
+        let shared = previous.iter().zip(&nibbles).take_while(|(a, b)| a == b).count();
+        put_short(&mut encoded, shared);
+        put_short(&mut encoded, nibbles.len() - shared);
+        put_nibbles(&mut encoded, &nibbles[shared..]);
+        previous = nibbles;
     }
-    out.bytes(&coded);
+    out.bytes(&encoded);
 }
 
 pub(super) fn read_prefixes(kind: Kind, field: &'static str, body: &mut BodyReader<'_>) -> Result<Vec<Prefix>, WireError> {
-    let coded = body.bytes(field)?;
-    let mut taker = Taker::new(kind, field, &coded);
-    let (mut prefixes, mut before, mut total): (Vec<Prefix>, Vec<u8>, usize) = (Vec::new(), Vec::new(), 0);
-    while !taker.is_empty() {
-        let (shared, rest) = (taker.short()?, taker.short()?);
-        if shared > before.len() {
-            return Err(taker.malformed("the shared prefix is longer than the previous item"));
+    let encoded = body.bytes(field)?;
+    let mut cursor = Cursor::new(kind, field, &encoded);
+    let (mut prefixes, mut previous, mut total): (Vec<Prefix>, Vec<u8>, usize) = (Vec::new(), Vec::new(), 0);
+    while !cursor.is_empty() {
+        let (shared, rest) = (cursor.short()?, cursor.short()?);
+        if shared > previous.len() {
+            return Err(cursor.malformed("the shared prefix is longer than the previous item"));
         }
         total += shared + rest;
         if shared + rest > 2 * KEY_BYTES_MAX || total > FRONT_CODED_BYTES_MAX {
-            return Err(taker.malformed("too long"));
+            return Err(cursor.malformed("too long"));
         }
-        before.truncate(shared);
-        before.extend(take_halves(&mut taker, rest)?);
-        prefixes.push(prefix_of(&before));
+        previous.truncate(shared);
+        previous.extend(take_nibbles(&mut cursor, rest)?);
+        prefixes.push(prefix_of(&previous));
     }
     Ok(prefixes)
 }
 
 /// Appends nibbles, packed two per byte.
-pub(super) fn put_halves(out: &mut Vec<u8>, halves: &[u8]) {
-    out.extend(halves.chunks(2).map(|pair| pair[0] << 4 | pair.get(1).copied().unwrap_or(0)));
+pub(super) fn put_nibbles(out: &mut Vec<u8>, nibbles: &[u8]) {
+    out.extend(nibbles.chunks(2).map(|pair| pair[0] << 4 | pair.get(1).copied().unwrap_or(0)));
 }
 
 /// Reads `count` packed nibbles.
-pub(super) fn take_halves(taker: &mut Taker<'_>, count: usize) -> Result<Vec<u8>, WireError> {
-    let bytes = taker.take(count.div_ceil(2))?;
-    let mut halves: Vec<u8> = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).collect();
-    halves.truncate(count);
-    Ok(halves)
+pub(super) fn take_nibbles(cursor: &mut Cursor<'_>, count: usize) -> Result<Vec<u8>, WireError> {
+    let bytes = cursor.take(count.div_ceil(2))?;
+    let mut nibbles: Vec<u8> = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).collect();
+    nibbles.truncate(count);
+    Ok(nibbles)
 }
 
-fn halves(prefix: &Prefix) -> Vec<u8> {
-    let mut halves: Vec<u8> = prefix.bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).collect();
+fn nibbles(prefix: &Prefix) -> Vec<u8> {
+    let mut nibbles: Vec<u8> = prefix.bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).collect();
     if prefix.odd {
-        halves.pop();
+        nibbles.pop();
     }
-    halves
+    nibbles
 }
 
-fn prefix_of(halves: &[u8]) -> Prefix {
-    let mut bytes = Vec::with_capacity(halves.len().div_ceil(2));
-    put_halves(&mut bytes, halves);
-    Prefix { bytes, odd: halves.len() % 2 == 1 }
+fn prefix_of(nibbles: &[u8]) -> Prefix {
+    let mut bytes = Vec::with_capacity(nibbles.len().div_ceil(2));
+    put_nibbles(&mut bytes, nibbles);
+    Prefix { bytes, odd: nibbles.len() % 2 == 1 }
 }

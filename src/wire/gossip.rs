@@ -7,15 +7,15 @@ use super::peer::MEMBER_BYTES;
 use super::{Kind, WireError};
 use crate::broken::{Rule, is_broken};
 use crate::limits::{ENDED_ACTORS_MAX, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
-use crate::message::{EndedActor, Gossip, MemberRecord, News, OperationId, Probe, Rank, Standing};
+use crate::message::{Broadcast, Gossip, MemberRecord, MemberSummary, OperationId, Probe, Rank, RetiredActor};
 use crate::vclock::{Actor, Start};
 
 /// Wire tags of the broadcast kinds.
 const RECORD: u8 = 0;
 const SUSPECT: u8 = 1;
 const DEAD: u8 = 2;
-/// Maximum encoded size of a `Standing`.
-const STANDING_BYTES: usize = 46;
+/// Maximum encoded size of a `MemberSummary`.
+const SUMMARY_BYTES: usize = 46;
 /// Maximum size of a body, excluding its lists.
 const FIXED_BYTES: usize = 48;
 
@@ -24,8 +24,8 @@ pub(super) fn is_gossip(kind: Kind) -> bool {
     matches!(kind, Probe | ProbeAck | ProbeFor | ProbeMissed | Tell | Views | CatchUp)
 }
 
-pub(super) fn head(said: &Gossip) -> (Kind, OperationId) {
-    let (kind, number) = match said {
+pub(super) fn kind_and_id(message: &Gossip) -> (Kind, OperationId) {
+    let (kind, number) = match message {
         Gossip::Probe(probe) => (Kind::Probe, probe.number),
         Gossip::ProbeAck(probe) => (Kind::ProbeAck, probe.number),
         Gossip::ProbeFor { number, .. } => (Kind::ProbeFor, *number),
@@ -38,48 +38,48 @@ pub(super) fn head(said: &Gossip) -> (Kind, OperationId) {
 }
 
 /// Estimated body size.
-pub(super) fn body_bytes(said: &Gossip) -> usize {
-    let news_bytes = |news: &[News]| news.iter().map(News::bytes).sum::<usize>();
-    let long = match said {
-        Gossip::Probe(probe) | Gossip::ProbeAck(probe) => news_bytes(&probe.news),
-        Gossip::ProbeFor { news, .. } | Gossip::Tell { news } => news_bytes(news),
+pub(super) fn body_bytes(message: &Gossip) -> usize {
+    let broadcast_bytes = |news: &[Broadcast]| news.iter().map(Broadcast::bytes).sum::<usize>();
+    let variable_bytes = match message {
+        Gossip::Probe(probe) | Gossip::ProbeAck(probe) => broadcast_bytes(&probe.news),
+        Gossip::ProbeFor { news, .. } | Gossip::Tell { news } => broadcast_bytes(news),
         Gossip::ProbeMissed { .. } => 0,
-        Gossip::Compare { standings } => standings.len() * STANDING_BYTES,
-        Gossip::CatchUp { news, wanted } => news_bytes(news) + wanted.len() * MEMBER_BYTES,
+        Gossip::Compare { standings } => standings.len() * SUMMARY_BYTES,
+        Gossip::CatchUp { news, wanted } => broadcast_bytes(news) + wanted.len() * MEMBER_BYTES,
     };
-    FIXED_BYTES + long
+    FIXED_BYTES + variable_bytes
 }
 
-pub(super) fn write(said: &Gossip, out: &mut BodyWriter<'_>) {
-    match said {
+pub(super) fn write(message: &Gossip, out: &mut BodyWriter<'_>) {
+    match message {
         Gossip::Probe(probe) | Gossip::ProbeAck(probe) => {
             out.array(3);
             out.number(probe.wall_ms);
             out.number(probe.digest);
-            out.list(&probe.news, write_news);
+            out.list(&probe.news, write_broadcast);
         }
         Gossip::ProbeFor { number: _, target, news } => {
             out.array(2);
             out.member(*target);
-            out.list(news, write_news);
+            out.list(news, write_broadcast);
         }
         Gossip::ProbeMissed { number: _ } => out.array(0),
         Gossip::Tell { news } => {
             out.array(1);
-            out.list(news, write_news);
+            out.list(news, write_broadcast);
         }
         Gossip::Compare { standings } => {
             out.array(1);
-            out.list(standings, |out, standing| {
+            out.list(standings, |out, summary| {
                 out.array(3);
-                out.member(standing.member);
-                write_rank(out, standing.record);
-                out.option(standing.dead, write_rank);
+                out.member(summary.member);
+                write_rank(out, summary.record);
+                out.option(summary.dead, write_rank);
             });
         }
         Gossip::CatchUp { news, wanted } => {
             out.array(2);
-            out.list(news, write_news);
+            out.list(news, write_broadcast);
             out.list(wanted, |out, member| out.member(*member));
         }
     }
@@ -88,16 +88,18 @@ pub(super) fn write(said: &Gossip, out: &mut BodyWriter<'_>) {
 /// Decodes a body. Its kind must satisfy `is_gossip`.
 pub(super) fn read(number: u64, contents: &Contents<'_>) -> Result<Gossip, WireError> {
     Ok(match contents.kind {
-        Kind::Probe => Gossip::Probe(contents.read_alone(3, |body| read_probe(number, body))?),
-        Kind::ProbeAck => Gossip::ProbeAck(contents.read_alone(3, |body| read_probe(number, body))?),
-        Kind::ProbeFor => contents
-            .read_alone(2, |body| Ok(Gossip::ProbeFor { number, target: body.member("target")?, news: read_all_news(body)? }))?,
-        Kind::ProbeMissed => contents.read_alone(0, |_| Ok(Gossip::ProbeMissed { number }))?,
-        Kind::Tell => contents.read_alone(1, |body| Ok(Gossip::Tell { news: read_all_news(body)? }))?,
-        Kind::Views => contents
-            .read_alone(1, |body| Ok(Gossip::Compare { standings: body.list("standings", MEMBER_BYTES + 6, read_standing)? }))?,
-        Kind::CatchUp => contents.read_alone(2, |body| {
-            let news = read_all_news(body)?;
+        Kind::Probe => Gossip::Probe(contents.read_without_payload(3, |body| read_probe(number, body))?),
+        Kind::ProbeAck => Gossip::ProbeAck(contents.read_without_payload(3, |body| read_probe(number, body))?),
+        Kind::ProbeFor => contents.read_without_payload(2, |body| {
+            Ok(Gossip::ProbeFor { number, target: body.member("target")?, news: read_broadcasts(body)? })
+        })?,
+        Kind::ProbeMissed => contents.read_without_payload(0, |_| Ok(Gossip::ProbeMissed { number }))?,
+        Kind::Tell => contents.read_without_payload(1, |body| Ok(Gossip::Tell { news: read_broadcasts(body)? }))?,
+        Kind::Views => contents.read_without_payload(1, |body| {
+            Ok(Gossip::Compare { standings: body.list("standings", MEMBER_BYTES + 6, read_summary)? })
+        })?,
+        Kind::CatchUp => contents.read_without_payload(2, |body| {
+            let news = read_broadcasts(body)?;
             Ok(Gossip::CatchUp { news, wanted: body.list("wanted", MEMBER_BYTES, |body| body.member("wanted"))? })
         })?,
         kind => unreachable!("{kind:?} is not a gossip message kind"),
@@ -105,7 +107,7 @@ pub(super) fn read(number: u64, contents: &Contents<'_>) -> Result<Gossip, WireE
 }
 
 fn read_probe(number: u64, body: &mut BodyReader<'_>) -> Result<Probe, WireError> {
-    Ok(Probe { number, wall_ms: body.number("wall clock")?, digest: body.number("digest")?, news: read_all_news(body)? })
+    Ok(Probe { number, wall_ms: body.number("wall clock")?, digest: body.number("digest")?, news: read_broadcasts(body)? })
 }
 
 fn write_rank(out: &mut BodyWriter<'_>, rank: Rank) {
@@ -122,16 +124,16 @@ fn read_rank(body: &mut BodyReader<'_>) -> Result<Rank, WireError> {
     Ok(rank)
 }
 
-fn read_standing(body: &mut BodyReader<'_>) -> Result<Standing, WireError> {
+fn read_summary(body: &mut BodyReader<'_>) -> Result<MemberSummary, WireError> {
     let extra = body.fields("standing", 3)?;
-    let standing = Standing { member: body.member("standing")?, record: read_rank(body)?, dead: body.option(read_rank)? };
+    let summary = MemberSummary { member: body.member("standing")?, record: read_rank(body)?, dead: body.option(read_rank)? };
     body.skip(extra)?;
-    Ok(standing)
+    Ok(summary)
 }
 
-fn write_news(out: &mut BodyWriter<'_>, news: &News) {
+fn write_broadcast(out: &mut BodyWriter<'_>, news: &Broadcast) {
     match news {
-        News::Record(record) => {
+        Broadcast::Record(record) => {
             out.array(10);
             out.number(RECORD);
             out.member(record.member);
@@ -148,14 +150,14 @@ fn write_news(out: &mut BodyWriter<'_>, news: &News) {
             out.text(&record.address);
             out.number(record.incomplete);
         }
-        News::Suspect { member, rank, from } => {
+        Broadcast::Suspect { member, rank, from } => {
             out.array(4);
             out.number(SUSPECT);
             out.member(*member);
             write_rank(out, *rank);
             out.member(*from);
         }
-        News::Dead { member, rank } => {
+        Broadcast::Dead { member, rank } => {
             out.array(3);
             out.number(DEAD);
             out.member(*member);
@@ -164,12 +166,12 @@ fn write_news(out: &mut BodyWriter<'_>, news: &News) {
     }
 }
 
-fn read_all_news(body: &mut BodyReader<'_>) -> Result<Vec<News>, WireError> {
+fn read_broadcasts(body: &mut BodyReader<'_>) -> Result<Vec<Broadcast>, WireError> {
     // Every broadcast is larger than this, so the decoded list takes at most a small multiple of the frame's size.
-    body.list("news", MEMBER_BYTES, read_news)
+    body.list("news", MEMBER_BYTES, read_broadcast)
 }
 
-fn read_news(body: &mut BodyReader<'_>) -> Result<News, WireError> {
+fn read_broadcast(body: &mut BodyReader<'_>) -> Result<Broadcast, WireError> {
     // The required field count depends on the tag that follows the array length.
     let more = body.fields("news", 3)?;
     let kind = body.number("news")?;
@@ -182,9 +184,9 @@ fn read_news(body: &mut BodyReader<'_>) -> Result<News, WireError> {
     };
     let extra = (more + 3u32).checked_sub(known).ok_or_else(|| body.malformed("news", "it has too few fields"))?;
     let news = match kind {
-        RECORD => News::Record(Box::new(read_record(member, body)?)),
-        SUSPECT => News::Suspect { member, rank: read_rank(body)?, from: body.member("suspect's witness")? },
-        _ => News::Dead { member, rank: read_rank(body)? },
+        RECORD => Broadcast::Record(Box::new(read_record(member, body)?)),
+        SUSPECT => Broadcast::Suspect { member, rank: read_rank(body)?, from: body.member("suspect's witness")? },
+        _ => Broadcast::Dead { member, rank: read_rank(body)? },
     };
     body.skip(extra)?;
     Ok(news)
@@ -196,7 +198,7 @@ fn read_record(member: crate::ring::MemberId, body: &mut BodyReader<'_>) -> Resu
         actor: Actor(body.number("actor")?),
         ended: body.list("ended actors", 3, |body| {
             let extra = body.fields("ended actor", 2)?;
-            let ended = EndedActor { actor: Actor(body.number("ended actor")?), last: Start(body.number("ended actor")?) };
+            let ended = RetiredActor { actor: Actor(body.number("ended actor")?), last: Start(body.number("ended actor")?) };
             body.skip(extra)?;
             Ok(ended)
         })?,

@@ -2,7 +2,7 @@
 
 use super::body_reader::BodyReader;
 use super::frame::write_frame;
-use super::positional::{self, Sixteen};
+use super::positional::{self, Bytes16};
 use super::{Frame, Kind, WireError};
 use crate::limits::FRAME_BYTES_BEFORE_HELLO_MAX;
 use crate::ring::{ClusterId, MemberId};
@@ -28,7 +28,7 @@ impl Versions {
     pub const OURS: Versions = Versions { min: 1, max: 1 };
 
     /// Negotiates the newest common version, if there is one.
-    pub fn settle(self, theirs: Versions) -> Option<u16> {
+    pub fn negotiate(self, theirs: Versions) -> Option<u16> {
         let newest = self.max.min(theirs.max);
         (newest >= self.min.max(theirs.min)).then_some(newest)
     }
@@ -96,7 +96,7 @@ struct HelloBody {
     version_max: u16,
     role: u8,
     has_secret: bool,
-    nonce: Sixteen,
+    nonce: Bytes16,
     cluster: Option<ClusterId>,
     member: Option<MemberId>,
     actor: Option<Actor>,
@@ -138,7 +138,7 @@ pub fn decode_hello(frame: &Frame) -> Result<Hello, WireError> {
         return Err(WireError::UnknownKind { number: frame.kind(), expected: "hello, which comes first" });
     }
     let theirs = read_versions(frame)?;
-    if Versions::OURS.settle(theirs).is_none() {
+    if Versions::OURS.negotiate(theirs).is_none() {
         return Err(WireError::Version { ours: Versions::OURS, theirs });
     }
     if !frame.payload().is_empty() {
@@ -174,7 +174,7 @@ impl From<Hello> for HelloBody {
             version_max: hello.versions.max,
             role,
             has_secret: hello.has_secret,
-            nonce: Sixteen(hello.nonce),
+            nonce: Bytes16(hello.nonce),
             cluster: identity.as_ref().and_then(|identity| identity.cluster),
             member: identity.as_ref().map(|identity| identity.member),
             actor: identity.as_ref().map(|identity| identity.actor),

@@ -115,19 +115,19 @@ kinds! {
     Views = 77,
     /// `Gossip::CatchUp`.
     CatchUp = 78,
-    /// `Comparing::Compare`.
+    /// `ExchangeMessage::Compare`.
     Compare = 80,
-    /// `Comparing::Compared`.
+    /// `ExchangeMessage::Compared`.
     Compared = 81,
-    /// `Comparing::Walk`.
+    /// `ExchangeMessage::Walk`.
     Walk = 82,
-    /// `Comparing::Walked`.
+    /// `ExchangeMessage::Walked`.
     Walked = 83,
-    /// `Comparing::FetchEntries`.
+    /// `ExchangeMessage::FetchEntries`.
     FetchEntries = 84,
-    /// `Comparing::Entries`.
+    /// `ExchangeMessage::Entries`.
     Entries = 85,
-    /// `Comparing::Declined`.
+    /// `ExchangeMessage::Declined`.
     Declined = 86,
     /// `Message::FenceAsk`.
     FenceAsk = 88,

@@ -1,6 +1,6 @@
 //! Encoding of membership changes, tagged by number rather than by variant name.
 
-use super::positional::Sixteen;
+use super::positional::Bytes16;
 use crate::ring::{Change, ClusterId, Founder};
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ struct NumberedChange {
 #[derive(Serialize, Deserialize)]
 struct FormedBody {
     cluster: ClusterId,
-    secret: Sixteen,
+    secret: Bytes16,
     partitions: u16,
     replicas: u8,
     placement_rule: u16,
@@ -37,7 +37,7 @@ const FORMED: u8 = 1;
 impl From<ChangeBody> for NumberedChange {
     fn from(body: ChangeBody) -> NumberedChange {
         let Change::Formed { cluster, secret, partitions, replicas, placement_rule, founders } = body.0;
-        let formed = FormedBody { cluster, secret: Sixteen(secret), partitions, replicas, placement_rule, founders };
+        let formed = FormedBody { cluster, secret: Bytes16(secret), partitions, replicas, placement_rule, founders };
         NumberedChange { number: FORMED, formed }
     }
 }
@@ -49,7 +49,7 @@ impl TryFrom<NumberedChange> for ChangeBody {
         if body.number != FORMED {
             return Err(format!("unknown membership change {}", body.number));
         }
-        let FormedBody { cluster, secret: Sixteen(secret), partitions, replicas, placement_rule, founders } = body.formed;
+        let FormedBody { cluster, secret: Bytes16(secret), partitions, replicas, placement_rule, founders } = body.formed;
         Ok(ChangeBody(Change::Formed { cluster, secret, partitions, replicas, placement_rule, founders }))
     }
 }

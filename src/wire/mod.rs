@@ -12,6 +12,7 @@
 mod body_reader;
 mod body_writer;
 mod codec;
+mod compat;
 mod contents;
 mod error;
 mod exchange;

@@ -8,8 +8,8 @@ use super::frame::write_frame;
 use super::{Frame, Kind, WireError, exchange, fence, gossip, positional, reply, request};
 use crate::broken::{Rule, is_broken};
 use crate::message::{
-    Agreed, Applied, Apply, Confirm, Confirmed, Fetch, FetchMode, Fetched, Forward, Forwarded, Holding, Message, Naming,
-    OperationId, ScanAsk, ScanItem, ScanPage, Scope, Uncovered,
+    Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Message,
+    OperationId, ReplicaDiagnostics, ScanAsk, ScanItem, ScanPage, Scope,
 };
 use crate::ring::PartitionId;
 use crate::vclock::{Path, Timestamp};
@@ -22,13 +22,13 @@ use std::sync::Arc;
 /// Space reserved for the small, bounded fields of a frequent message.
 const SMALL_FIELDS_BYTES: usize = 64;
 /// Maximum encoded size of a partition and its Merkle hash.
-const SUM_BYTES: usize = 13;
+const PARTITION_HASH_BYTES: usize = 13;
 /// Minimum encoded size of one write in an `ApplyAll`. The entry alone takes at least 25 bytes.
 const WRITE_BYTES_MIN: usize = 32;
 /// Typical overhead per write in an `ApplyAll`, excluding key and entry.
 const ENTRY_FIELDS_BYTES: usize = 8;
 /// Typical size of a delta-encoded operation ID.
-const STEP_BYTES: usize = 2;
+const OPERATION_DELTA_BYTES: usize = 2;
 /// Encoded size of a member ID.
 pub(super) const MEMBER_BYTES: usize = 18;
 
@@ -38,7 +38,7 @@ pub(super) const MEMBER_BYTES: usize = 18;
 /// `FrameTooLarge` if it exceeds `limits::FRAME_BYTES_MAX`; the buffer's contents are unchanged.
 #[inline]
 pub fn encode_message(message: &Message, out: &mut BytesMut) -> Result<(), WireError> {
-    let (kind, operation) = head(message);
+    let (kind, operation) = kind_and_id(message);
     write_frame(out, kind, operation.0, body_bytes(message), |out| write_body(message, out), payload(message))
 }
 
@@ -48,24 +48,25 @@ pub fn encode_message(message: &Message, out: &mut BytesMut) -> Result<(), WireE
 /// `UnknownKind` or `Malformed`. Both peers agreed on a protocol version, so the caller must close the link.
 #[inline]
 pub fn decode_message(frame: &Frame) -> Result<Message, WireError> {
-    let contents = Contents::of(frame, EXPECTED)?;
+    let contents = Contents::from_frame(frame, EXPECTED)?;
     let operation = OperationId(frame.id());
     Ok(match contents.kind {
         Kind::Apply => Message::Apply(contents.read(4, |body| read_apply(operation, body, &contents))?),
-        Kind::ApplyAll => Message::ApplyAll(contents.read_alone(1, |body| read_apply_all(operation, body))?),
-        Kind::Applied => Message::Applied(contents.read_alone(5, |body| read_applied(operation, body))?),
-        Kind::Fetch => Message::Fetch(contents.read_alone(3, |body| read_fetch(operation, body))?),
+        Kind::ApplyAll => Message::ApplyAll(contents.read_without_payload(1, |body| read_apply_all(operation, body))?),
+        Kind::Applied => Message::Applied(contents.read_without_payload(5, |body| read_applied(operation, body))?),
+        Kind::Fetch => Message::Fetch(contents.read_without_payload(3, |body| read_fetch(operation, body))?),
         Kind::Fetched => Message::Fetched(contents.read(3, |body| {
             let (mode, complete) = (read_mode(body)?, body.flag("complete")?);
-            let holding = body.option(read_holding)?.map(Box::new);
+            let holding = body.option(read_diagnostics)?.map(Box::new);
             Ok(Fetched { operation, entry: contents.payload(), mode, complete, holding })
         })?),
-        Kind::Agreed => Message::Agreed(contents.read_alone(1, |body| Ok(Agreed { operation, complete: body.flag("complete")? }))?),
-        Kind::Confirm => Message::Confirm(contents.read_alone(1, |body| read_confirm(operation, body))?),
-        Kind::Confirmed => Message::Confirmed(
-            contents
-                .read_alone(1, |body| Ok(Confirmed { operation, others: body.list("others", 1, |body| body.number("others"))? }))?,
-        ),
+        Kind::Agreed => {
+            Message::Agreed(contents.read_without_payload(1, |body| Ok(Agreed { operation, complete: body.flag("complete")? }))?)
+        }
+        Kind::Confirm => Message::Confirm(contents.read_without_payload(1, |body| read_confirm(operation, body))?),
+        Kind::Confirmed => Message::Confirmed(contents.read_without_payload(1, |body| {
+            Ok(Confirmed { operation, others: body.list("others", 1, |body| body.number("others"))? })
+        })?),
         Kind::ScanAsk => {
             let ScanAskBody { partitions, prefix, after, limit } = contents.read_positional()?;
             Message::ScanAsk(ScanAsk { operation, partitions, prefix, after, limit })
@@ -75,20 +76,20 @@ pub fn decode_message(frame: &Frame) -> Result<Message, WireError> {
             Message::ScanPage(ScanPage { operation, items, more, complete, incomplete })
         }
         Kind::Forward => {
-            let request = request::read_request(&contents.wrapped(request::EXPECTED)?)?;
+            let request = request::read_request(&contents.nested(request::EXPECTED)?)?;
             Message::Forward(Box::new(Forward { operation, request }))
         }
         Kind::Forwarded => {
-            let reply = reply::read_reply(&contents.wrapped(reply::EXPECTED)?)?;
+            let reply = reply::read_reply(&contents.nested(reply::EXPECTED)?)?;
             Message::Forwarded(Box::new(Forwarded { operation, reply }))
         }
         kind if gossip::is_gossip(kind) => Message::Gossip(Box::new(gossip::read(frame.id(), &contents)?)),
-        Kind::FenceAsk => Message::FenceAsk(contents.read_positional::<FenceAskBody>()?.under(operation)),
-        Kind::FencePromise => Message::FencePromise(contents.read_positional::<FencePromiseBody>()?.under(operation)),
-        Kind::ActorAsk => Message::ActorAsk(contents.read_positional::<ActorBody>()?.asked()),
-        Kind::ActorDenial => Message::ActorDenial(contents.read_positional::<ActorBody>()?.denied()),
+        Kind::FenceAsk => Message::FenceAsk(contents.read_positional::<FenceAskBody>()?.with_operation(operation)),
+        Kind::FencePromise => Message::FencePromise(contents.read_positional::<FencePromiseBody>()?.with_operation(operation)),
+        Kind::ActorAsk => Message::ActorAsk(contents.read_positional::<ActorBody>()?.into_request()),
+        Kind::ActorDenial => Message::ActorDenial(contents.read_positional::<ActorBody>()?.into_denial()),
         _ => match exchange::read(operation, &contents)? {
-            Some(comparing) => Message::Comparing(Box::new(comparing)),
+            Some(exchange) => Message::Comparing(Box::new(exchange)),
             None => return Err(contents.unexpected(EXPECTED)),
         },
     })
@@ -97,10 +98,10 @@ pub fn decode_message(frame: &Frame) -> Result<Message, WireError> {
 const EXPECTED: &str = "message between peers";
 
 #[inline]
-fn head(message: &Message) -> (Kind, OperationId) {
+fn kind_and_id(message: &Message) -> (Kind, OperationId) {
     match message {
         Message::Apply(apply) => (Kind::Apply, apply.operation),
-        Message::ApplyAll(all) => (Kind::ApplyAll, all[0].operation),
+        Message::ApplyAll(batch) => (Kind::ApplyAll, batch[0].operation),
         Message::Applied(applied) => (Kind::Applied, applied.operations[0]),
         Message::Fetch(fetch) => (Kind::Fetch, fetch.operation),
         Message::Fetched(fetched) => (Kind::Fetched, fetched.operation),
@@ -111,8 +112,8 @@ fn head(message: &Message) -> (Kind, OperationId) {
         Message::ScanPage(page) => (Kind::ScanPage, page.operation),
         Message::Forward(forward) => (Kind::Forward, forward.operation),
         Message::Forwarded(forwarded) => (Kind::Forwarded, forwarded.operation),
-        Message::Comparing(comparing) => (exchange::kind_of(comparing), comparing.pull()),
-        Message::Gossip(said) => gossip::head(said),
+        Message::Comparing(exchange) => (exchange::kind_of(exchange), exchange.pull()),
+        Message::Gossip(gossip) => gossip::kind_and_id(gossip),
         Message::FenceAsk(ask) => (Kind::FenceAsk, ask.operation),
         Message::FencePromise(promise) => (Kind::FencePromise, promise.operation),
         // No operation waits for the response, which is matched by its actor instead.
@@ -135,27 +136,27 @@ fn payload(message: &Message) -> &[u8] {
 /// Estimated body size.
 #[inline]
 fn body_bytes(message: &Message) -> usize {
-    let long = match message {
+    let variable_bytes = match message {
         Message::Apply(apply) => {
-            let named = if let Naming::Of(naming) = &apply.naming { naming.dots.len() } else { 0 };
-            apply.key.len() + named * DOT_BYTES + apply.owed.len() * MEMBER_BYTES
+            let filter_dots = if let DotReport::Of(filter) = &apply.naming { filter.dots.len() } else { 0 };
+            apply.key.len() + filter_dots * DOT_BYTES + apply.owed.len() * MEMBER_BYTES
         }
-        Message::ApplyAll(all) => all.iter().map(|apply| ENTRY_FIELDS_BYTES + apply.key.len() + apply.entry.len()).sum(),
-        Message::Applied(applied) => applied.uncovered.len() * DOT_BYTES + applied.operations.len() * STEP_BYTES,
+        Message::ApplyAll(batch) => batch.iter().map(|apply| ENTRY_FIELDS_BYTES + apply.key.len() + apply.entry.len()).sum(),
+        Message::Applied(applied) => applied.uncovered.len() * DOT_BYTES + applied.operations.len() * OPERATION_DELTA_BYTES,
         Message::Fetch(fetch) => fetch.key.len(),
-        Message::Confirm(confirm) => confirm.sums.len() * SUM_BYTES,
+        Message::Confirm(confirm) => confirm.sums.len() * PARTITION_HASH_BYTES,
         Message::Confirmed(confirmed) => confirmed.others.len() * 5,
-        Message::Comparing(comparing) => comparing.bytes_about() as usize,
-        Message::Gossip(said) => gossip::body_bytes(said),
+        Message::Comparing(exchange) => exchange.approx_bytes() as usize,
+        Message::Gossip(gossip) => gossip::body_bytes(gossip),
         _ => 0,
     };
-    SMALL_FIELDS_BYTES + long
+    SMALL_FIELDS_BYTES + variable_bytes
 }
 
 fn write_body(message: &Message, out: &mut BytesMut) {
     match message {
         Message::Apply(apply) => BodyWriter::write(out, |out| write_apply(apply, out)),
-        Message::ApplyAll(all) => BodyWriter::write(out, |out| write_apply_all(all, out)),
+        Message::ApplyAll(batch) => BodyWriter::write(out, |out| write_apply_all(batch, out)),
         Message::Applied(applied) => BodyWriter::write(out, |out| write_applied(applied, out)),
         Message::Fetch(fetch) => BodyWriter::write(out, |out| write_fetch(fetch, out)),
         Message::Fetched(fetched) => {
@@ -176,15 +177,15 @@ fn write_body(message: &Message, out: &mut BytesMut) {
         }),
         Message::Confirm(confirm) => BodyWriter::write(out, |out| {
             out.array(1);
-            out.list(&confirm.sums, |out, (partition, sum)| {
+            out.list(&confirm.sums, |out, (partition, hash)| {
                 out.array(2);
                 out.number(partition.0);
-                out.number(*sum);
+                out.number(*hash);
             });
         }),
         Message::Confirmed(confirmed) => BodyWriter::write(out, |out| {
             out.array(1);
-            out.list(&confirmed.others, |out, place| out.number(*place));
+            out.list(&confirmed.others, |out, index| out.number(*index));
         }),
         Message::ScanAsk(ScanAsk { operation: _, partitions, prefix, after, limit }) => {
             let (partitions, prefix, after) = (partitions.clone(), prefix.clone(), after.clone());
@@ -196,25 +197,25 @@ fn write_body(message: &Message, out: &mut BytesMut) {
                 &ScanPageBody { items: items.clone(), more: *more, complete: *complete, incomplete: incomplete.clone() },
             );
         }
-        Message::FenceAsk(ask) => fence::write_ask(ask, out),
+        Message::FenceAsk(ask) => fence::write_request(ask, out),
         Message::FencePromise(promise) => fence::write_promise(promise, out),
         Message::ActorAsk(ask) => fence::write_actor(ask.actor, out),
         Message::ActorDenial(denial) => fence::write_actor(denial.actor, out),
         Message::Forward(forward) => {
-            wrap(out, request::request_kind(&forward.request));
+            start_nested(out, request::request_kind(&forward.request));
             request::write_body(&forward.request, out);
         }
         Message::Forwarded(forwarded) => {
-            wrap(out, reply::reply_kind(&forwarded.reply));
+            start_nested(out, reply::reply_kind(&forwarded.reply));
             reply::write_body(&forwarded.reply, out);
         }
-        Message::Comparing(comparing) => exchange::write_body(comparing, out),
-        Message::Gossip(said) => BodyWriter::write(out, |out| gossip::write(said, out)),
+        Message::Comparing(exchange) => exchange::write_body(exchange, out),
+        Message::Gossip(gossip) => BodyWriter::write(out, |out| gossip::write(gossip, out)),
     }
 }
 
 /// Starts the (kind, body) array of a forwarded request or response.
-fn wrap(out: &mut BytesMut, kind: Kind) {
+fn start_nested(out: &mut BytesMut, kind: Kind) {
     BodyWriter::write(out, |out| {
         out.array(2);
         out.number(kind as u8);
@@ -242,15 +243,15 @@ fn write_apply(apply: &Apply, out: &mut BodyWriter<'_>) {
     out.array(4);
     out.bytes(&apply.key);
     match &apply.naming {
-        Naming::Nothing => out.nil(),
-        Naming::Rest => out.flag(true),
-        Naming::Of(uncovered) => {
+        DotReport::Nothing => out.nil(),
+        DotReport::Rest => out.flag(true),
+        DotReport::Of(filter) => {
             out.array(5);
-            for paths in [&uncovered.scope.set[..], &uncovered.scope.removed, &uncovered.scope.objects] {
+            for paths in [&filter.scope.set[..], &filter.scope.removed, &filter.scope.objects] {
                 out.list(paths, |out, path| out.bytes(path.as_bytes()));
             }
-            out.dots(&uncovered.dots);
-            out.number(uncovered.before.0);
+            out.dots(&filter.dots);
+            out.number(filter.before.0);
         }
     }
     out.list(&apply.owed, |out, member| out.member(*member));
@@ -263,19 +264,19 @@ fn read_apply(operation: OperationId, body: &mut BodyReader<'_>, contents: &Cont
         operation,
         key: body.bytes("key")?,
         entry: contents.payload(),
-        naming: read_naming(body)?,
+        naming: read_dot_report(body)?,
         owed: body.list("owed", MEMBER_BYTES, |body| body.member("owed"))?,
         relief: body.flag("relief")?,
     })
 }
 
-/// Every write must satisfy `Apply::is_usual`, because the fields that it fixes are not encoded.
+/// Every write must satisfy `Apply::is_batchable`, because the fields that it fixes are not encoded.
 #[inline]
-fn write_apply_all(all: &[Apply], out: &mut BodyWriter<'_>) {
+fn write_apply_all(batch: &[Apply], out: &mut BodyWriter<'_>) {
     out.array(1);
-    out.array(all.len());
-    let mut last = all[0].operation.0;
-    for Apply { operation, key, entry, .. } in all {
+    out.array(batch.len());
+    let mut last = batch[0].operation.0;
+    for Apply { operation, key, entry, .. } in batch {
         out.array(3);
         out.number(operation.0.wrapping_sub(last));
         out.bytes(key);
@@ -287,25 +288,25 @@ fn write_apply_all(all: &[Apply], out: &mut BodyWriter<'_>) {
 #[inline]
 fn read_apply_all(operation: OperationId, body: &mut BodyReader<'_>) -> Result<Vec<Apply>, WireError> {
     let mut last = operation.0;
-    let all = body.list("writes", WRITE_BYTES_MIN, |body| {
+    let batch = body.list("writes", WRITE_BYTES_MIN, |body| {
         let extra = body.fields("write", 3)?;
         last = last.wrapping_add(body.number("write's operation")?);
         let (key, entry) = (body.bytes("write's key")?, body.bytes("write's entry")?);
         body.skip(extra)?;
-        Ok(Apply { operation: OperationId(last), key, entry, naming: Naming::Rest, owed: Vec::new(), relief: false })
+        Ok(Apply { operation: OperationId(last), key, entry, naming: DotReport::Rest, owed: Vec::new(), relief: false })
     })?;
-    if all.is_empty() { Err(body.malformed("writes", "must not be empty")) } else { Ok(all) }
+    if batch.is_empty() { Err(body.malformed("writes", "must not be empty")) } else { Ok(batch) }
 }
 
 #[inline]
-fn read_naming(body: &mut BodyReader<'_>) -> Result<Naming, WireError> {
-    match body.passes(&[Marker::True.to_u8()]) {
-        true => Ok(Naming::Rest),
-        false => Ok(body.option(read_uncovered)?.map_or(Naming::Nothing, |uncovered| Naming::Of(Arc::new(uncovered)))),
+fn read_dot_report(body: &mut BodyReader<'_>) -> Result<DotReport, WireError> {
+    match body.consume_prefix(&[Marker::True.to_u8()]) {
+        true => Ok(DotReport::Rest),
+        false => Ok(body.option(read_dot_filter)?.map_or(DotReport::Nothing, |filter| DotReport::Of(Arc::new(filter)))),
     }
 }
 
-fn read_uncovered(body: &mut BodyReader<'_>) -> Result<Uncovered, WireError> {
+fn read_dot_filter(body: &mut BodyReader<'_>) -> Result<DotFilter, WireError> {
     let extra = body.fields("naming", 5)?;
     let paths = |body: &mut BodyReader<'_>| {
         body.list("naming's paths", 1, |body| {
@@ -315,9 +316,9 @@ fn read_uncovered(body: &mut BodyReader<'_>) -> Result<Uncovered, WireError> {
     };
     let scope = Scope { set: paths(body)?.into(), removed: paths(body)?, objects: paths(body)? };
     let dots = body.dots("naming's dots")?;
-    let uncovered = Uncovered { scope, dots, before: Timestamp(body.number("naming's time")?) };
+    let filter = DotFilter { scope, dots, before: Timestamp(body.number("naming's time")?) };
     body.skip(extra)?;
-    Ok(uncovered)
+    Ok(filter)
 }
 
 #[inline]
@@ -359,12 +360,12 @@ fn mode_number(mode: FetchMode) -> u8 {
     }
 }
 
-fn read_holding(body: &mut BodyReader<'_>) -> Result<Holding, WireError> {
+fn read_diagnostics(body: &mut BodyReader<'_>) -> Result<ReplicaDiagnostics, WireError> {
     let extra = body.fields("holding", 2)?;
     let context_intervals = body.number("context intervals")?;
     let owed = body.list("owed", MEMBER_BYTES, |body| body.member("owed"))?;
     body.skip(extra)?;
-    Ok(Holding { context_intervals, owed })
+    Ok(ReplicaDiagnostics { context_intervals, owed })
 }
 
 fn read_mode(body: &mut BodyReader<'_>) -> Result<FetchMode, WireError> {
@@ -393,9 +394,9 @@ fn read_fetch(operation: OperationId, body: &mut BodyReader<'_>) -> Result<Fetch
 fn read_confirm(operation: OperationId, body: &mut BodyReader<'_>) -> Result<Confirm, WireError> {
     let sums = body.list("sums", 3, |body| {
         let extra = body.fields("sums", 2)?;
-        let sum = (PartitionId(body.number("partition")?), body.number("sum")?);
+        let hash = (PartitionId(body.number("partition")?), body.number("sum")?);
         body.skip(extra)?;
-        Ok(sum)
+        Ok(hash)
     })?;
     Ok(Confirm { operation, sums })
 }

@@ -55,16 +55,16 @@ impl<'de> SeqAccess<'de> for Elements<'_, 'de> {
 /// Encodes 16 bytes as a byte string rather than serde's default array of numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(from = "u128", into = "u128")]
-pub(super) struct Sixteen(pub(super) [u8; 16]);
+pub(super) struct Bytes16(pub(super) [u8; 16]);
 
-impl From<u128> for Sixteen {
-    fn from(number: u128) -> Sixteen {
-        Sixteen(number.to_be_bytes())
+impl From<u128> for Bytes16 {
+    fn from(number: u128) -> Bytes16 {
+        Bytes16(number.to_be_bytes())
     }
 }
 
-impl From<Sixteen> for u128 {
-    fn from(sixteen: Sixteen) -> u128 {
-        u128::from_be_bytes(sixteen.0)
+impl From<Bytes16> for u128 {
+    fn from(bytes: Bytes16) -> u128 {
+        u128::from_be_bytes(bytes.0)
     }
 }

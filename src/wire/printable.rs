@@ -5,12 +5,12 @@ const PRINTABLE_BYTES_MAX: usize = 2_048;
 
 /// Escapes control characters and truncates.
 pub(crate) fn printable(text: &str) -> String {
-    let mut shown = String::new();
+    let mut escaped = String::new();
     for character in text.chars() {
-        if shown.len() >= PRINTABLE_BYTES_MAX {
-            return shown + "...";
+        if escaped.len() >= PRINTABLE_BYTES_MAX {
+            return escaped + "...";
         }
-        if character.is_control() { shown.extend(character.escape_default()) } else { shown.push(character) }
+        if character.is_control() { escaped.extend(character.escape_default()) } else { escaped.push(character) }
     }
-    shown
+    escaped
 }

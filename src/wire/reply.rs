@@ -35,7 +35,7 @@ pub fn encode_reply(id: u64, reply: &Reply, out: &mut BytesMut) -> Result<(), Wi
 /// `UnknownKind` and `Malformed`.
 #[inline]
 pub fn decode_reply(frame: &Frame) -> Result<Reply, WireError> {
-    read_reply(&Contents::of(frame, EXPECTED)?)
+    read_reply(&Contents::from_frame(frame, EXPECTED)?)
 }
 
 pub(super) const EXPECTED: &str = "reply";
@@ -68,7 +68,7 @@ pub(super) fn reply_payload(reply: &Reply) -> &[u8] {
 /// Estimated body size.
 #[inline]
 fn body_bytes(reply: &Reply) -> usize {
-    let long = match reply {
+    let variable_bytes = match reply {
         Reply::Written(receipt) => {
             (receipt.acks.len() + 4 * receipt.stood_in.len()) * ACK_BYTES
                 + (receipt.dots.len() + receipt.covered.len()) * DOT_BYTES
@@ -78,7 +78,7 @@ fn body_bytes(reply: &Reply) -> usize {
         Reply::Missing(missing) => missing.context.len(),
         _ => 0,
     };
-    SMALL_FIELDS_BYTES + long
+    SMALL_FIELDS_BYTES + variable_bytes
 }
 
 #[inline(always)]
@@ -100,14 +100,14 @@ pub(super) fn write_body(reply: &Reply, out: &mut BytesMut) {
 #[inline]
 pub(super) fn read_reply(contents: &Contents<'_>) -> Result<Reply, WireError> {
     Ok(match contents.kind {
-        Kind::Written => Reply::Written(contents.read_alone(6, read_written)?),
+        Kind::Written => Reply::Written(contents.read_without_payload(6, read_written)?),
         Kind::Found => Reply::Found(contents.read(9, |body| read_found(body, contents))?),
-        Kind::Missing => Reply::Missing(contents.read_alone(2, read_missing)?),
+        Kind::Missing => Reply::Missing(contents.read_without_payload(2, read_missing)?),
         Kind::Listed => Reply::Listed(contents.read_positional()?),
         Kind::Ring => Reply::Ring(contents.read_positional()?),
         Kind::Status => Reply::Status(Box::new(contents.read_positional::<StatusBody>()?.into())),
         Kind::Description => Reply::Description(contents.read_positional::<DescriptionBody>()?.into()),
-        Kind::Formed => contents.read_alone(0, |_| Ok(Reply::Formed))?,
+        Kind::Formed => contents.read_without_payload(0, |_| Ok(Reply::Formed))?,
         Kind::Failed => Reply::Failed(contents.read_positional()?),
         Kind::Explained => Reply::Explained(Box::new(contents.read_positional()?)),
         _ => return Err(contents.unexpected(EXPECTED)),
@@ -126,10 +126,10 @@ fn write_written(receipt: &Receipt, out: &mut BodyWriter<'_>) {
     out.dots(&receipt.dots);
     out.dots(&receipt.covered);
     out.bytes(&receipt.context);
-    out.list(&receipt.stood_in, |out, stood_in| {
+    out.list(&receipt.stood_in, |out, fallback| {
         out.array(2);
-        out.member(stood_in.member);
-        out.list(&stood_in.owed, |out, owner| out.member(*owner));
+        out.member(fallback.member);
+        out.list(&fallback.owed, |out, owner| out.member(*owner));
     });
 }
 
@@ -137,7 +137,7 @@ fn write_written(receipt: &Receipt, out: &mut BodyWriter<'_>) {
 fn read_written(body: &mut BodyReader<'_>) -> Result<Receipt, WireError> {
     Ok(Receipt {
         coordinator: body.attempt("coordinator")?,
-        acks: body.few("acks", 22, |body| {
+        acks: body.small_list("acks", 22, |body| {
             let extra = body.fields("ack", 2)?;
             let ack = Ack { member: body.member("ack's member")?, sync: body.sync("ack's sync")? };
             body.skip(extra)?;

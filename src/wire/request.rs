@@ -28,7 +28,7 @@ pub fn encode_request(id: u64, request: &Request, out: &mut BytesMut) -> Result<
 /// `UnknownKind` or `Malformed`. The caller should respond with `WireError::failure`, using the frame's ID.
 #[inline]
 pub fn decode_request(frame: &Frame) -> Result<Request, WireError> {
-    read_request(&Contents::of(frame, EXPECTED)?)
+    read_request(&Contents::from_frame(frame, EXPECTED)?)
 }
 
 pub(super) const EXPECTED: &str = "request";
@@ -66,7 +66,7 @@ pub(super) fn request_payload(request: &Request) -> &[u8] {
 /// Estimated body size.
 #[inline]
 fn body_bytes(request: &Request) -> usize {
-    let long = match request {
+    let variable_bytes = match request {
         Request::Put(put) => put.key.len() + put.context.len(),
         Request::Remove(remove) => remove.key.len() + remove.path.len() + remove.context.len(),
         Request::Update(update) => update.key.len() + update.context.len(),
@@ -74,7 +74,7 @@ fn body_bytes(request: &Request) -> usize {
         Request::Get(get) => get.key.len() + get.path.len() + get.session.len(),
         _ => 0,
     };
-    SMALL_FIELDS_BYTES + long
+    SMALL_FIELDS_BYTES + variable_bytes
 }
 
 #[inline]
@@ -96,14 +96,14 @@ pub(super) fn write_body(request: &Request, out: &mut BytesMut) {
 pub(super) fn read_request(contents: &Contents<'_>) -> Result<Request, WireError> {
     Ok(match contents.kind {
         Kind::Put => Request::Put(contents.read(9, |body| read_put(body, contents))?),
-        Kind::Remove => Request::Remove(contents.read_alone(7, read_remove)?),
+        Kind::Remove => Request::Remove(contents.read_without_payload(7, read_remove)?),
         Kind::Update => Request::Update(contents.read(10, |body| read_update(body, contents))?),
-        Kind::Get => Request::Get(contents.read_alone(7, read_get)?),
+        Kind::Get => Request::Get(contents.read_without_payload(7, read_get)?),
         Kind::List => Request::List(contents.read_positional()?),
         Kind::AskRing => without_fields(contents, Request::Ring)?,
         Kind::AskStatus => without_fields(contents, Request::Status)?,
         Kind::Describe => without_fields(contents, Request::Describe)?,
-        Kind::Expire => Request::Expire(contents.read_alone(7, read_expire)?),
+        Kind::Expire => Request::Expire(contents.read_without_payload(7, read_expire)?),
         Kind::Why => Request::Why(contents.read_positional()?),
         Kind::Form => Request::Form(Form { change: contents.read_positional::<FormBody>()?.change.0 }),
         _ => return Err(contents.unexpected(EXPECTED)),
@@ -111,7 +111,7 @@ pub(super) fn read_request(contents: &Contents<'_>) -> Result<Request, WireError
 }
 
 fn without_fields(contents: &Contents<'_>, request: Request) -> Result<Request, WireError> {
-    contents.read_alone(0, |_| Ok(request))
+    contents.read_without_payload(0, |_| Ok(request))
 }
 
 #[derive(Serialize, Deserialize)]
@@ -250,7 +250,7 @@ fn read_patch(body: &mut BodyReader<'_>, contents: &Contents<'_>, number: u8, pa
     match number {
         PATCH_MERGE if !path.is_empty() => Err(body.malformed("path", "not allowed in a merge patch")),
         PATCH_SET | PATCH_MERGE => {
-            body.nothing("change")?;
+            body.nil("change")?;
             Ok(if number == PATCH_SET { PatchBody::Set { path, json } } else { PatchBody::Merge { json } })
         }
         PATCH_INCREMENT => {

@@ -60,8 +60,8 @@ impl From<SyncBody> for (u8, u32) {
 impl TryFrom<(u8, u32)> for SyncBody {
     type Error = String;
 
-    fn try_from((number, every_ms): (u8, u32)) -> Result<SyncBody, String> {
-        sync_from_wire(number, every_ms).map(SyncBody).ok_or_else(|| format!("unknown sync mode {number}"))
+    fn try_from((number, interval_ms): (u8, u32)) -> Result<SyncBody, String> {
+        sync_from_wire(number, interval_ms).map(SyncBody).ok_or_else(|| format!("unknown sync mode {number}"))
     }
 }
 

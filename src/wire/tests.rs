@@ -1,6 +1,6 @@
 //! Codec tests: round trips, golden bytes and malformed input.
 
-use super::testing::{self, Said, decode, encode};
+use super::testing::{self, Sample, decode, encode};
 use super::*;
 use crate::limits::{FRAME_BYTES_BEFORE_HELLO_MAX, FRAME_BYTES_MAX};
 use crate::message::{Body, Put, Quorum, Reply, Request};
@@ -32,26 +32,26 @@ fn hex(bytes: &[u8]) -> String {
 
 #[test]
 fn every_sample_round_trips() {
-    for said in testing::all() {
-        let frame = frame_of(encode(&said));
-        assert_eq!(decode(&frame).expect("what we write we read"), said);
+    for sample in testing::all() {
+        let frame = frame_of(encode(&sample));
+        assert_eq!(decode(&frame).expect("what we write we read"), sample);
     }
 }
 
 #[test]
 fn frames_decode_in_order_for_any_chunk_size() {
     let all = testing::one_of_each();
-    let stream: Vec<u8> = all.iter().flat_map(|said| encode(said).to_vec()).collect();
+    let stream: Vec<u8> = all.iter().flat_map(|sample| encode(sample).to_vec()).collect();
     for step in [1, 2, 3, 7, 16, 17, 18, 100, stream.len()] {
         let mut buffer = BytesMut::new();
-        let mut heard = Vec::new();
-        for piece in stream.chunks(step) {
-            buffer.extend_from_slice(piece);
+        let mut decoded = Vec::new();
+        for chunk in stream.chunks(step) {
+            buffer.extend_from_slice(chunk);
             while let Some(frame) = take_frame(&mut buffer, FRAME_BYTES_MAX).expect("sound") {
-                heard.push(decode(&frame).expect("sound"));
+                decoded.push(decode(&frame).expect("sound"));
             }
         }
-        assert_eq!(heard, all);
+        assert_eq!(decoded, all);
         assert!(!buffer.has_remaining());
     }
 }
@@ -59,19 +59,19 @@ fn frames_decode_in_order_for_any_chunk_size() {
 #[test]
 fn every_kind_matches_the_golden_file() {
     let golden = include_str!("../../tests/golden/frames.txt");
-    let now: Vec<String> = testing::one_of_each()
+    let actual: Vec<String> = testing::one_of_each()
         .iter()
         .chain(&testing::typed())
-        .map(|said| {
-            let bytes = encode(said);
+        .map(|sample| {
+            let bytes = encode(sample);
             let kind = Kind::from_number(bytes[4]).expect("a kind");
             format!("{} {} {}", kind as u8, kind.name(), hex(&bytes))
         })
         .collect();
-    let kinds: Vec<u8> = testing::one_of_each().iter().map(|said| encode(said)[4]).collect();
+    let kinds: Vec<u8> = testing::one_of_each().iter().map(|sample| encode(sample)[4]).collect();
     assert_eq!(kinds, Kind::ALL.iter().map(|kind| *kind as u8).collect::<Vec<u8>>(), "one sample of each kind");
     let golden: Vec<&str> = golden.lines().filter(|line| !line.starts_with('#')).collect();
-    assert_eq!(golden, now, "the protocol has changed. If it was meant to: a new version, and\n{}", now.join("\n"));
+    assert_eq!(golden, actual, "the protocol has changed. If it was meant to: a new version, and\n{}", actual.join("\n"));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn the_protocol_page_lists_every_kind_and_its_number() {
 #[test]
 fn the_hashes_of_the_golden_file_are_xxh3() {
     let golden = include_str!("../../tests/golden/xxh3.txt");
-    let now: Vec<String> = (0..=300)
+    let actual: Vec<String> = (0..=300)
         .chain([511, 512, 513, 1_023, 1_024, 1_025, 1_087, 1_088, 1_089, 2_047, 2_048, 2_049, 4_095, 4_096])
         .map(|length: usize| {
             let input: Vec<u8> = (0..length).map(|i| (i * 7 + length) as u8).collect();
@@ -100,7 +100,7 @@ fn the_hashes_of_the_golden_file_are_xxh3() {
         })
         .collect();
     let golden: Vec<&str> = golden.lines().filter(|line| !line.starts_with('#')).collect();
-    assert_eq!(golden, now, "{}", now.join("\n"));
+    assert_eq!(golden, actual, "{}", actual.join("\n"));
     let page = include_str!("../../docs/protocol.md");
     let hash = twox_hash::XxHash3_64::oneshot(b"user7");
     assert!(page.contains(&format!("`user7` hashes to 0x{hash:016x} and lies in partition {};", hash >> 56)), "{hash:016x}");
@@ -108,7 +108,7 @@ fn the_hashes_of_the_golden_file_are_xxh3() {
 
 #[test]
 fn keys_contexts_and_values_are_decoded_without_copying() {
-    let frame = frame_of(encode(&Said::Request(1, Request::Put(long_put()))));
+    let frame = frame_of(encode(&Sample::Request(1, Request::Put(long_put()))));
     let Ok(Request::Put(put)) = decode_request(&frame) else { panic!("a put") };
     let Body::Bytes(value) = put.body else { panic!("bytes") };
     let whole = frame.bytes().as_ptr_range();
@@ -138,7 +138,7 @@ fn an_oversized_frame_leaves_the_send_buffer_unchanged() {
     let error = encode_request(1, &Request::Put(Put { body, ..long_put() }), &mut out).unwrap_err();
     assert!(matches!(error, WireError::FrameTooLarge { max: FRAME_BYTES_MAX, .. }), "{error}");
     assert_eq!(&out[..], b"before");
-    let exactly = FRAME_BYTES_MAX - (encode(&Said::Request(1, Request::Put(long_put()))).len() - 1_000);
+    let exactly = FRAME_BYTES_MAX - (encode(&Sample::Request(1, Request::Put(long_put()))).len() - 1_000);
     let body = Body::Bytes(Bytes::from(vec![0; exactly]));
     encode_request(1, &Request::Put(Put { body, ..long_put() }), &mut out).expect("just fits");
     out.advance(6);
@@ -185,9 +185,9 @@ fn unknown_kinds_and_malformed_bodies_are_recoverable() {
 #[test]
 fn invalid_content_types_are_rejected_on_decode() {
     let [put, found, _] = &testing::typed()[..] else { panic!("three") };
-    for said in [put, found] {
-        let frame = frame_of(encode(said));
-        assert_eq!(&decode(&frame).expect("what we write we read"), said);
+    for sample in [put, found] {
+        let frame = frame_of(encode(sample));
+        assert_eq!(&decode(&frame).expect("what we write we read"), sample);
         for payload in
             [&b""[..], b"\0", b"\x0aimage/png", b"\x05image", b"\x80", b"\xff", b"\x03a/\n", &[&[127][..], &[b'a'; 127]].concat()]
         {
@@ -204,8 +204,8 @@ fn invalid_content_types_are_rejected_on_decode() {
 
 #[test]
 fn appended_fields_are_ignored_in_every_kind() {
-    for said in testing::all() {
-        let frame = frame_of(encode(&said));
+    for sample in testing::all() {
+        let frame = frame_of(encode(&sample));
         let body = frame.body();
         let mut rest = body;
         let fields = rmp::decode::read_array_len(&mut rest).expect("every body is an array");
@@ -214,7 +214,7 @@ fn appended_fields_are_ignored_in_every_kind() {
         longer.extend_from_slice(rest);
         longer.extend_from_slice(b"\xc0\x82\x01\x93\x01\x02\xa1x\xc4\x01y\xcb\0\0\0\0\0\0\0\0");
         let frame = raw_frame(frame.kind(), frame.id(), &longer, &frame.payload());
-        assert_eq!(decode(&frame).expect("still understood"), said);
+        assert_eq!(decode(&frame).expect("still understood"), sample);
         longer.push(0xc0);
         let frame = raw_frame(frame.kind(), frame.id(), &longer, &frame.payload());
         assert!(decode(&frame).is_err(), "but nothing stands behind the array");
@@ -223,8 +223,8 @@ fn appended_fields_are_ignored_in_every_kind() {
 
 #[test]
 fn a_missing_field_is_an_error_in_every_kind() {
-    for said in testing::one_of_each() {
-        let frame = frame_of(encode(&said));
+    for sample in testing::one_of_each() {
+        let frame = frame_of(encode(&sample));
         let mut rest = frame.body();
         let fields = rmp::decode::read_array_len(&mut rest).expect("every body is an array");
         if let Some(fewer) = fields.checked_sub(1) {
@@ -244,10 +244,10 @@ fn a_missing_field_is_an_error_in_every_kind() {
 #[test]
 fn a_hello_without_a_common_version_is_rejected() {
     let ours = Versions { min: 2, max: 4 };
-    assert_eq!(ours.settle(Versions { min: 1, max: 3 }), Some(3));
-    assert_eq!(ours.settle(Versions { min: 4, max: 9 }), Some(4));
-    assert_eq!(ours.settle(Versions { min: 5, max: 9 }), None);
-    assert_eq!(ours.settle(Versions { min: 0, max: 1 }), None);
+    assert_eq!(ours.negotiate(Versions { min: 1, max: 3 }), Some(3));
+    assert_eq!(ours.negotiate(Versions { min: 4, max: 9 }), Some(4));
+    assert_eq!(ours.negotiate(Versions { min: 5, max: 9 }), None);
+    assert_eq!(ours.negotiate(Versions { min: 0, max: 1 }), None);
     // A hello from a later version, of which only the first three fields are understood.
     let later = raw_frame(Kind::Hello as u8, 0, b"\x94\xa4HNGE\x07\x09\x80", b"and more");
     let error = decode_hello(&later).unwrap_err();
@@ -269,18 +269,18 @@ fn deep_nesting_is_refused_or_skipped_without_a_deep_stack() {
         }
         let appended = [b"\x91".as_slice(), &deep].concat();
         let decoded = decode(&raw_frame(Kind::Formed as u8, 1, &appended, b"")).expect("appended fields are not looked at");
-        assert_eq!(decoded, Said::Reply(1, Reply::Formed));
+        assert_eq!(decoded, Sample::Reply(1, Reply::Formed));
     }
 }
 
 #[test]
 fn a_claimed_count_is_refused_before_anything_is_allocated() {
     // Each declares an array, byte string, string or map of length `u32::MAX`, inserted at every offset of every kind.
-    for claim in [&b"\xdd\xff\xff\xff\xff"[..], b"\xc6\xff\xff\xff\xff", b"\xdb\xff\xff\xff\xff", b"\xdf\xff\xff\xff\xff"] {
-        for said in testing::one_of_each() {
-            let frame = frame_of(encode(&said));
+    for oversized in [&b"\xdd\xff\xff\xff\xff"[..], b"\xc6\xff\xff\xff\xff", b"\xdb\xff\xff\xff\xff", b"\xdf\xff\xff\xff\xff"] {
+        for sample in testing::one_of_each() {
+            let frame = frame_of(encode(&sample));
             for at in 0..frame.body().len() {
-                let body = [&frame.body()[..at], claim, &frame.body()[at..]].concat();
+                let body = [&frame.body()[..at], oversized, &frame.body()[at..]].concat();
                 if let Ok(decoded) = decode(&raw_frame(frame.kind(), frame.id(), &body, &frame.payload())) {
                     assert_eq!(decode(&frame_of(encode(&decoded))).expect("again"), decoded, "the claim lay inside of a value");
                 }
@@ -292,10 +292,10 @@ fn a_claimed_count_is_refused_before_anything_is_allocated() {
 #[test]
 fn mutated_frames_are_rejected_or_round_trip() {
     let corpus: Vec<Vec<u8>> =
-        testing::all().iter().map(|said| encode(said).to_vec()).filter(|bytes| bytes.len() < 5_000).collect();
-    let mut random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
-    let mut draw = |below: usize| rand_below(&mut random, below);
-    let (mut understood, mut malformed, mut cut) = (0u32, 0u32, 0u32);
+        testing::all().iter().map(|sample| encode(sample).to_vec()).filter(|bytes| bytes.len() < 5_000).collect();
+    let mut rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+    let mut draw = |below: usize| rand_below(&mut rng, below);
+    let (mut accepted, mut malformed, mut truncated) = (0u32, 0u32, 0u32);
     for round in 0..40_000 {
         let mut bytes = corpus[round % corpus.len()].clone();
         for _ in 0..=draw(3) {
@@ -311,21 +311,21 @@ fn mutated_frames_are_rejected_or_round_trip() {
         let mut buffer = BytesMut::from(&bytes[..]);
         while let Ok(Some(frame)) = take_frame(&mut buffer, FRAME_BYTES_MAX) {
             match decode(&frame) {
-                Ok(said) => {
-                    understood += 1;
-                    assert_eq!(decode(&frame_of(encode(&said))).expect("what we write we read"), said);
+                Ok(sample) => {
+                    accepted += 1;
+                    assert_eq!(decode(&frame_of(encode(&sample))).expect("what we write we read"), sample);
                 }
                 Err(_) => malformed += 1,
             }
         }
-        cut += u32::from(!buffer.is_empty());
+        truncated += u32::from(!buffer.is_empty());
     }
-    assert!(understood > 5_000 && malformed > 5_000 && cut > 5_000, "a lame corpus: {understood} {malformed} {cut}");
+    assert!(accepted > 5_000 && malformed > 5_000 && truncated > 5_000, "a lame corpus: {accepted} {malformed} {truncated}");
 }
 
-fn rand_below(random: &mut TestRng, below: usize) -> usize {
+fn rand_below(rng: &mut TestRng, below: usize) -> usize {
     use proptest::prelude::Rng;
-    (random.next_u64() % below as u64) as usize
+    (rng.next_u64() % below as u64) as usize
 }
 
 /// Truncates, flips, overwrites, inserts, repeats or removes something.
@@ -336,21 +336,21 @@ fn mutate(bytes: &mut Vec<u8>, draw: &mut impl FnMut(usize) -> usize) {
     }
     // Mostly mutate past the header, where the formats differ.
     let at = if bytes.len() > 17 && draw(8) > 0 { 17 + draw(bytes.len() - 17) } else { draw(bytes.len()) };
-    let marks =
+    let markers =
         [0x00, 0x7f, 0x80, 0x90, 0x91, 0x9f, 0xa0, 0xc0, 0xc1, 0xc2, 0xc4, 0xc6, 0xcc, 0xcf, 0xd0, 0xd9, 0xdc, 0xdd, 0xdf, 0xff];
     match draw(8) {
         0 => bytes.truncate(at),
         1 | 2 => bytes[at] ^= 1 << draw(8),
-        3 => bytes[at] = marks[draw(marks.len())],
+        3 => bytes[at] = markers[draw(markers.len())],
         4 => bytes[at] = draw(256) as u8,
-        5 => bytes.insert(at, marks[draw(marks.len())]),
+        5 => bytes.insert(at, markers[draw(markers.len())]),
         6 => {
             bytes.remove(at);
         }
         _ => {
-            let piece: Vec<u8> = bytes[at..].iter().copied().take(draw(30)).collect();
+            let chunk: Vec<u8> = bytes[at..].iter().copied().take(draw(30)).collect();
             let to = draw(bytes.len());
-            bytes.splice(to..to, piece);
+            bytes.splice(to..to, chunk);
         }
     }
 }

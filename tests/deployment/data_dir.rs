@@ -1,7 +1,7 @@
 //! The data directory: fresh volumes, permissions and the `REFUSED` marker.
 
 use super::{assert_has_key, single_peer};
-use crate::harness::{Cluster, Folder, says, until};
+use crate::harness::{Cluster, Folder, assert_contains, until};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -23,15 +23,15 @@ async fn new_data_is_private_and_exposed_data_gets_a_warning() {
     }
     let folder = Folder::new("deploy-modes");
     let mut peer =
-        single_peer(&folder, |peer| peer.within = ["sh", "-c", r#"umask 0; exec "$@""#, "sh"].map(Into::into).into()).await;
+        single_peer(&folder, |peer| peer.wrapper = ["sh", "-c", r#"umask 0; exec "$@""#, "sh"].map(Into::into).into()).await;
     peer.stop().await;
     assert_private(&peer.dir);
-    assert!(!peer.complained().contains("chmod 700"));
+    assert!(!peer.stderr().contains("chmod 700"));
     for dir in [peer.dir.clone(), peer.dir.join("log")] {
         fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).unwrap();
     }
     peer.start().await;
-    says(&peer.complained(), &["chmod 700"]);
+    assert_contains(&peer.stderr(), &["chmod 700"]);
 }
 
 #[tokio::test]
@@ -78,8 +78,8 @@ async fn an_old_copy_stays_refused_in_a_restart_loop_and_warns_about_backups() {
     peer.dir = copy;
     // More starts than a data directory remembers.
     for _ in 0..15 {
-        let (code, said) = peer.refuse().await;
-        assert_eq!(code, Some(1), "{said}");
-        says(&said, &["old copy", "copied peer by peer", "keys would be lost"]);
+        let (code, stderr) = peer.run_until_exit().await;
+        assert_eq!(code, Some(1), "{stderr}");
+        assert_contains(&stderr, &["old copy", "copied peer by peer", "keys would be lost"]);
     }
 }

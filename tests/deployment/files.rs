@@ -1,7 +1,7 @@
 //! The systemd unit and the Containerfile, as far as they can be tested without systemd or a container engine.
 
 use crate::harness::process::{PROGRAM, command, run};
-use crate::harness::{Folder, says};
+use crate::harness::{Folder, assert_contains};
 use std::path::Path;
 
 const UNIT: &str = include_str!("../../docs/deploy/henge.service");
@@ -20,8 +20,8 @@ async fn the_unit_names_peers_by_host_and_does_not_retry_a_bad_configuration() {
         let line = setting(UNIT, "ExecStart=/usr/local/bin/henge ").unwrap().replace("/etc/henge/", "");
         run(command("env").current_dir(folder.path()).args([&variable, PROGRAM]).args(line.split(' ')).arg("--stop-at-eof")).await
     };
-    says(&start("").await.complained, &[r#""name":"host-1""#]);
-    says(&start("name = 'chosen'").await.complained, &[r#""name":"chosen""#]);
+    assert_contains(&start("").await.stderr, &[r#""name":"host-1""#]);
+    assert_contains(&start("name = 'chosen'").await.stderr, &[r#""name":"chosen""#]);
     let code = start("unknown = 1").await.code.unwrap().to_string();
     assert!(setting(UNIT, "RestartPreventExitStatus=").unwrap().split(' ').any(|prevented| prevented == code));
     assert_eq!(setting(UNIT, "ExecStartPre="), None, "systemd retries its failures whatever the exit code");
@@ -33,10 +33,10 @@ async fn the_container_names_peers_by_host_and_its_user_owns_the_secret() {
     let entrypoint: Vec<String> = serde_json::from_str(setting(CONTAINERFILE, "ENTRYPOINT ").unwrap()).unwrap();
     let path = format!("{}:{}", Path::new(PROGRAM).parent().unwrap().display(), std::env::var("PATH").unwrap());
     let serve = ["serve", "--dir", "data", "--listen", "127.0.0.1:0", "--stop-at-eof"];
-    let ended = run(command(&entrypoint[0]).current_dir(folder.path()).env("PATH", path).args(&entrypoint[1..]).args(serve)).await;
-    says(&ended.complained, &[&format!("name={:.64} ", run(command("uname").arg("-n")).await.said.trim())]);
+    let output = run(command(&entrypoint[0]).current_dir(folder.path()).env("PATH", path).args(&entrypoint[1..]).args(serve)).await;
+    assert_contains(&output.stderr, &[&format!("name={:.64} ", run(command("uname").arg("-n")).await.stdout.trim())]);
     let uid = setting(CONTAINERFILE, "USER ").unwrap();
-    says(CONTAINERFILE, &[&format!("--secret henge,uid={uid},"), &format!("install -D -o {uid} ")]);
+    assert_contains(CONTAINERFILE, &[&format!("--secret henge,uid={uid},"), &format!("install -D -o {uid} ")]);
 }
 
 #[tokio::test]
@@ -46,8 +46,8 @@ async fn the_build_context_is_an_allowlist_that_cargo_can_load() {
     assert_eq!(rules.next(), Some("*"));
     let allowed: Vec<&str> = rules.map(|rule| rule.strip_prefix('!').unwrap()).collect();
     let script = format!(r#"tar cf - {} | tar xf - -C "$0" && cd "$0" && "$1" metadata --offline --no-deps"#, allowed.join(" "));
-    let ended =
+    let output =
         run(command("sh").current_dir(env!("CARGO_MANIFEST_DIR")).args(["-c", &script]).arg(folder.path()).arg(env!("CARGO")))
             .await;
-    assert_eq!(ended.code, Some(0), "{}", ended.complained);
+    assert_eq!(output.code, Some(0), "{}", output.stderr);
 }

@@ -1,8 +1,8 @@
 //! Options, addresses and names.
 
-use super::{ask, http_get, single_peer};
+use super::{cli, http_get, single_peer};
 use crate::harness::process::{PROGRAM, command, run};
-use crate::harness::{Cluster, Folder, Peer, free_ports, henge, says};
+use crate::harness::{Cluster, Folder, Peer, assert_contains, free_ports, henge};
 use std::fs;
 
 #[tokio::test]
@@ -30,10 +30,10 @@ async fn config_check_agrees_with_serve() {
         fs::write(folder.path().join("henge.toml"), format!("listen = '{listen}'\n{line}")).unwrap();
         for arguments in [&["config", "check"][..], &["serve", "--stop-at-eof", "--config"]] {
             assert!(!folder.path().join(dir).join("LOCK").exists());
-            let ended =
+            let output =
                 run(command(PROGRAM).current_dir(folder.path()).env("HENGE_DIR", dir).args(arguments).arg("henge.toml")).await;
-            assert_eq!(ended.code, Some(code), "{arguments:?} {dir} {line}: {ended:?}");
-            says(&ended.complained, &[message]);
+            assert_eq!(output.code, Some(code), "{arguments:?} {dir} {line}: {output:?}");
+            assert_contains(&output.stderr, &[message]);
         }
     }
     assert!(!folder.path().join("unused").exists());
@@ -42,7 +42,7 @@ async fn config_check_agrees_with_serve() {
 #[tokio::test]
 async fn config_shows_lists_and_the_variables_they_came_from() {
     let variables = [("HENGE_SEEDS", "a:1,b:2"), ("HENGE_LOG", "warn"), ("HENGE_LOG_FORMAT", "json")];
-    let shown = run(command(PROGRAM).envs(variables).args(["config", "--json"])).await.said;
+    let shown = run(command(PROGRAM).envs(variables).args(["config", "--json"])).await.stdout;
     let rows: Vec<serde_json::Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     for (variable, value) in variables {
         assert!(rows.iter().any(|row| row["from"] == variable && row["value"] == value), "{variable}: {shown}");
@@ -63,16 +63,16 @@ async fn peers_with_one_name_have_distinct_series() {
     peers.iter_mut().for_each(|peer| peer.dir.push("data"));
     let http = format!("127.0.0.1:{}", free_ports(1));
     peers[0].arguments = vec!["--http".into(), http.clone()];
-    let mut cluster = Cluster::of(peers, folder).await;
+    let mut cluster = Cluster::from_peers(peers, folder).await;
     let name = async |peer: &Peer| format!("data-{:.8}", peer.status().await.unwrap().member.member.to_string());
     let (up, down) = (name(&cluster.peers[1]).await, name(&cluster.peers[2]).await);
     cluster.peers[2].kill().await;
     cluster.linked().await;
     let metrics = http_get(&http, &http, "/metrics").await.unwrap();
-    says(&metrics, &[&format!("henge_link_up{{member=\"{up}\"}} 1"), &format!("henge_link_up{{member=\"{down}\"}} 0")]);
+    assert_contains(&metrics, &[&format!("henge_link_up{{member=\"{up}\"}} 1"), &format!("henge_link_up{{member=\"{down}\"}} 0")]);
     assert!(!metrics.contains("owner=\"data\"") && !metrics.contains("member=\"data\""), "{metrics}");
-    says(&ask(&cluster.peers[0], &["status"]).await.said, &[&format!("{down} is down")]);
-    says(&ask(&cluster.peers[0], &["status", "--json"]).await.said, &[r#""name":"data""#]);
+    assert_contains(&cli(&cluster.peers[0], &["status"]).await.stdout, &[&format!("{down} is down")]);
+    assert_contains(&cli(&cluster.peers[0], &["status", "--json"]).await.stdout, &[r#""name":"data""#]);
 }
 
 #[tokio::test]
@@ -87,6 +87,6 @@ async fn form_recommends_seeds_after_all_peers_have_moved() {
     }
     let addresses = cluster.addresses().join(",");
     let formed = henge(&["form", &addresses]).await;
-    says(&formed.complained, &[&format!("--seeds {addresses}")]);
-    assert!(!formed.said.contains("nothing to do"), "{formed:?}");
+    assert_contains(&formed.stderr, &[&format!("--seeds {addresses}")]);
+    assert!(!formed.stdout.contains("nothing to do"), "{formed:?}");
 }

@@ -1,8 +1,8 @@
 //! Signals, closed standard streams and restarting in place.
 
-use super::{ask, assert_has_key, http_get, single_peer};
+use super::{assert_has_key, cli, http_get, single_peer};
 use crate::harness::process::{PROGRAM, command};
-use crate::harness::{Folder, PATIENCE, Peer, free_base_port, free_ports, henge, says, until};
+use crate::harness::{Folder, Peer, TIMEOUT, assert_contains, free_base_port, free_ports, henge, until};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::process::{Command, Stdio};
@@ -17,7 +17,7 @@ fn spawn_unread(folder: &Folder, peer: &str, line: &str) -> Child {
 }
 
 async fn exit_code(mut child: Child) -> Option<i32> {
-    tokio::time::timeout(PATIENCE, child.wait()).await.expect("the program ends").unwrap().code()
+    tokio::time::timeout(TIMEOUT, child.wait()).await.expect("the program ends").unwrap().code()
 }
 
 #[tokio::test]
@@ -26,11 +26,11 @@ async fn reload_signals_are_logged_and_ignored() {
     let mut peer = single_peer(&folder, |_| {}).await;
     for (signal, line) in [(Signal::HUP, "SIGHUP ignored"), (Signal::USR1, "SIGUSR1 ignored"), (Signal::USR2, "SIGUSR2 ignored")] {
         peer.signal(signal);
-        until(line, async || peer.complained().contains(line).then_some(())).await;
+        until(line, async || peer.stderr().contains(line).then_some(())).await;
     }
     assert_has_key(&peer).await;
     assert!(peer.stop().await.success());
-    says(&peer.complained(), &["SIGTERM: stopping", "stopped"]);
+    assert_contains(&peer.stderr(), &["SIGTERM: stopping", "stopped"]);
 }
 
 #[tokio::test]
@@ -44,7 +44,7 @@ async fn sigterm_interrupts_recovery() {
     until("recovery", async || peer.dir.join("log").exists().then_some(())).await;
     peer.signal(Signal::HUP);
     assert_eq!(peer.stop().await.code(), Some(0));
-    says(&peer.complained(), &["SIGTERM during startup"]);
+    assert_contains(&peer.stderr(), &["SIGTERM during startup"]);
 }
 
 #[tokio::test]
@@ -77,7 +77,7 @@ async fn serve_and_up_survive_a_closed_terminal() {
         let pid = Pid::from_raw(child.id().unwrap() as i32).unwrap();
         until("a write", async || (henge(&["--peer", &address, "put", "k", "v"]).await.code == Some(0)).then_some(())).await;
         kill_process(pid, Signal::HUP).unwrap();
-        says(&http_get(&http, "proxy", "/doc/k").await.unwrap(), &["200 OK"]);
+        assert_contains(&http_get(&http, "proxy", "/doc/k").await.unwrap(), &["200 OK"]);
         kill_process(pid, Signal::TERM).unwrap();
         assert_eq!(exit_code(child).await, Some(0), "{line}");
     }
@@ -89,13 +89,13 @@ async fn a_restart_in_place_survives_an_upgrade_and_skips_one_shot_flags() {
     let (program, http) = (folder.path().join("henge"), format!("127.0.0.1:{}", free_ports(1)));
     fs::hard_link(PROGRAM, &program).unwrap();
     let mut peer = Peer::new(folder.path(), "peer");
-    peer.within = ["sh", "-c", r#"shift; exec "$0" "$@""#, program.to_str().unwrap()].map(Into::into).into();
+    peer.wrapper = ["sh", "-c", r#"shift; exec "$0" "$@""#, program.to_str().unwrap()].map(Into::into).into();
     peer.arguments = ["--quarantine", "--unload-after", "1", "--http", &http].map(Into::into).into();
     peer.start().await;
     assert_eq!(henge(&["form", "--partitions", "1", "--replicas", "1", &peer.address]).await.code, Some(0));
     let records = folder.path().join("records").display().to_string();
-    fs::write(&records, henge(&["gen", "-n", "3000"]).await.said).unwrap();
-    assert_eq!(ask(&peer, &["load", &records]).await.code, Some(0));
+    fs::write(&records, henge(&["gen", "-n", "3000"]).await.stdout).unwrap();
+    assert_eq!(cli(&peer, &["load", &records]).await.code, Some(0));
     let is_unloaded = async || http_get(&http, &http, "/metrics").await?.contains("henge_partitions_unloaded 1\n").then_some(());
     until("an unloaded partition", is_unloaded).await;
     let start = peer.status().await.unwrap().member.start;
@@ -107,7 +107,7 @@ async fn a_restart_in_place_survives_an_upgrade_and_skips_one_shot_flags() {
     // Reading an unloaded partition whose checkpoint file is gone makes the peer restart.
     let files = fs::read_dir(peer.dir.join("checkpoint")).unwrap().flatten();
     fs::remove_file(files.max_by_key(|file| file.metadata().unwrap().len()).unwrap().path()).unwrap();
-    ask(&peer, &["get", "k"]).await;
+    cli(&peer, &["get", "k"]).await;
     let status = until("a restart", async || peer.status().await.filter(|status| status.member.start > start)).await;
     assert_eq!(status.member.keys, 3_000);
 }

@@ -36,9 +36,9 @@ impl Drop for Folder {
 
 /// First port for tests. The range is below the ephemeral ports, one of which an outgoing connection could take while a peer
 /// restarts.
-const PORTS_FROM: u16 = 10_000;
+const PORT_RANGE_START: u16 = 10_000;
 /// Exclusive end of the port range.
-const PORTS_TO: u16 = 30_000;
+const PORT_RANGE_END: u16 = 30_000;
 
 /// Search cursor. Starts at a different offset in each process.
 static NEXT: Mutex<Option<u16>> = Mutex::new(None);
@@ -46,21 +46,21 @@ static NEXT: Mutex<Option<u16>> = Mutex::new(None);
 /// Reserves `count` consecutive free ports on 127.0.0.1 within this process and returns the first.
 pub fn free_ports(count: u16) -> u16 {
     let mut next = NEXT.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-    let span = PORTS_TO - PORTS_FROM;
-    let mut at = next.unwrap_or_else(|| PORTS_FROM + (std::process::id().wrapping_mul(101) % u32::from(span)) as u16);
+    let span = PORT_RANGE_END - PORT_RANGE_START;
+    let mut first = next.unwrap_or_else(|| PORT_RANGE_START + (std::process::id().wrapping_mul(101) % u32::from(span)) as u16);
     for _ in 0..span {
-        if at + count > PORTS_TO {
-            at = PORTS_FROM;
+        if first + count > PORT_RANGE_END {
+            first = PORT_RANGE_START;
         }
-        match (at..at + count).find(|port| TcpListener::bind(("127.0.0.1", *port)).is_err()) {
-            Some(taken) => at = taken + 1,
+        match (first..first + count).find(|port| TcpListener::bind(("127.0.0.1", *port)).is_err()) {
+            Some(taken) => first = taken + 1,
             None => {
-                *next = Some(at + count);
-                return at;
+                *next = Some(first + count);
+                return first;
             }
         }
     }
-    panic!("{count} free ports in a row between {PORTS_FROM} and {PORTS_TO}");
+    panic!("{count} free ports in a row between {PORT_RANGE_START} and {PORT_RANGE_END}");
 }
 
 /// A base port for `henge up` at which every peer's native, HTTP and RESP ports are free.
@@ -68,7 +68,7 @@ pub fn free_base_port(peers: u16) -> u16 {
     let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     loop {
         let base = free_ports(peers + 1);
-        if [100, 200].iter().all(|door| (base..=base + peers).all(|port| is_free(port + door))) {
+        if [100, 200].iter().all(|offset| (base..=base + peers).all(|port| is_free(port + offset))) {
             return base;
         }
     }

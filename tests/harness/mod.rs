@@ -1,6 +1,6 @@
 //! Runs real `henge` peers on loopback ports, with data directories under `target/tmp`.
 //!
-//! Every wait polls a condition until [`PATIENCE`] expires. Processes are killed on drop, including during a panic, and peers exit
+//! Every wait polls a condition until [`TIMEOUT`] expires. Processes are killed on drop, including during a panic, and peers exit
 //! on their own if the test process dies.
 #![allow(dead_code, unused_imports, reason = "each test uses a part of it")]
 
@@ -21,22 +21,22 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Timeout for any wait; ample even on a loaded machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Polls `look` until it returns a value.
+/// Polls `poll` until it returns a value.
 ///
 /// # Panics
-/// On timeout. `what` names the condition in the message.
-pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+/// On timeout. `condition` names the condition in the message.
+pub async fn until<T>(condition: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = poll().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "after {} s still missing: {what}", PATIENCE.as_secs());
-        sleep(LOOK_EVERY).await;
+        assert!(Instant::now() < deadline, "after {} s still missing: {condition}", TIMEOUT.as_secs());
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -53,7 +53,7 @@ pub fn failed<T: std::fmt::Debug>(result: Result<T, Failure>) -> Failure {
 
 /// Asserts that `text` contains all of `parts`.
 #[track_caller]
-pub fn says(text: &str, parts: &[&str]) {
+pub fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part:?} is not said in {text:?}");
     }

@@ -16,7 +16,7 @@ pub struct Peer {
     /// Extra arguments for `serve`.
     pub arguments: Vec<String>,
     /// Wrapper command and its arguments; empty to run the peer directly.
-    pub within: Vec<String>,
+    pub wrapper: Vec<String>,
     folder: PathBuf,
     process: Option<Process>,
 }
@@ -26,7 +26,7 @@ impl Peer {
     pub fn new(folder: &Path, name: &str) -> Peer {
         let address = format!("127.0.0.1:{}", free_ports(1));
         let (name, dir) = (name.to_string(), folder.join(name));
-        Peer { name, address, dir, arguments: Vec::new(), within: Vec::new(), folder: folder.to_path_buf(), process: None }
+        Peer { name, address, dir, arguments: Vec::new(), wrapper: Vec::new(), folder: folder.to_path_buf(), process: None }
     }
 
     /// Spawns the peer without waiting for it.
@@ -35,7 +35,7 @@ impl Peer {
         let mut arguments: Vec<String> =
             ["serve", "--dir", &dir, "--listen", &self.address, "--stop-at-eof"].map(Into::into).into();
         arguments.extend(self.arguments.iter().cloned());
-        self.process.insert(Process::start_within(&self.within, &self.folder, &self.name, &arguments))
+        self.process.insert(Process::start_wrapped(&self.wrapper, &self.folder, &self.name, &arguments))
     }
 
     /// Starts the peer and waits until it responds.
@@ -43,18 +43,18 @@ impl Peer {
         let (name, address) = (self.name.clone(), self.address.clone());
         let process = self.launch();
         until(&format!("an answer of {name}"), async || {
-            assert!(process.ended().is_none(), "{name} has ended: {}", process.complained());
+            assert!(process.exit_status().is_none(), "{name} has ended: {}", process.stderr());
             Client::connect(std::slice::from_ref(&address), Options::default()).await.ok()
         })
         .await;
     }
 
     /// Starts a peer that is expected to exit. Returns the exit code and this run's stderr.
-    pub async fn refuse(&mut self) -> (Option<i32>, String) {
-        let before = self.complained().len();
-        let status = self.launch().end().await;
+    pub async fn run_until_exit(&mut self) -> (Option<i32>, String) {
+        let before = self.stderr().len();
+        let status = self.launch().wait().await;
         self.process = None;
-        (status.code(), self.complained().split_off(before))
+        (status.code(), self.stderr().split_off(before))
     }
 
     /// Sends the peer a signal.
@@ -66,29 +66,29 @@ impl Peer {
     pub async fn kill(&mut self) {
         let mut process = self.process.take().expect("it runs");
         process.signal(Signal::KILL);
-        process.end().await;
+        process.wait().await;
     }
 
     /// Stops the peer cleanly with SIGTERM.
     pub async fn stop(&mut self) -> ExitStatus {
         let mut process = self.process.take().expect("it runs");
         process.signal(Signal::TERM);
-        process.end().await
+        process.wait().await
     }
 
     /// Waits for the peer to exit.
-    pub async fn end(&mut self) -> ExitStatus {
-        let status = self.process.as_mut().expect("it runs").end().await;
+    pub async fn wait(&mut self) -> ExitStatus {
+        let status = self.process.as_mut().expect("it runs").wait().await;
         self.process = None;
         status
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.process.as_mut().is_some_and(|process| process.ended().is_none())
+        self.process.as_mut().is_some_and(|process| process.exit_status().is_none())
     }
 
     /// The peer's stderr from all runs.
-    pub fn complained(&self) -> String {
+    pub fn stderr(&self) -> String {
         let path = self.folder.join(format!("{}.err", self.name));
         String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
     }
@@ -112,11 +112,11 @@ impl Cluster {
     pub async fn formed(name: &str, count: usize) -> Cluster {
         let folder = Folder::new(name);
         let peers = (1..=count).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
-        Cluster::of(peers, folder).await
+        Cluster::from_peers(peers, folder).await
     }
 
     /// Starts these peers, runs `henge form`, and waits until they are linked.
-    pub async fn of(peers: Vec<Peer>, folder: Folder) -> Cluster {
+    pub async fn from_peers(peers: Vec<Peer>, folder: Folder) -> Cluster {
         let mut cluster = Cluster { peers, folder };
         cluster.form().await;
         cluster
@@ -153,8 +153,8 @@ impl Cluster {
     /// Asserts that no peer has logged a panic.
     pub fn check_events(&self) {
         for peer in &self.peers {
-            let said = peer.complained();
-            assert!(!said.contains("panicked"), "{}: {said}", peer.name);
+            let stderr = peer.stderr();
+            assert!(!stderr.contains("panicked"), "{}: {stderr}", peer.name);
         }
     }
 }
@@ -168,9 +168,9 @@ pub async fn linked(running: &[String]) {
             let mut up: Vec<&String> = status.links.iter().filter(|link| link.up).map(|link| &link.address).collect();
             up.push(address);
             up.sort();
-            let mut wanted: Vec<&String> = running.iter().collect();
-            wanted.sort();
-            if up != wanted {
+            let mut expected: Vec<&String> = running.iter().collect();
+            expected.sort();
+            if up != expected {
                 return None;
             }
         }

@@ -1,6 +1,6 @@
 //! Runs `henge` as a child process.
 
-use super::{PATIENCE, until};
+use super::{TIMEOUT, until};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -14,19 +14,19 @@ pub struct Process {
     child: Child,
     /// Held open so that a child with `--stop-at-eof` exits when the test process dies.
     _stdin: Option<ChildStdin>,
-    said: PathBuf,
-    complained: PathBuf,
+    stdout: PathBuf,
+    stderr: PathBuf,
 }
 
 impl Process {
     /// Starts `henge`, appending its output to `NAME.out` and `NAME.err` in `folder`.
     pub fn start(folder: &Path, name: &str, arguments: &[String]) -> Process {
-        Process::start_within(&[], folder, name, arguments)
+        Process::start_wrapped(&[], folder, name, arguments)
     }
 
-    /// Like `start`, under the wrapper command `within` unless that is empty.
-    pub fn start_within(within: &[String], folder: &Path, name: &str, arguments: &[String]) -> Process {
-        let mut command = match within {
+    /// Like `start`, under the wrapper command `wrapper` unless that is empty.
+    pub fn start_wrapped(wrapper: &[String], folder: &Path, name: &str, arguments: &[String]) -> Process {
+        let mut command = match wrapper {
             [] => command(PROGRAM),
             [program, rest @ ..] => {
                 let mut command = command(program);
@@ -34,15 +34,15 @@ impl Process {
                 command
             }
         };
-        let (said, complained) = (folder.join(format!("{name}.out")), folder.join(format!("{name}.err")));
+        let (stdout, stderr) = (folder.join(format!("{name}.out")), folder.join(format!("{name}.err")));
         let mut child = command
             .args(arguments)
             .stdin(Stdio::piped())
-            .stdout(append(&said))
-            .stderr(append(&complained))
+            .stdout(append(&stdout))
+            .stderr(append(&stderr))
             .spawn()
             .expect("the program starts");
-        Process { _stdin: child.stdin.take(), child, said, complained }
+        Process { _stdin: child.stdin.take(), child, stdout, stderr }
     }
 
     pub fn id(&self) -> u32 {
@@ -50,30 +50,30 @@ impl Process {
     }
 
     /// Stdout, including earlier runs with the same name.
-    pub fn said(&self) -> String {
-        text(&self.said)
+    pub fn stdout(&self) -> String {
+        text(&self.stdout)
     }
 
     /// Stderr, including earlier runs with the same name.
-    pub fn complained(&self) -> String {
-        text(&self.complained)
+    pub fn stderr(&self) -> String {
+        text(&self.stderr)
     }
 
     /// The exit status, if the process has exited.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be waited for")
     }
 
     /// Sends the process a signal.
     pub fn signal(&mut self, signal: Signal) {
         // The PID of a reaped child may have been reused.
-        assert!(self.ended().is_none(), "it has ended already: {}", self.complained());
+        assert!(self.exit_status().is_none(), "it has ended already: {}", self.stderr());
         kill_process(pid(self.id()), signal).expect("a child can be sent a signal");
     }
 
     /// Waits for the process to exit.
-    pub async fn end(&mut self) -> ExitStatus {
-        until("the end of a process", async || self.ended()).await
+    pub async fn wait(&mut self) -> ExitStatus {
+        until("the end of a process", async || self.exit_status()).await
     }
 }
 
@@ -85,29 +85,39 @@ impl Drop for Process {
     }
 }
 
-/// Exit code, stdout (`said`) and stderr (`complained`) of a finished command.
-#[derive(Debug)]
-pub struct Ended {
+/// Exit code and output of a finished command.
+pub struct CommandOutput {
     pub code: Option<i32>,
+    pub stdout: String,
+    pub stderr: String,
+    /// `stdout` under the name that the frozen tests in `tests/compat` use.
     pub said: String,
-    pub complained: String,
+}
+
+impl CommandOutput {
+    pub fn new(code: Option<i32>, stdout: String, stderr: String) -> CommandOutput {
+        CommandOutput { code, said: stdout.clone(), stdout, stderr }
+    }
+}
+
+impl std::fmt::Debug for CommandOutput {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "exit code {:?}, stdout {:?}, stderr {:?}", self.code, self.stdout, self.stderr)
+    }
 }
 
 /// Runs `henge` to completion.
-pub async fn henge(arguments: &[&str]) -> Ended {
+pub async fn henge(arguments: &[&str]) -> CommandOutput {
     run(command(PROGRAM).args(arguments)).await
 }
 
 /// Runs a command to completion.
-pub async fn run(command: &mut Command) -> Ended {
+pub async fn run(command: &mut Command) -> CommandOutput {
     let mut command = tokio::process::Command::from(std::mem::replace(command, Command::new("")));
     let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
-    let output = tokio::time::timeout(PATIENCE, running).await.expect("the program ends").expect("the program starts");
-    Ended {
-        code: output.status.code(),
-        said: String::from_utf8_lossy(&output.stdout).into_owned(),
-        complained: String::from_utf8_lossy(&output.stderr).into_owned(),
-    }
+    let output = tokio::time::timeout(TIMEOUT, running).await.expect("the program ends").expect("the program starts");
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    CommandOutput::new(output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
 /// Kills process `id` after checking that it is a child of `parent`.

@@ -1,7 +1,7 @@
 //! Two owners of one partition on one thread. Every message passes through the codec, to measure anti-entropy traffic.
 
 use bytes::{Bytes, BytesMut};
-use henge::message::{Apply, Comparing, Form, Message, Naming, OperationId, Request, SyncMode};
+use henge::message::{Apply, DotReport, ExchangeMessage, Form, Message, OperationId, Request, SyncMode};
 use henge::peer::{Input, Now, Origin, Output, Peer, PeerConfig};
 use henge::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use henge::server::file_disk::FileDisk;
@@ -20,7 +20,7 @@ pub struct Cost {
     pub frames: usize,
 }
 
-struct Machine {
+struct Node {
     peer: Peer,
     disk: FileDisk,
     files: OpenFiles<FileDisk>,
@@ -28,9 +28,9 @@ struct Machine {
 
 /// The two owners. All writes use one external actor, so that both can receive identical versions.
 pub struct TwoOwners {
-    folder: PathBuf,
-    machines: Vec<Machine>,
-    mail: VecDeque<(usize, Message)>,
+    dir: PathBuf,
+    nodes: Vec<Node>,
+    in_flight: VecDeque<(usize, Message)>,
     now: Now,
     cost: Cost,
     dots: u64,
@@ -41,27 +41,33 @@ const PARTITION: PartitionId = PartitionId(0);
 impl TwoOwners {
     /// Creates two empty owners.
     pub fn new(name: &str) -> TwoOwners {
-        let folder = std::env::temp_dir().join(format!("henge-{name}-{}", std::process::id()));
+        let dir = std::env::temp_dir().join(format!("henge-{name}-{}", std::process::id()));
         let now = Now { monotonic_ms: 1, wall_ms: 1_700_000_000_000 };
-        let machine = |at: u64| {
-            let folder = folder.join(format!("owner-{at}"));
-            std::fs::create_dir_all(&folder).expect("a temporary folder");
-            let disk = FileDisk::open(&folder).expect("nobody else uses it");
-            let options = StoreOptions { sync: SyncMode::Never, cache_bytes: 64 << 20, log: OpenOptions::new(now.wall_ms, at + 1) };
+        let node = |index: u64| {
+            let dir = dir.join(format!("owner-{index}"));
+            std::fs::create_dir_all(&dir).expect("a temporary folder");
+            let disk = FileDisk::open(&dir).expect("nobody else uses it");
+            let options =
+                StoreOptions { sync: SyncMode::Never, cache_bytes: 64 << 20, log: OpenOptions::new(now.wall_ms, index + 1) };
             let (store, _) = Store::open(&disk, &options).expect("an empty store");
-            let config =
-                PeerConfig { name: format!("p{at}"), address: format!("p{at}:1"), zone: String::new(), weight: 1, hedges: true };
-            let mut peer = Peer::new(store, config, at, now);
+            let config = PeerConfig {
+                name: format!("p{index}"),
+                address: format!("p{index}:1"),
+                zone: String::new(),
+                weight: 1,
+                hedges: true,
+            };
+            let mut peer = Peer::new(store, config, index, now);
             peer.set_comparing(None);
-            Machine { peer, disk, files: OpenFiles::default() }
+            Node { peer, disk, files: OpenFiles::default() }
         };
-        let machines = vec![machine(0), machine(1)];
+        let nodes = vec![node(0), node(1)];
         let cost = Cost { bytes: 0, frames: 0 };
-        let mut owners = TwoOwners { folder, machines, mail: VecDeque::new(), now, cost, dots: 0 };
-        let founder = |at: usize| Founder {
-            member: owners.id(at),
-            name: format!("p{at}"),
-            address: format!("p{at}:1"),
+        let mut owners = TwoOwners { dir, nodes, in_flight: VecDeque::new(), now, cost, dots: 0 };
+        let founder = |index: usize| Founder {
+            member: owners.id(index),
+            name: format!("p{index}"),
+            address: format!("p{index}:1"),
             zone: String::new(),
             weight: 1,
         };
@@ -73,30 +79,30 @@ impl TwoOwners {
             placement_rule: 1,
             founders: vec![founder(0), founder(1)],
         };
-        for at in 0..2 {
+        for index in 0..2 {
             let request = Request::Form(Form { change: change.clone() });
-            owners.step(at, Input::Request { from: Origin { client: 0, request: 0 }, request });
+            owners.step(index, Input::Request { from: Origin { client: 0, request: 0 }, request });
         }
         owners
     }
 
-    fn id(&self, at: usize) -> MemberId {
-        self.machines[at].peer.introduction().member
+    fn id(&self, index: usize) -> MemberId {
+        self.nodes[index].peer.introduction().member
     }
 
-    fn step(&mut self, at: usize, input: Input) {
+    fn step(&mut self, index: usize, input: Input) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
-            let machine = &mut self.machines[at];
+            let node = &mut self.nodes[index];
             let mut outbox = Vec::new();
-            machine.peer.step(self.now, input, &mut outbox);
-            let write = machine.peer.take_log_write(self.now).map(Output::Disk);
+            node.peer.step(self.now, input, &mut outbox);
+            let write = node.peer.take_log_write(self.now).map(Output::Disk);
             for output in outbox.into_iter().chain(write) {
                 match output {
-                    Output::Send { message, .. } => self.send(1 - at, &message),
+                    Output::Send { message, .. } => self.send(1 - index, &message),
                     Output::Disk(job) => {
-                        let machine = &mut self.machines[at];
-                        inputs.push_back(Input::Disk(execute(&machine.disk, &mut machine.files, job)));
+                        let node = &mut self.nodes[index];
+                        inputs.push_back(Input::Disk(execute(&node.disk, &mut node.files, job)));
                     }
                     Output::StartAnew { reason } | Output::Halt { reason } | Output::Refused { reason } => panic!("{reason}"),
                     Output::Reply { .. } | Output::Members | Output::HangUp => {}
@@ -108,16 +114,16 @@ impl TwoOwners {
     fn send(&mut self, to: usize, message: &Message) {
         let mut frame = BytesMut::new();
         wire::encode_message(message, &mut frame).expect("it fits a frame");
-        if matches!(message, Message::Comparing(comparing) if !matches!(**comparing, Comparing::Declined(_))) {
+        if matches!(message, Message::Comparing(exchange) if !matches!(**exchange, ExchangeMessage::Declined(_))) {
             self.cost.bytes += frame.len();
             self.cost.frames += 1;
         }
         let frame = wire::take_frame(&mut frame, 1 << 24).expect("sound").expect("whole");
-        self.mail.push_back((to, wire::decode_message(&frame).expect("what we write we read")));
+        self.in_flight.push_back((to, wire::decode_message(&frame).expect("what we write we read")));
     }
 
     fn message(&mut self, to: usize, message: Message) {
-        let from = &self.machines[1 - to].peer.introduction();
+        let from = &self.nodes[1 - to].peer.introduction();
         self.step(to, Input::Message { from: from.member, start: from.start, message });
     }
 
@@ -136,31 +142,32 @@ impl TwoOwners {
     }
 
     fn write(&mut self, owners: &[usize], key: &str, versions: Vec<Version>) {
-        for at in owners {
-            let clock: &Seen = self.machines[*at].peer.store().clock(PARTITION);
+        for index in owners {
+            let clock: &Seen = self.nodes[*index].peer.store().clock(PARTITION);
             let entry = pack(&Entry::new(versions.clone(), clock.clone()));
             let key = Bytes::copy_from_slice(key.as_bytes());
-            let apply = Apply { operation: OperationId(0), key, entry, naming: Naming::Nothing, owed: Vec::new(), relief: false };
-            self.message(*at, Message::Apply(apply));
+            let apply =
+                Apply { operation: OperationId(0), key, entry, naming: DotReport::Nothing, owed: Vec::new(), relief: false };
+            self.message(*index, Message::Apply(apply));
         }
     }
 
-    /// Has owner `at` pull from the other and returns the cost.
-    pub fn pull(&mut self, at: usize) -> Cost {
+    /// Has owner `index` pull from the other and returns the cost.
+    pub fn pull(&mut self, index: usize) -> Cost {
         self.cost = Cost { bytes: 0, frames: 0 };
-        let other = self.machines[1 - at].peer.introduction();
-        self.step(at, Input::LinkUp { member: other.member, actor: other.actor, start: other.start });
-        while let Some((to, message)) = self.mail.pop_front() {
+        let other = self.nodes[1 - index].peer.introduction();
+        self.step(index, Input::LinkUp { member: other.member, actor: other.actor, start: other.start });
+        while let Some((to, message)) = self.in_flight.pop_front() {
             self.message(to, message);
         }
-        self.step(at, Input::LinkDown { member: other.member });
+        self.step(index, Input::LinkDown { member: other.member });
         self.cost
     }
 
     /// Whether both have the same Merkle summary and partition clock.
     pub fn are_equal(&self) -> bool {
         let state =
-            |at: usize| (self.machines[at].peer.store().summary(PARTITION), self.machines[at].peer.store().clock(PARTITION));
+            |index: usize| (self.nodes[index].peer.store().summary(PARTITION), self.nodes[index].peer.store().clock(PARTITION));
         state(0) == state(1)
     }
 
@@ -175,7 +182,7 @@ impl TwoOwners {
     }
 
     /// Makes `count` changes on the second owner only: 60% overwrites, 20% new keys and 20% deletes.
-    pub fn differ(&mut self, count: u64, keys: u64, name: impl Fn(u64) -> String) {
+    pub fn diverge(&mut self, count: u64, keys: u64, name: impl Fn(u64) -> String) {
         let step = keys / count;
         for n in 0..count {
             let key = name(n * step + n % step);
@@ -190,17 +197,17 @@ impl TwoOwners {
 
 impl Drop for TwoOwners {
     fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.folder);
+        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
 /// Sequential keys with a common prefix.
-pub fn counted(n: u64) -> String {
+pub fn sequential_key(n: u64) -> String {
     format!("user:{n:08}")
 }
 
 /// Pseudorandom keys of 16 letters and digits.
-pub fn scattered(n: u64) -> String {
+pub fn random_key(n: u64) -> String {
     let mixed = |salt: u64| {
         let x = (n ^ salt).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let x = (x ^ x >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93);
@@ -208,5 +215,7 @@ pub fn scattered(n: u64) -> String {
     };
     let letters = b"0123456789abcdefghijklmnopqrstuv";
     let (a, b) = (mixed(1), mixed(2 << 40));
-    (0..16).map(|at| char::from(letters[(if at < 8 { a >> (5 * at) } else { b >> (5 * (at - 8)) } & 31) as usize])).collect()
+    (0..16)
+        .map(|index| char::from(letters[(if index < 8 { a >> (5 * index) } else { b >> (5 * (index - 8)) } & 31) as usize]))
+        .collect()
 }

@@ -101,7 +101,7 @@ const IN_FLIGHT: usize = 32;
 
 /// Write counts by outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Written {
+pub struct WriteCounts {
     /// Acknowledged writes.
     pub acknowledged: usize,
     /// Retries after an unknown outcome.
@@ -112,7 +112,7 @@ pub struct Written {
 
 /// Writes these documents concurrently, retrying each until it is acknowledged. Calls `acknowledged` with the running total after
 /// each.
-pub async fn write(client: &Client, numbers: Range<usize>, acknowledged: impl Fn(usize) + Send + Sync + 'static) -> Written {
+pub async fn write(client: &Client, numbers: Range<usize>, acknowledged: impl Fn(usize) + Send + Sync + 'static) -> WriteCounts {
     let next = Arc::new(AtomicUsize::new(numbers.start));
     let done = Arc::new(AtomicUsize::new(0));
     let acknowledged = Arc::new(acknowledged);
@@ -121,7 +121,7 @@ pub async fn write(client: &Client, numbers: Range<usize>, acknowledged: impl Fn
         let (client, next, done, acknowledged) = (client.clone(), next.clone(), done.clone(), acknowledged.clone());
         let end = numbers.end;
         workers.spawn(async move {
-            let mut written = Written::default();
+            let mut written = WriteCounts::default();
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 if number >= end {
@@ -132,16 +132,16 @@ pub async fn write(client: &Client, numbers: Range<usize>, acknowledged: impl Fn
             }
         });
     }
-    let each = workers.join_all().await;
-    each.iter().fold(Written::default(), |sum, one| Written {
-        acknowledged: sum.acknowledged + one.acknowledged,
-        unknown: sum.unknown + one.unknown,
-        refused: sum.refused + one.refused,
+    let per_worker = workers.join_all().await;
+    per_worker.iter().fold(WriteCounts::default(), |sum, worker| WriteCounts {
+        acknowledged: sum.acknowledged + worker.acknowledged,
+        unknown: sum.unknown + worker.unknown,
+        refused: sum.refused + worker.refused,
     })
 }
 
-async fn write_one(client: &Client, number: usize, written: &mut Written) {
-    let deadline = Instant::now() + super::PATIENCE;
+async fn write_one(client: &Client, number: usize, written: &mut WriteCounts) {
+    let deadline = Instant::now() + super::TIMEOUT;
     loop {
         let failure = match client.put(put(&key(number), json(&document(number)))).await {
             Ok(receipt) => {

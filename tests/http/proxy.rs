@@ -1,6 +1,6 @@
 //! docs/deploy/nginx.conf, run by a real nginx.
 
-use super::{JSON, Site, three_with};
+use super::{Endpoint, JSON, http_cluster_with};
 use crate::harness::{Folder, free_ports, tools, until};
 use henge::limits::HTTP_CONTEXT_CHARS_MAX;
 use serde_json::{Value, json};
@@ -13,16 +13,16 @@ const RECIPE: &str = include_str!("../../docs/deploy/nginx.conf");
 /// A single nginx process, killed on drop.
 struct Nginx {
     process: Child,
-    site: Site,
+    endpoint: Endpoint,
     _folder: Folder,
 }
 
 impl Nginx {
     /// Starts nginx with `config` in its `http` block, replacing the recipe's addresses by those of the test.
-    async fn start(name: &str, config: &str, upstreams: &[Site]) -> Nginx {
+    async fn start(name: &str, config: &str, upstreams: &[Endpoint]) -> Nginx {
         let folder = Folder::new(name);
-        let site = Site(format!("127.0.0.1:{}", free_ports(1)));
-        let mut config = config.replace("127.0.0.1:8080", &site.0);
+        let endpoint = Endpoint(format!("127.0.0.1:{}", free_ports(1)));
+        let mut config = config.replace("127.0.0.1:8080", &endpoint.0);
         for (port, upstream) in (7501..).zip(upstreams) {
             config = config.replace(&format!("127.0.0.1:{port}"), &upstream.0);
         }
@@ -31,10 +31,10 @@ impl Nginx {
         std::fs::write(folder.path().join("nginx.conf"), config).unwrap();
         let mut command = Command::new("nginx");
         command.arg("-p").arg(folder.path()).args(["-c", "nginx.conf", "-g", "error_log error.log;"]).stdin(Stdio::null());
-        let mut nginx = Nginx { process: command.spawn().unwrap(), site, _folder: folder };
+        let mut nginx = Nginx { process: command.spawn().unwrap(), endpoint, _folder: folder };
         until("nginx to listen", async || {
             assert_eq!(nginx.process.try_wait().unwrap(), None, "nginx exited");
-            TcpStream::connect(&nginx.site.0).await.ok()
+            TcpStream::connect(&nginx.endpoint.0).await.ok()
         })
         .await;
         nginx
@@ -53,46 +53,46 @@ async fn the_recipe_passes_hosts_keys_large_contexts_and_large_bodies() {
     if !tools::available("nginx", &["-v"]) {
         return;
     }
-    let (mut cluster, sites) = three_with("http-proxy", &["--http-allowed-hosts", "henge.example.org,henge"]).await;
-    let nginx = Nginx::start("http-proxy-recipe", RECIPE, &sites).await;
-    let (proxy, direct) = (&nginx.site, &sites[0]);
-    proxy.ask("GET", "/readyz", &[("Host", "henge.example.org")], None).await.is(200, "");
-    proxy.ask("GET", "/keys", &[("Host", "other.example")], None).await.is(421, "misdirected");
+    let (mut cluster, endpoints) = http_cluster_with("http-proxy", &["--http-allowed-hosts", "henge.example.org,henge"]).await;
+    let nginx = Nginx::start("http-proxy-recipe", RECIPE, &endpoints).await;
+    let (proxy, direct) = (&nginx.endpoint, &endpoints[0]);
+    proxy.request("GET", "/readyz", &[("Host", "henge.example.org")], None).await.assert_status(200, "");
+    proxy.request("GET", "/keys", &[("Host", "other.example")], None).await.assert_status(421, "misdirected");
 
     // Without the recipe, nginx sends the upstream's name as Host.
     let minimal =
         "upstream henge { server 127.0.0.1:7501; } server { listen 127.0.0.1:8080; location / { proxy_pass http://henge; } }";
-    let minimal = Nginx::start("http-proxy-minimal", minimal, &sites).await;
-    minimal.site.put("/kv/a", "1").await.is(201, "");
+    let minimal = Nginx::start("http-proxy-minimal", minimal, &endpoints).await;
+    minimal.endpoint.put("/kv/a", "1").await.assert_status(201, "");
 
     for path in
         ["/kv/a//b/", "/kv/a/../c", "/kv/%25%FF+%3F", "/doc/x%2Fy/z", "/doc/x%2Fy/7", &format!("/kv/{}", "%FE".repeat(4_096))]
     {
-        proxy.send_json("PUT", path, "7").await.is(201, "");
-        assert_eq!(direct.get(path).await.is(200, "").body, b"7");
+        proxy.send_json("PUT", path, "7").await.assert_status(201, "");
+        assert_eq!(direct.get(path).await.assert_status(200, "").body, b"7");
     }
-    proxy.get("/kv/%00").await.is(400, "");
+    proxy.get("/kv/%00").await.assert_status(400, "");
     let batch = format!(r#"{{"keys":["a"]}}{}"#, " ".repeat(2 << 20));
-    proxy.send_json("POST", "/batch/get", &batch).await.is(200, "");
+    proxy.send_json("POST", "/batch/get", &batch).await.assert_status(200, "");
     let found = proxy.get("/kv/a").await;
-    proxy.ask("GET", "/kv/a", &[("If-None-Match", found.header("etag").unwrap())], None).await.is(304, "");
+    proxy.request("GET", "/kv/a", &[("If-None-Match", found.header("etag").unwrap())], None).await.assert_status(304, "");
 
     // Patching every second field fragments the context, here beyond both of nginx's default header limits.
     let fields = |step| Value::from_iter((0..6_400).step_by(step).map(|n| (format!("f{n:04}"), json!(step)))).to_string();
-    proxy.send_json("PUT", "/doc/wide?deadline=60000", &fields(1)).await.is(201, "");
-    proxy.send_json("PATCH", "/doc/wide?deadline=60000", &fields(2)).await.is(204, "");
+    proxy.send_json("PUT", "/doc/wide?deadline=60000", &fields(1)).await.assert_status(201, "");
+    proxy.send_json("PATCH", "/doc/wide?deadline=60000", &fields(2)).await.assert_status(204, "");
     let wide = "/doc/wide?deadline=60000";
     let found = proxy.get(wide).await;
-    for context in [found.is(200, "").context(), direct.get(wide).await.context()] {
+    for context in [found.assert_status(200, "").context(), direct.get(wide).await.context()] {
         assert!((8 << 10..HTTP_CONTEXT_CHARS_MAX).contains(&context.len()), "{} characters", context.len());
     }
-    proxy.ask("PUT", wide, &[JSON, ("Henge-Context", found.context())], Some(b"{}")).await.is(201, "");
-    assert_eq!(proxy.get(wide).await.is(200, "").body, b"{}");
+    proxy.request("PUT", wide, &[JSON, ("Henge-Context", found.context())], Some(b"{}")).await.assert_status(201, "");
+    assert_eq!(proxy.get(wide).await.assert_status(200, "").body, b"{}");
 
     cluster.peers[2].kill().await;
     cluster.linked().await;
-    for _ in &sites {
-        proxy.put("/kv/a", "2").await.is(201, "");
+    for _ in &endpoints {
+        proxy.put("/kv/a", "2").await.assert_status(201, "");
     }
     cluster.check_events();
 }
@@ -103,7 +103,7 @@ async fn the_recipe_never_resends_the_deletion_of_an_array_element() {
         return;
     }
     let upstream = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let upstreams = vec![Site(upstream.local_addr().unwrap().to_string()); 3];
+    let upstreams = vec![Endpoint(upstream.local_addr().unwrap().to_string()); 3];
     let nginx = Nginx::start("http-proxy-resend", RECIPE, &upstreams).await;
     let mut requests = 0;
     let close_without_responding = async {
@@ -113,7 +113,7 @@ async fn the_recipe_never_resends_the_deletion_of_an_array_element() {
         }
     };
     let response = tokio::select! {
-        response = nginx.site.ask("DELETE", "/doc/u/tags/0", &[], None) => response,
+        response = nginx.endpoint.request("DELETE", "/doc/u/tags/0", &[], None) => response,
         never = close_without_responding => never,
     };
     assert_eq!((response.status, requests), (502, 1));

@@ -1,6 +1,6 @@
 //! RESP connections: foreign protocols, oversized commands, blocked pipelines and connection slots.
 
-use super::{info_number, with_doors};
+use super::{info_number, resp_cluster};
 use crate::harness::process::run;
 use crate::harness::{Folder, Peer, free_ports, tools, until};
 use crate::resp_client::{Redis, encoded};
@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 #[tokio::test]
 async fn an_http_request_closes_the_connection_before_its_body_runs() {
-    let (cluster, addresses) = with_doors("resp-http", 1, &[]).await;
+    let (cluster, addresses) = resp_cluster("resp-http", 1, &[]).await;
     for (head, errors) in
         [("POST / HTTP/1.0", 0), ("PUT / HTTP/1.1\r\nHost: localhost", 1), ("GET / HTTP/1.1\r\nhost:localhost", 1)]
     {
@@ -21,16 +21,16 @@ async fn an_http_request_closes_the_connection_before_its_body_runs() {
         }
         assert_eq!(browser.next().await, None, "{head}");
     }
-    assert_eq!(Redis::connect(&addresses[0]).await.ask("MGET x POST Host:").await, "[nil nil nil]");
-    assert_eq!(cluster.peers[0].complained().matches("sent HTTP to the RESP port").count(), 1);
+    assert_eq!(Redis::connect(&addresses[0]).await.call("MGET x POST Host:").await, "[nil nil nil]");
+    assert_eq!(cluster.peers[0].stderr().matches("sent HTTP to the RESP port").count(), 1);
 }
 
 #[tokio::test]
 async fn a_command_over_a_limit_changes_nothing_and_keeps_the_connection() {
     // The buffer budget, 8 MiB, is smaller than the largest command.
-    let (cluster, addresses) = with_doors("resp-oversized", 1, &["--memory", "128MiB"]).await;
+    let (cluster, addresses) = resp_cluster("resp-oversized", 1, &["--memory", "128MiB"]).await;
     let mut redis = Redis::connect(&addresses[0]).await;
-    assert_eq!(redis.ask("SET k kept").await, "+OK");
+    assert_eq!(redis.call("SET k kept").await, "+OK");
     let (commands, largest) = ("DEL k\r\n".repeat(200_000), "x".repeat(1 << 20));
     for (command, error) in [
         (vec!["SET", "k", &commands, "EX", "100"], "at most 1048576 bytes"),
@@ -39,16 +39,16 @@ async fn a_command_over_a_limit_changes_nothing_and_keeps_the_connection() {
         (vec!["MSET", "k", "lost", "", "v"], "a key must be 1 to 4096 bytes"),
         (vec!["DEL", "k", &largest], "a key must be 1 to 4096 bytes"),
     ] {
-        let reply = redis.ask_words(&command).await;
+        let reply = redis.call_args(&command).await;
         assert!(reply.starts_with("-ERR ") && reply.contains(error), "{reply}");
-        assert_eq!(redis.ask("GET k").await, "kept");
+        assert_eq!(redis.call("GET k").await, "kept");
     }
     cluster.check_events();
 }
 
 #[tokio::test]
 async fn partial_commands_that_fill_the_budget_all_complete() {
-    let (_cluster, addresses) = with_doors("resp-crowded", 1, &["--memory", "128MiB"]).await;
+    let (_cluster, addresses) = resp_cluster("resp-crowded", 1, &["--memory", "128MiB"]).await;
     let command = encoded(&["SISMEMBER", "k", &"x".repeat(1 << 20)]);
     let (resume, resumed) = tokio::sync::watch::channel(false);
     let mut clients = JoinSet::new();
@@ -69,7 +69,7 @@ async fn partial_commands_that_fill_the_budget_all_complete() {
 
 #[tokio::test]
 async fn a_pipeline_past_the_budget_reports_exactly_which_commands_ran() {
-    let (cluster, addresses) = with_doors("resp-rejected", 1, &["--memory", "128MiB"]).await;
+    let (cluster, addresses) = resp_cluster("resp-rejected", 1, &["--memory", "128MiB"]).await;
     let (mut redis, mut observer) = (Redis::connect(&addresses[0]).await, Redis::connect(&addresses[0]).await);
     let value = "x".repeat(100_000);
     redis.send(&[encoded(&["INCR", "n"]), encoded(&["ECHO", &value])].concat().repeat(1_000)).await;
@@ -82,7 +82,7 @@ async fn a_pipeline_past_the_budget_reports_exactly_which_commands_ran() {
     let is_rejected = |reply: &String| reply.starts_with("-ERR not executed");
     assert!(replies[1] == value && replies.iter().any(is_rejected));
     let increments = replies.iter().step_by(2).filter(|reply| !is_rejected(reply)).count();
-    assert_eq!(redis.ask("GET n").await, increments.to_string());
+    assert_eq!(redis.call("GET n").await, increments.to_string());
     cluster.check_events();
 }
 
@@ -92,22 +92,22 @@ async fn resp_and_http_connections_have_tcp_keepalive() {
         return;
     }
     let http = format!("127.0.0.1:{}", free_ports(1));
-    let (_cluster, addresses) = with_doors("resp-keepalive", 1, &["--http", &http]).await;
+    let (_cluster, addresses) = resp_cluster("resp-keepalive", 1, &["--http", &http]).await;
     for address in [&addresses[0], &http] {
         let _idle = TcpStream::connect(address).await.expect("the listener accepts");
         until("a keepalive timer on the server's socket", async || {
-            run(Command::new("ss").args(["-tno", "src", address])).await.said.contains("keepalive").then_some(())
+            run(Command::new("ss").args(["-tno", "src", address])).await.stdout.contains("keepalive").then_some(())
         })
         .await;
     }
 }
 
 #[tokio::test]
-async fn a_client_past_the_connection_limit_is_told_so() {
+async fn a_client_past_the_connection_limit_gets_an_error() {
     let (folder, address) = (Folder::new("resp-busy"), format!("127.0.0.1:{}", free_ports(1)));
     let mut peer = Peer::new(folder.path(), "peer");
     peer.arguments = vec!["--resp".into(), address.clone()];
-    peer.within = ["sh", "-c", "ulimit -n 256 && exec \"$@\"", "sh"].map(Into::into).into();
+    peer.wrapper = ["sh", "-c", "ulimit -n 256 && exec \"$@\"", "sh"].map(Into::into).into();
     peer.start().await;
     let mut clients = vec![Redis::connect(&address).await];
     for _ in 1..info_number(&mut clients[0], "maxclients").await {

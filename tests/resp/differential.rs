@@ -2,7 +2,7 @@
 //!
 //! `HENGE_TEST_SEED` selects another random sequence.
 
-use super::with_doors;
+use super::resp_cluster;
 use crate::harness::{Cluster, free_ports, tools, until};
 use crate::resp_client::Redis;
 use rand::rngs::ChaCha8Rng;
@@ -115,7 +115,7 @@ struct Pair {
 impl Pair {
     async fn start() -> Pair {
         // With four peers some keys are coordinated locally and others are forwarded.
-        let (cluster, addresses) = with_doors("resp-differential", 4, &["--sync", "never"]).await;
+        let (cluster, addresses) = resp_cluster("resp-differential", 4, &["--sync", "never"]).await;
         let port = free_ports(1).to_string();
         let mut command = Command::new("redis-server");
         command.args(["--bind", "127.0.0.1", "--port", &port, "--save", ""]).current_dir(cluster.folder.path());
@@ -127,24 +127,24 @@ impl Pair {
     }
 
     /// The replies of Redis and of henge. In `command`, `''` is an empty word and `x#3` is `xxx`.
-    async fn ask(&mut self, command: &str) -> (String, String) {
+    async fn call(&mut self, command: &str) -> (String, String) {
         let expand = |word: &str| match word.split_once('#') {
             Some((text, count)) => text.repeat(count.parse().expect("a count")),
             None => word.replace("''", ""),
         };
-        let words: Vec<String> = command.split(' ').map(expand).collect();
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        tokio::join!(self.redis.ask_words(&words), self.henge.ask_words(&words))
+        let args: Vec<String> = command.split(' ').map(expand).collect();
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        tokio::join!(self.redis.call_args(&args), self.henge.call_args(&args))
     }
 
     async fn reset(&mut self, resp3: bool) {
-        (self.redis.three, self.henge.three) = (false, false);
+        (self.redis.resp3, self.henge.resp3) = (false, false);
         self.compare("RESET").await;
-        self.redis.ask("FLUSHALL").await;
-        self.henge.ask(&format!("DEL {}", KEYS.join(" "))).await;
+        self.redis.call("FLUSHALL").await;
+        self.henge.call(&format!("DEL {}", KEYS.join(" "))).await;
         self.history.clear();
         if resp3 {
-            (self.redis.three, self.henge.three) = (true, true);
+            (self.redis.resp3, self.henge.resp3) = (true, true);
             self.compare("HELLO 3").await;
         }
     }
@@ -158,7 +158,7 @@ impl Pair {
     async fn compare(&mut self, command: &str) {
         let name = command.split(' ').next().expect("a name").to_lowercase();
         let started = Instant::now();
-        let (redis, henge) = self.ask(command).await;
+        let (redis, henge) = self.call(command).await;
         let agrees = match name.as_str() {
             _ if is_error(&redis) => {
                 henge.starts_with(redis.trim_end_matches('.'))
@@ -188,9 +188,9 @@ impl Pair {
             let expiry = format!("PEXPIRETIME {key}");
             if ["EX", "PX", "SETEX", "PSETEX", "EXPIRE", "PEXPIRE"].iter().any(has) {
                 // Each server read its clock at some point since `started`. Align them, to compare exactly from here on.
-                let (redis, henge) = self.ask(&expiry).await;
+                let (redis, henge) = self.call(&expiry).await;
                 if redis != henge && are_close(&redis, &henge, slack_ms(started)) {
-                    self.redis.ask(&format!("PEXPIREAT {key} {}", &henge[1..])).await;
+                    self.redis.call(&format!("PEXPIREAT {key} {}", &henge[1..])).await;
                 }
             }
             for probe in [expiry, format!("GET {key}"), format!("SMEMBERS {key}")] {
@@ -204,7 +204,7 @@ impl Pair {
             self.reset(false).await;
             let mut last = Default::default();
             for command in script.split("; ") {
-                last = self.ask(command).await;
+                last = self.call(command).await;
             }
             self.expect(last.0.starts_with(theirs) && last.1.starts_with(ours), &format!("{script} ({reason})"), last);
         }
@@ -212,7 +212,7 @@ impl Pair {
 
     /// Sends one word too few and, if the arity is fixed, one too many.
     async fn check_arity(&mut self, name: &str) {
-        let info = self.redis.ask(&format!("COMMAND INFO {name}")).await;
+        let info = self.redis.call(&format!("COMMAND INFO {name}")).await;
         let arity: isize = info.split(' ').nth(1).and_then(|arity| arity[1..].parse().ok()).expect("an arity");
         for arguments in [arity.abs() - 2, arity].into_iter().filter_map(|count| usize::try_from(count).ok()) {
             self.compare(&format!("{name}{}", " a".repeat(arguments))).await;
@@ -225,11 +225,11 @@ impl Pair {
         // Most commands use one key, so that it goes through many states.
         let hot = *KEYS.choose(rng).expect("a key");
         for _ in 0..count {
-            let words = TEMPLATES.choose(rng).expect("a template").split(' ').map(|word| match word {
+            let args = TEMPLATES.choose(rng).expect("a template").split(' ').map(|word| match word {
                 "$key" if rng.random_bool(0.6) => hot,
                 _ => choices(word).choose(rng).expect("a choice"),
             });
-            self.step(&words.collect::<Vec<_>>().join(" ")).await;
+            self.step(&args.collect::<Vec<_>>().join(" ")).await;
             if self.mismatches.len() > known {
                 return;
             }
@@ -265,7 +265,7 @@ async fn every_supported_command_behaves_as_in_redis() {
     }
     let seed = std::env::var("HENGE_TEST_SEED").map_or(1, |seed| seed.parse().expect("HENGE_TEST_SEED is a number"));
     let mut pair = Pair::start().await;
-    let supported = pair.henge.ask("COMMAND LIST").await;
+    let supported = pair.henge.call("COMMAND LIST").await;
     let supported: BTreeSet<String> = supported.trim_matches(['[', ']']).split(' ').map(str::to_string).collect();
     for name in &supported {
         pair.check_arity(name).await;

@@ -1,26 +1,26 @@
 //! The INFO fields that monitoring tools read.
 
-use super::{info_number, session, with_doors};
+use super::{assert_replies, info_number, resp_cluster};
 use crate::harness::process::run;
-use crate::harness::{says, tools, until};
+use crate::harness::{assert_contains, tools, until};
 use crate::resp_client::Redis;
 use std::process::Command;
 
 #[tokio::test]
 async fn info_reports_memory_and_expiring_keys() {
-    let (_cluster, addresses) = with_doors("resp-info", 1, &["--memory", "256MiB"]).await;
+    let (_cluster, addresses) = resp_cluster("resp-info", 1, &["--memory", "256MiB"]).await;
     let mut redis = Redis::connect(&addresses[0]).await;
-    session(&mut redis, &[("SET a v", "+OK"), ("SET b v EX 1000", "+OK"), ("INCR c", ":1"), ("EXPIRE c 1000", ":1")]).await;
-    says(&redis.ask("INFO keyspace").await, &["db0:keys=3,expires=2,"]);
-    session(&mut redis, &[("PERSIST b", ":1"), ("DEL a", ":1")]).await;
-    says(&redis.ask("INFO keyspace").await, &["db0:keys=2,expires=1,"]);
+    assert_replies(&mut redis, &[("SET a v", "+OK"), ("SET b v EX 1000", "+OK"), ("INCR c", ":1"), ("EXPIRE c 1000", ":1")]).await;
+    assert_contains(&redis.call("INFO keyspace").await, &["db0:keys=3,expires=2,"]);
+    assert_replies(&mut redis, &[("PERSIST b", ":1"), ("DEL a", ":1")]).await;
+    assert_contains(&redis.call("INFO keyspace").await, &["db0:keys=2,expires=1,"]);
     assert_eq!(info_number(&mut redis, "arch_bits").await, u64::from(usize::BITS));
     assert_eq!(info_number(&mut redis, "maxmemory").await, 256 << 20);
     let pid = info_number(&mut redis, "process_id").await.to_string();
     let arguments = ["-o", "rss=", "-p", &pid];
     if tools::available("ps", &arguments) {
         until("used_memory near the resident size", async || {
-            let resident = run(Command::new("ps").args(arguments)).await.said.trim().parse::<u64>().expect("KiB") << 10;
+            let resident = run(Command::new("ps").args(arguments)).await.stdout.trim().parse::<u64>().expect("KiB") << 10;
             (info_number(&mut redis, "used_memory").await.abs_diff(resident) < resident / 10).then_some(())
         })
         .await;

@@ -1,33 +1,33 @@
 //! A minimal Redis client over a raw socket. Responses are parsed by the independent `redis_protocol` crate.
 
-use redis_protocol::resp2::types::OwnedFrame as Two;
-use redis_protocol::resp3::types::OwnedFrame as Three;
+use redis_protocol::resp2::types::OwnedFrame as Resp2Frame;
+use redis_protocol::resp3::types::OwnedFrame as Resp3Frame;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Response timeout.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One connection.
 pub struct Redis {
     stream: TcpStream,
-    inbox: Vec<u8>,
+    read_buffer: Vec<u8>,
     /// Whether responses are parsed as RESP3.
-    pub three: bool,
+    pub resp3: bool,
 }
 
 impl Redis {
     pub async fn connect(address: &str) -> Redis {
         let stream = TcpStream::connect(address).await.expect("the door is open");
-        Redis { stream, inbox: Vec::new(), three: false }
+        Redis { stream, read_buffer: Vec::new(), resp3: false }
     }
 
     /// Sends bytes, ignoring errors: the server may reject them and close before the write finishes. Its response can still be
     /// read.
     pub async fn send(&mut self, bytes: &[u8]) {
-        let _ = timeout(PATIENCE, self.stream.write_all(bytes)).await.expect("the door reads in time");
+        let _ = timeout(TIMEOUT, self.stream.write_all(bytes)).await.expect("the door reads in time");
     }
 
     /// Half-closes the connection.
@@ -38,34 +38,34 @@ impl Redis {
     /// The next response, or `None` if the connection is closed.
     pub async fn next(&mut self) -> Option<String> {
         loop {
-            let taken = match self.three {
-                true => redis_protocol::resp3::decode::complete::decode(&self.inbox)
+            let decoded = match self.resp3 {
+                true => redis_protocol::resp3::decode::complete::decode(&self.read_buffer)
                     .expect("RESP 3")
-                    .map(|(frame, bytes)| (show_three(&frame), bytes)),
-                false => redis_protocol::resp2::decode::decode(&self.inbox)
+                    .map(|(frame, bytes)| (format_resp3(&frame), bytes)),
+                false => redis_protocol::resp2::decode::decode(&self.read_buffer)
                     .expect("RESP 2")
-                    .map(|(frame, bytes)| (show_two(&frame), bytes)),
+                    .map(|(frame, bytes)| (format_resp2(&frame), bytes)),
             };
-            if let Some((shown, bytes)) = taken {
-                self.inbox.drain(..bytes);
-                return Some(shown);
+            if let Some((formatted, bytes)) = decoded {
+                self.read_buffer.drain(..bytes);
+                return Some(formatted);
             }
-            let read = timeout(PATIENCE, self.stream.read_buf(&mut self.inbox)).await.expect("an answer in time");
+            let read = timeout(TIMEOUT, self.stream.read_buf(&mut self.read_buffer)).await.expect("an answer in time");
             if !read.is_ok_and(|read| read > 0) {
-                assert!(self.inbox.is_empty(), "cut off within an answer: {}", self.inbox.escape_ascii());
+                assert!(self.read_buffer.is_empty(), "cut off within an answer: {}", self.read_buffer.escape_ascii());
                 return None;
             }
         }
     }
 
     /// Sends a space-separated command and returns the response.
-    pub async fn ask(&mut self, command: &str) -> String {
-        self.ask_words(&command.split(' ').collect::<Vec<_>>()).await
+    pub async fn call(&mut self, command: &str) -> String {
+        self.call_args(&command.split(' ').collect::<Vec<_>>()).await
     }
 
     /// Sends a command and returns the response.
-    pub async fn ask_words(&mut self, words: &[&str]) -> String {
-        self.send(&encoded(words)).await;
+    pub async fn call_args(&mut self, args: &[&str]) -> String {
+        self.send(&encoded(args)).await;
         self.next().await.expect("an answer")
     }
 
@@ -73,19 +73,19 @@ impl Redis {
     pub async fn pipeline(&mut self, commands: &[String]) -> Vec<String> {
         let bytes: Vec<u8> = commands.iter().flat_map(|command| encoded(&command.split(' ').collect::<Vec<_>>())).collect();
         self.send(&bytes).await;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for _ in commands {
-            answers.push(self.next().await.expect("an answer"));
+            responses.push(self.next().await.expect("an answer"));
         }
-        assert_eq!(self.inbox, b"", "nobody has asked for this");
-        answers
+        assert_eq!(self.read_buffer, b"", "nobody has asked for this");
+        responses
     }
 }
 
 /// Encodes a command as a multibulk array.
-pub fn encoded(words: &[&str]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    words.iter().for_each(|word| bytes.extend(format!("${}\r\n{word}\r\n", word.len()).into_bytes()));
+pub fn encoded(args: &[&str]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
+    args.iter().for_each(|word| bytes.extend(format!("${}\r\n{word}\r\n", word.len()).into_bytes()));
     bytes
 }
 
@@ -93,35 +93,35 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn show_two(frame: &Two) -> String {
+fn format_resp2(frame: &Resp2Frame) -> String {
     match frame {
-        Two::SimpleString(text) => format!("+{}", self::text(text)),
-        Two::Error(text) => format!("-{text}"),
-        Two::Integer(number) => format!(":{number}"),
-        Two::BulkString(bytes) => text(bytes),
-        Two::Null => "nil".to_string(),
-        Two::Array(frames) => format!("[{}]", frames.iter().map(show_two).collect::<Vec<_>>().join(" ")),
+        Resp2Frame::SimpleString(text) => format!("+{}", self::text(text)),
+        Resp2Frame::Error(text) => format!("-{text}"),
+        Resp2Frame::Integer(number) => format!(":{number}"),
+        Resp2Frame::BulkString(bytes) => text(bytes),
+        Resp2Frame::Null => "nil".to_string(),
+        Resp2Frame::Array(frames) => format!("[{}]", frames.iter().map(format_resp2).collect::<Vec<_>>().join(" ")),
     }
 }
 
-fn show_three(frame: &Three) -> String {
-    let all = |frames: &mut dyn Iterator<Item = &Three>| frames.map(show_three).collect::<Vec<_>>();
+fn format_resp3(frame: &Resp3Frame) -> String {
+    let all = |frames: &mut dyn Iterator<Item = &Resp3Frame>| frames.map(format_resp3).collect::<Vec<_>>();
     match frame {
-        Three::SimpleString { data, .. } => format!("+{}", text(data)),
-        Three::SimpleError { data, .. } => format!("-{data}"),
-        Three::Number { data, .. } => format!(":{data}"),
-        Three::BlobString { data, .. } => text(data),
-        Three::VerbatimString { data, .. } => format!("text {}", text(data)),
-        Three::Null => "null".to_string(),
-        Three::Array { data, .. } => format!("[{}]", all(&mut data.iter()).join(" ")),
-        Three::Set { data, .. } => {
+        Resp3Frame::SimpleString { data, .. } => format!("+{}", text(data)),
+        Resp3Frame::SimpleError { data, .. } => format!("-{data}"),
+        Resp3Frame::Number { data, .. } => format!(":{data}"),
+        Resp3Frame::BlobString { data, .. } => text(data),
+        Resp3Frame::VerbatimString { data, .. } => format!("text {}", text(data)),
+        Resp3Frame::Null => "null".to_string(),
+        Resp3Frame::Array { data, .. } => format!("[{}]", all(&mut data.iter()).join(" ")),
+        Resp3Frame::Set { data, .. } => {
             let mut members = all(&mut data.iter());
             members.sort();
             format!("~[{}]", members.join(" "))
         }
-        Three::Map { data, .. } => {
+        Resp3Frame::Map { data, .. } => {
             let mut pairs: Vec<String> =
-                data.iter().map(|(name, value)| format!("{}={}", show_three(name), show_three(value))).collect();
+                data.iter().map(|(name, value)| format!("{}={}", format_resp3(name), format_resp3(value))).collect();
             pairs.sort();
             format!("{{{}}}", pairs.join(" "))
         }

@@ -1,7 +1,7 @@
 //! Space and write amplification under sustained overwrites.
 
-use crate::engine::{Engine, Written};
-use crate::{Args, TURN, disk_bytes, fill, names, value};
+use crate::engine::{Engine, BytesWritten};
+use crate::{Args, BATCH, disk_bytes, fill, names, value};
 use bytes::Bytes;
 use henge::message::SyncMode;
 use rand::rngs::ChaCha8Rng;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// Each round writes as much as the live data set.
 const ROUNDS: usize = 12;
 /// Idle periods in which the store can reclaim space. Disk usage is printed after each.
-const REST: [Duration; 3] = [Duration::from_secs(3), Duration::from_secs(7), Duration::from_secs(10)];
+const IDLE_PERIODS: [Duration; 3] = [Duration::from_secs(3), Duration::from_secs(7), Duration::from_secs(10)];
 
 /// Loads all keys, then issues that many writes per round, 90% of them to 10% of the keys.
 pub fn run(args: &Args) {
@@ -24,24 +24,24 @@ pub fn run(args: &Args) {
     fill(&mut engine, keys.iter().cloned(), &value);
     println!("Live: {} MB. All else in parts of that; the longest turn of the core for a disk job in ms.\n", live / 1_000_000);
     println!("| round | s | disk | written | log | images | copies | zeros | turn |\n|---|---|---|---|---|---|---|---|---|");
-    let part = |bytes: u64| bytes as f64 / live as f64;
-    let print = |what: &str, took: Duration, disk: u64, (from, to): (Written, Written), turn: Duration| {
+    let ratio = |bytes: u64| bytes as f64 / live as f64;
+    let print = |label: &str, elapsed: Duration, disk: u64, (from, to): (BytesWritten, BytesWritten), longest: Duration| {
         println!(
-            "| {what} | {:.1} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} |",
-            took.as_secs_f64(),
-            part(disk),
-            part(to.all() - from.all()),
-            part(to.log - from.log),
-            part(to.images - from.images),
-            part(to.copies - from.copies),
-            part(to.zeros - from.zeros),
-            turn.as_secs_f64() * 1_000.0
+            "| {label} | {:.1} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} |",
+            elapsed.as_secs_f64(),
+            ratio(disk),
+            ratio(to.all() - from.all()),
+            ratio(to.log - from.log),
+            ratio(to.checkpoints - from.checkpoints),
+            ratio(to.copies - from.copies),
+            ratio(to.zeros - from.zeros),
+            longest.as_secs_f64() * 1_000.0
         );
     };
     let loaded = engine.written;
-    print("load", Duration::ZERO, disk_bytes(&dir), (Written::default(), loaded), std::mem::take(&mut engine.longest));
+    print("load", Duration::ZERO, disk_bytes(&dir), (BytesWritten::default(), loaded), std::mem::take(&mut engine.longest));
     for round in 1..=ROUNDS {
-        let (begun, before, mut most) = (Instant::now(), engine.written, 0);
+        let (started, before, mut peak) = (Instant::now(), engine.written, 0);
         for number in 0..keys.len() {
             let hot = keys.len() / 10;
             let at = match random.next_u64() % 10 {
@@ -49,22 +49,22 @@ pub fn run(args: &Args) {
                 _ => random.next_u64() as usize % hot,
             };
             engine.put(&keys[at], &value);
-            if number % TURN == TURN - 1 {
-                engine.turn();
+            if number % BATCH == BATCH - 1 {
+                engine.poll();
             }
             if number % (keys.len() / 8) == 0 {
-                most = disk_bytes(&dir).max(most);
+                peak = disk_bytes(&dir).max(peak);
             }
         }
-        print(&round.to_string(), begun.elapsed(), most, (before, engine.written), std::mem::take(&mut engine.longest));
+        print(&round.to_string(), started.elapsed(), peak, (before, engine.written), std::mem::take(&mut engine.longest));
     }
-    for rest in REST {
-        let (begun, before) = (Instant::now(), engine.written);
-        while begun.elapsed() < rest {
-            engine.turn();
+    for idle in IDLE_PERIODS {
+        let (started, before) = (Instant::now(), engine.written);
+        while started.elapsed() < idle {
+            engine.poll();
             std::thread::sleep(Duration::from_millis(1));
         }
-        print("rest", rest, disk_bytes(&dir), (before, engine.written), std::mem::take(&mut engine.longest));
+        print("rest", idle, disk_bytes(&dir), (before, engine.written), std::mem::take(&mut engine.longest));
     }
     let all = (engine.written.all() - loaded.all()) as f64 / (live * ROUNDS as u64) as f64;
     println!("\nWrite amplification over all rounds: {all:.2}");

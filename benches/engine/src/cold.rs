@@ -44,15 +44,15 @@ pub fn run(args: &Args) {
     let reads = args.count / KEYS_PER_READ;
     let mut rounds = Vec::new();
     for _ in 0..args.rounds {
-        forget(&log);
-        let asked: Vec<Bytes> = (0..reads).map(|_| keys[random.next_u64() as usize % keys.len()].clone()).collect();
-        let begun = Instant::now();
-        assert_eq!(engine.get_all(&asked, GETS), reads, "all are there");
-        let ours = reads as f64 / begun.elapsed().as_secs_f64();
-        forget(&log);
-        let begun = Instant::now();
+        evict_page_cache(&log);
+        let requested: Vec<Bytes> = (0..reads).map(|_| keys[random.next_u64() as usize % keys.len()].clone()).collect();
+        let started = Instant::now();
+        assert_eq!(engine.get_all(&requested, GETS), reads, "all are there");
+        let ours = reads as f64 / started.elapsed().as_secs_f64();
+        evict_page_cache(&log);
+        let started = Instant::now();
         read(&files, args.value, reads, random.next_u64());
-        rounds.push((ours, reads as f64 / begun.elapsed().as_secs_f64()));
+        rounds.push((ours, reads as f64 / started.elapsed().as_secs_f64()));
     }
     println!("| cold gets, beside {DEPTH} plain reads at a time | henge /s | plain reads /s | ratio |\n|---|---|---|---|");
     for (number, (ours, plain)) in rounds.iter().enumerate() {
@@ -63,8 +63,8 @@ pub fn run(args: &Args) {
 
 /// Evicts a directory's files from the page cache.
 #[cfg(target_os = "linux")]
-fn forget(folder: &Path) {
-    for entry in std::fs::read_dir(folder).expect("it is there").flatten() {
+fn evict_page_cache(dir: &Path) {
+    for entry in std::fs::read_dir(dir).expect("it is there").flatten() {
         let file = File::open(entry.path()).expect("it can be read");
         file.sync_all().expect("it can be synced");
         fadvise(&file, 0, None, Advice::DontNeed).expect("the system takes advice");
@@ -72,7 +72,7 @@ fn forget(folder: &Path) {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn forget(_: &Path) {
+fn evict_page_cache(_: &Path) {
     let purged = std::process::Command::new("purge").status().is_ok_and(|status| status.success());
     assert!(purged, "cold reads need an empty page cache, and `purge` failed; run as root");
 }

@@ -24,28 +24,28 @@ pub struct Engine {
     files: OpenFiles<FileDisk>,
     threads: DiskThreads,
     done: UnboundedReceiver<DiskDone>,
-    under_way: usize,
-    pub written: Written,
+    in_flight: usize,
+    pub written: BytesWritten,
     /// Longest time that the core spent handling a disk completion.
     pub longest: Duration,
 }
 
 /// Bytes submitted to the disk since the store was opened.
 #[derive(Clone, Copy, Default)]
-pub struct Written {
+pub struct BytesWritten {
     pub log: u64,
-    pub images: u64,
+    pub checkpoints: u64,
     pub copies: u64,
     pub zeros: u64,
 }
 
-impl Written {
+impl BytesWritten {
     fn count(&mut self, job: &DiskJob) {
         match job {
             DiskJob::Write(job) => self.log += job.bytes.len() as u64,
-            DiskJob::StoreImage(job) => self.images += (job.bytes.len() + job.spare.as_ref().map_or(0, |spare| spare.len())) as u64,
+            DiskJob::StoreImage(job) => self.checkpoints += (job.bytes.len() + job.spare.as_ref().map_or(0, |spare| spare.len())) as u64,
             // The manifest is written twice.
-            DiskJob::StoreManifest(job) => self.images += 2 * job.bytes.len() as u64,
+            DiskJob::StoreManifest(job) => self.checkpoints += 2 * job.bytes.len() as u64,
             DiskJob::Copy(job) => self.copies += job.records.iter().map(|(_, size)| u64::from(*size)).sum::<u64>(),
             DiskJob::Prepare(job) if job.of.is_none() && job.with_zeros => self.zeros += job.segment.size,
             _ => {}
@@ -53,7 +53,7 @@ impl Written {
     }
 
     pub fn all(&self) -> u64 {
-        self.log + self.images + self.copies + self.zeros
+        self.log + self.checkpoints + self.copies + self.zeros
     }
 }
 
@@ -88,14 +88,14 @@ impl Engine {
             files: OpenFiles::default(),
             threads,
             done,
-            under_way: 0,
-            written: Written::default(),
+            in_flight: 0,
+            written: BytesWritten::default(),
             longest: Duration::ZERO,
         }
     }
 
     /// Prefetches the next batch's data into the CPU cache.
-    pub fn look_ahead(&self, keys: &[Bytes], are_read: bool) {
+    pub fn prefetch(&self, keys: &[Bytes], are_read: bool) {
         self.store.look_ahead(keys.iter().map(|key| Some((partition_of(key), &key[..], are_read))));
     }
 
@@ -133,18 +133,18 @@ impl Engine {
     /// Reads keys with up to `depth` disk reads in flight, batching and prefetching as a peer does. Returns the number of values
     /// found.
     pub fn get_all(&mut self, keys: &[Bytes], depth: usize) -> usize {
-        let (mut found, mut asked, mut waiting) = (0, 0, 0);
+        let (mut found, mut requested, mut waiting) = (0, 0, 0);
         let mut records = Vec::new();
-        while asked < keys.len() || waiting > 0 {
-            if asked == keys.len() || waiting == depth {
+        while requested < keys.len() || waiting > 0 {
+            if requested == keys.len() || waiting == depth {
                 assert!(self.done.blocking_recv_many(&mut records, depth) > 0, "the threads run");
             }
             let tickets = records.iter().map(|done| match done {
                 DiskDone::Read(record) => record.ticket as usize,
                 _ => panic!("nothing else was asked for"),
             });
-            let until = keys.len().min(asked + depth - waiting);
-            self.store.look_ahead(tickets.chain(asked..until).map(|at| Some((partition_of(&keys[at]), &keys[at][..], false))));
+            let until = keys.len().min(requested + depth - waiting);
+            self.store.look_ahead(tickets.chain(requested..until).map(|at| Some((partition_of(&keys[at]), &keys[at][..], false))));
             waiting -= records.len();
             for done in records.drain(..) {
                 let event = self.store.on_disk(done);
@@ -152,7 +152,7 @@ impl Engine {
                 let key = &keys[ticket as usize];
                 found += self.store.read(partition_of(key), key).expect("its record has just been read").0.versions().len();
             }
-            for at in asked..until {
+            for at in requested..until {
                 match self.store.read(partition_of(&keys[at]), &keys[at]) {
                     Ok((entry, _)) => found += entry.versions().len(),
                     Err(StoreError::Cold(location)) => {
@@ -163,27 +163,27 @@ impl Engine {
                     Err(error) => panic!("it cannot be read: {error:?}"),
                 }
             }
-            asked = until;
+            requested = until;
         }
         found
     }
 
     /// Handles completions and submits new jobs. Blocks only where a peer would reject writes.
-    pub fn turn(&mut self) {
+    pub fn poll(&mut self) {
         while let Ok(done) = self.done.try_recv() {
             self.take(done);
         }
-        self.hand_over();
+        self.submit_jobs();
         while self.store.pending_bytes() > PENDING_BYTES_MAX {
             self.wait();
         }
     }
 
     /// Waits until all writes have reached the OS or are durable, according to the sync mode.
-    pub fn settle(&mut self) {
+    pub fn flush(&mut self) {
         loop {
-            self.hand_over();
-            match self.under_way {
+            self.submit_jobs();
+            match self.in_flight {
                 0 if self.store.pending_bytes() == 0 => return,
                 _ => self.wait(),
             }
@@ -194,10 +194,10 @@ impl Engine {
     pub fn stop(mut self) {
         self.store.stop();
         while !self.store.is_stopped() {
-            self.hand_over();
+            self.submit_jobs();
             self.wait();
         }
-        self.settle();
+        self.flush();
         drop(self.threads);
         // The disk threads hold the directory lock until they exit.
         while Arc::strong_count(&self.disk) > 1 {
@@ -206,33 +206,33 @@ impl Engine {
     }
 
     fn wait(&mut self) {
-        if self.under_way > 0 {
+        if self.in_flight > 0 {
             let done = self.done.blocking_recv().expect("the threads run");
             self.take(done);
         } else {
             // The next batch is not due yet.
             std::thread::sleep(Duration::from_millis(1));
         }
-        self.hand_over();
+        self.submit_jobs();
     }
 
     fn take(&mut self, done: DiskDone) {
-        self.under_way -= 1;
-        let begun = Instant::now();
+        self.in_flight -= 1;
+        let started = Instant::now();
         let event = self.store.on_disk(done);
-        self.longest = self.longest.max(begun.elapsed());
+        self.longest = self.longest.max(started.elapsed());
         assert!(!matches!(event, DiskEvent::Lost { .. } | DiskEvent::Failed { .. }), "the disk works: {event:?}");
     }
 
-    fn hand_over(&mut self) {
+    fn submit_jobs(&mut self) {
         let now = wall_ms();
         if let Some(job) = self.store.take_log_write(now) {
-            self.under_way += 1;
+            self.in_flight += 1;
             self.written.count(&job);
             assert!(self.threads.write_log(job), "the thread runs");
         }
         while let Some(job) = self.store.take_background_job(now, now) {
-            self.under_way += 1;
+            self.in_flight += 1;
             self.written.count(&job);
             assert!(self.threads.run(job), "the threads run");
         }

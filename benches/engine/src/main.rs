@@ -30,14 +30,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const CACHE_BYTES: usize = 1 << 30;
 /// Operations per batch. Like a peer, the benchmark prefetches a batch, applies it, then submits disk jobs.
-const TURN: usize = 64;
+const BATCH: usize = 64;
 
 #[derive(Parser)]
 #[command(version, about = "henge's storage engine beside others")]
 struct Args {
     /// Benchmark to run
     #[arg(value_enum)]
-    what: What,
+    what: Benchmark,
     /// Number of keys
     #[arg(long, default_value_t = 1_000_000)]
     count: usize,
@@ -56,7 +56,7 @@ struct Args {
 }
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq)]
-enum What {
+enum Benchmark {
     Puts,
     Gets,
     Cold,
@@ -75,11 +75,11 @@ fn main() {
     args.dir.push("bench-engine");
     let _ = std::fs::remove_dir_all(&args.dir);
     match args.what {
-        What::Puts => puts(&args),
-        What::Gets => gets(&args),
-        What::Cold => cold::run(&args),
-        What::Keys => keys(&args),
-        What::Churn => churn::run(&args),
+        Benchmark::Puts => puts(&args),
+        Benchmark::Gets => gets(&args),
+        Benchmark::Cold => cold::run(&args),
+        Benchmark::Keys => keys(&args),
+        Benchmark::Churn => churn::run(&args),
     }
     let _ = std::fs::remove_dir_all(&args.dir);
 }
@@ -104,10 +104,10 @@ fn value(args: &Args) -> Bytes {
     Bytes::from(value)
 }
 
-fn median(figures: impl Iterator<Item = f64>) -> f64 {
-    let mut figures: Vec<f64> = figures.collect();
-    figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
+fn median(samples: impl Iterator<Item = f64>) -> f64 {
+    let mut samples: Vec<f64> = samples.collect();
+    samples.sort_by(f64::total_cmp);
+    samples[samples.len() / 2]
 }
 
 fn table(what: &str, rounds: &[(f64, f64)]) {
@@ -129,12 +129,12 @@ fn open_fjall(dir: &Path) -> (Database, Keyspace) {
 fn fill(engine: &mut Engine, keys: impl Iterator<Item = Bytes>, value: &Bytes) {
     let mut keys = keys.peekable();
     while keys.peek().is_some() {
-        let turn: Vec<Bytes> = keys.by_ref().take(TURN).collect();
-        engine.look_ahead(&turn, false);
-        turn.iter().for_each(|key| engine.put(key, value));
-        engine.turn();
+        let batch: Vec<Bytes> = keys.by_ref().take(BATCH).collect();
+        engine.prefetch(&batch, false);
+        batch.iter().for_each(|key| engine.put(key, value));
+        engine.poll();
     }
-    engine.settle();
+    engine.flush();
 }
 
 fn puts(args: &Args) {
@@ -144,17 +144,17 @@ fn puts(args: &Args) {
     for round in 0..args.rounds as u64 {
         let _ = std::fs::remove_dir_all(&ours);
         let mut engine = Engine::open(&ours, SyncMode::Never, 64 << 20);
-        engine.settle();
-        let begun = Instant::now();
+        engine.flush();
+        let started = Instant::now();
         fill(&mut engine, names(args, round), &value);
-        let henge = args.count as f64 / begun.elapsed().as_secs_f64();
+        let henge = args.count as f64 / started.elapsed().as_secs_f64();
         drop(engine);
         let (database, keyspace) = open_fjall(&theirs);
-        let begun = Instant::now();
+        let started = Instant::now();
         for key in names(args, round) {
             keyspace.insert(&key[..], &value[..]).expect("fjall writes");
         }
-        rounds.push((henge, args.count as f64 / begun.elapsed().as_secs_f64()));
+        rounds.push((henge, args.count as f64 / started.elapsed().as_secs_f64()));
         drop((keyspace, database));
     }
     table("puts", &rounds);
@@ -170,24 +170,24 @@ fn gets(args: &Args) {
         keyspace.insert(&key[..], &value[..]).expect("fjall writes");
     }
     let mut random = ChaCha8Rng::seed_from_u64(9);
-    let mut some = || (0..args.count).map(|_| keys[random.next_u64() as usize % keys.len()].clone()).collect::<Vec<_>>();
+    let mut sample = || (0..args.count).map(|_| keys[random.next_u64() as usize % keys.len()].clone()).collect::<Vec<_>>();
     let mut rounds = Vec::new();
     // Round 0 reads every key to warm the caches.
     for round in 0..=args.rounds {
-        let asked = if round == 0 { keys.clone() } else { some() };
-        let begun = Instant::now();
-        let found = |turn: &[Bytes]| {
-            engine.look_ahead(turn, true);
-            turn.iter().filter(|key| engine.get(key).is_some_and(|found| found.len() == value.len())).count()
+        let requested = if round == 0 { keys.clone() } else { sample() };
+        let started = Instant::now();
+        let found = |batch: &[Bytes]| {
+            engine.prefetch(batch, true);
+            batch.iter().filter(|key| engine.get(key).is_some_and(|found| found.len() == value.len())).count()
         };
-        let found: usize = asked.chunks(TURN).map(found).sum();
-        let henge = asked.len() as f64 / begun.elapsed().as_secs_f64();
-        let begun = Instant::now();
+        let found: usize = requested.chunks(BATCH).map(found).sum();
+        let henge = requested.len() as f64 / started.elapsed().as_secs_f64();
+        let started = Instant::now();
         let theirs =
-            asked.iter().filter(|key| keyspace.get(&key[..]).expect("fjall reads").is_some_and(|found| found.len() == value.len()));
-        assert_eq!((found, theirs.count()), (asked.len(), asked.len()), "all are there");
+            requested.iter().filter(|key| keyspace.get(&key[..]).expect("fjall reads").is_some_and(|found| found.len() == value.len()));
+        assert_eq!((found, theirs.count()), (requested.len(), requested.len()), "all are there");
         if round > 0 {
-            rounds.push((henge, asked.len() as f64 / begun.elapsed().as_secs_f64()));
+            rounds.push((henge, requested.len() as f64 / started.elapsed().as_secs_f64()));
         }
     }
     table("gets", &rounds);
@@ -214,21 +214,21 @@ fn keys(args: &Args) {
     let mut engine = Engine::open(&dir, SyncMode::Never, 1 << 20);
     let before = resident();
     for round in 0..4 {
-        let begun = Instant::now();
+        let started = Instant::now();
         fill(&mut engine, names(args, 1), &value);
-        let (took, memory) = (begun.elapsed().as_secs_f64(), resident().saturating_sub(before + key_bytes));
+        let (elapsed, memory) = (started.elapsed().as_secs_f64(), resident().saturating_sub(before + key_bytes));
         let what = if round == 0 { "written".to_string() } else { format!("overwritten {round}") };
         println!(
-            "| {what} | {took:.1} | {:.1} | {:.2} | |",
+            "| {what} | {elapsed:.1} | {:.1} | {:.2} | |",
             memory as f64 / args.count as f64,
             disk_bytes(&dir) as f64 / live_bytes as f64
         );
         if round == 0 || round == 3 {
             engine.stop();
-            let begun = Instant::now();
+            let started = Instant::now();
             engine = Engine::open(&dir, SyncMode::Never, 1 << 20);
-            let took = begun.elapsed().as_secs_f64();
-            let begun = Instant::now();
+            let elapsed = started.elapsed().as_secs_f64();
+            let started = Instant::now();
             let (mut after, mut scanned) = (Vec::new(), 0);
             for partition in 0..256u16 {
                 after.clear();
@@ -244,11 +244,11 @@ fn keys(args: &Args) {
                 }
             }
             assert_eq!(scanned, args.count, "all keys are there");
-            let rate = scanned as f64 / begun.elapsed().as_secs_f64();
-            println!("| started | {took:.2} | | {:.2} | {rate:.0} |", disk_bytes(&dir) as f64 / live_bytes as f64);
+            let rate = scanned as f64 / started.elapsed().as_secs_f64();
+            println!("| started | {elapsed:.2} | | {:.2} | {rate:.0} |", disk_bytes(&dir) as f64 / live_bytes as f64);
         }
     }
     let mut random = ChaCha8Rng::seed_from_u64(5);
-    let some: Vec<Bytes> = names(args, 1).filter(|_| random.next_u64() % 1_000 == 0).collect();
-    assert!(some.iter().all(|key| engine.get(key).as_ref() == Some(&value)), "what was written is there");
+    let sample: Vec<Bytes> = names(args, 1).filter(|_| random.next_u64() % 1_000 == 0).collect();
+    assert!(sample.iter().all(|key| engine.get(key).as_ref() == Some(&value)), "what was written is there");
 }

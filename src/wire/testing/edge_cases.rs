@@ -3,7 +3,7 @@
 use super::*;
 
 /// Values with a content type: in a put, in a read result, and as a sibling. Also part of the golden file.
-pub(in crate::wire) fn typed() -> Vec<Said> {
+pub(in crate::wire) fn typed() -> Vec<Sample> {
     let id = 0x0102_0304_0506_0708;
     let typed = |content_type, bytes: &[u8]| Typed::new(content_type, bytes).expect("a content type");
     let body = Body::Typed(typed("text/plain", b"hi"));
@@ -11,20 +11,20 @@ pub(in crate::wire) fn typed() -> Vec<Said> {
     let values = vec![Value::Typed(typed("a/b; c=\"d\"", b"")), Value::Bytes(Bytes::new())];
     let conflicts = vec![Conflict { path: String::new(), values }];
     vec![
-        Said::Request(id, Request::Put(Put { body, ..put() })),
-        Said::Reply(id, Reply::Found(Found { value, conflicts: vec![], ..found() })),
-        Said::Reply(id, Reply::Found(Found { value: None, conflicts, ..found() })),
+        Sample::Request(id, Request::Put(Put { body, ..put() })),
+        Sample::Reply(id, Reply::Found(Found { value, conflicts: vec![], ..found() })),
+        Sample::Reply(id, Reply::Found(Found { value: None, conflicts, ..found() })),
     ]
 }
 
 /// Every kind, plus the remaining inner variants, empty values, maximum numbers, and a forwarded copy of every request and
 /// response.
-pub(in crate::wire) fn all() -> Vec<Said> {
+pub(in crate::wire) fn all() -> Vec<Sample> {
     let mut all = one_of_each();
     all.extend(typed());
     let empty = Bytes::new();
     let big = Dot { actor: Actor(u64::MAX), counter: u64::MAX };
-    all.push(Said::Hello(Hello {
+    all.push(Sample::Hello(Hello {
         versions: Versions { min: 1, max: u16::MAX },
         has_secret: false,
         nonce: [0xff; 16],
@@ -40,19 +40,19 @@ pub(in crate::wire) fn all() -> Vec<Said> {
         address: String::new(),
         name: String::new(),
     };
-    all.push(Said::Hello(Hello {
+    all.push(Sample::Hello(Hello {
         versions: Versions { min: 0, max: 1 },
         has_secret: false,
         nonce: [0; 16],
         role: Role::Peer(identity),
     }));
-    all.push(Said::Refused(Refused { code: RefusalCode::Other(200), message: "later".into() }));
+    all.push(Sample::Refused(Refused { code: RefusalCode::Other(200), message: "later".into() }));
     let first = Some(Attempt { member: MemberId(u128::MAX), start: Start(u32::MAX) });
     for retry in [None, Some(Retry { session: 0, number: 0, first: None }), Some(Retry { session: u64::MAX, number: 1, first })] {
         let (key, context) = (Bytes::from(vec![0xc0; 4_096]), Bytes::from(vec![7; 300]));
         let body = Body::Bytes(Bytes::from(vec![1; 70_000]));
         let w = Quorum::Exactly(254);
-        all.push(Said::Request(
+        all.push(Sample::Request(
             u64::MAX,
             Request::Put(Put {
                 key,
@@ -67,10 +67,10 @@ pub(in crate::wire) fn all() -> Vec<Said> {
             }),
         ));
     }
-    all.push(Said::Request(0, Request::Put(Put { key: empty.clone(), body: Body::Bytes(empty.clone()), ..put() })));
+    all.push(Sample::Request(0, Request::Put(Put { key: empty.clone(), body: Body::Bytes(empty.clone()), ..put() })));
     let merge = PatchBody::Merge { json: Bytes::from_static(b"{}") };
     let (key, w) = (empty.clone(), Quorum::All);
-    all.push(Said::Request(
+    all.push(Sample::Request(
         1,
         Request::Update(Update {
             key,
@@ -92,16 +92,16 @@ pub(in crate::wire) fn all() -> Vec<Said> {
     for patch in patches {
         let (key, context) = (empty.clone(), empty.clone());
         let update = Update { key, patch, context, w, deadline_ms: 1, retry: None, strict: true, ttl_ms: 0 };
-        all.push(Said::Request(1, Request::Update(update)));
+        all.push(Sample::Request(1, Request::Update(update)));
     }
-    all.push(Said::Request(1, Request::Expire(Expire { expiry_ms: u64::MAX, retry: None, ..expire() })));
+    all.push(Sample::Request(1, Request::Expire(Expire { expiry_ms: u64::MAX, retry: None, ..expire() })));
     let counter = Value::Counter(Bytes::from_static(b"-170141183460469231731687303715884105728"));
     let values = vec![counter, Value::Set(Members::of([&b""[..], b"\xff"])), Value::Set(Members::default())];
     for value in values.clone() {
-        all.push(Said::Reply(1, Reply::Found(Found { value: Some(value), conflicts: vec![], expiry_ms: u64::MAX, ..found() })));
+        all.push(Sample::Reply(1, Reply::Found(Found { value: Some(value), conflicts: vec![], expiry_ms: u64::MAX, ..found() })));
     }
     let conflict = Conflict { path: String::new(), values };
-    all.push(Said::Reply(1, Reply::Found(Found { value: None, conflicts: vec![conflict], expiry_ms: 0, ..found() })));
+    all.push(Sample::Reply(1, Reply::Found(Found { value: None, conflicts: vec![conflict], expiry_ms: 0, ..found() })));
     let receipt = Receipt {
         coordinator: attempt(),
         acks: smallvec![],
@@ -110,30 +110,30 @@ pub(in crate::wire) fn all() -> Vec<Said> {
         context: empty.clone(),
         stood_in: vec![],
     };
-    all.push(Said::Reply(1, Reply::Written(receipt)));
-    all.push(Said::Reply(1, Reply::Found(Found { value: None, agreed: 255, dots: Default::default(), ..found() })));
-    all.push(Said::Reply(1, Reply::Found(Found { value: Some(Value::Bytes(empty.clone())), conflicts: vec![], ..found() })));
+    all.push(Sample::Reply(1, Reply::Written(receipt)));
+    all.push(Sample::Reply(1, Reply::Found(Found { value: None, agreed: 255, dots: Default::default(), ..found() })));
+    all.push(Sample::Reply(1, Reply::Found(Found { value: Some(Value::Bytes(empty.clone())), conflicts: vec![], ..found() })));
     let conflict = Conflict { path: "é".repeat(40), values: vec![Value::Bytes(Bytes::from(vec![0; 66_000])); 3] };
-    all.push(Said::Reply(1, Reply::Found(Found { value: None, conflicts: vec![conflict; 2], ..found() })));
-    all.push(Said::Reply(1, Reply::Listed(Listed { keys: vec![], more: false, resume_after: empty.clone() })));
+    all.push(Sample::Reply(1, Reply::Found(Found { value: None, conflicts: vec![conflict; 2], ..found() })));
+    all.push(Sample::Reply(1, Reply::Listed(Listed { keys: vec![], more: false, resume_after: empty.clone() })));
     for number in 1..=9 {
         let kind = FailureKind::try_from(number).expect("nine kinds");
-        all.push(Said::Reply(1, Reply::Failed(Failure { kind, ..failure() })));
+        all.push(Sample::Reply(1, Reply::Failed(Failure { kind, ..failure() })));
     }
     let operation = OperationId(u64::MAX);
     let refused = Some("no room".to_string());
-    all.push(Said::Message(Message::Applied(Applied {
+    all.push(Sample::Message(Message::Applied(Applied {
         operations: smallvec![operation, OperationId(7), OperationId(6)],
         sync: SyncMode::Interval(u32::MAX),
         uncovered: Default::default(),
         refused,
         complete: false,
     })));
-    all.push(Said::Message(Message::Apply(Apply {
+    all.push(Sample::Message(Message::Apply(Apply {
         operation,
         key: empty.clone(),
         entry: empty,
-        naming: Naming::Nothing,
+        naming: DotReport::Nothing,
         owed: vec![],
         relief: false,
     })));
@@ -143,28 +143,28 @@ pub(in crate::wire) fn all() -> Vec<Said> {
     let keys = vec![longest.clone(), longest.slice(..200), longest.clone(), Bytes::new()];
     let prefixes = vec![Prefix { bytes: longest.to_vec(), odd: false }, Prefix { bytes: vec![0x10], odd: true }];
     all.extend([
-        comparing(Comparing::Compare(Compare { pull, partition: u16::MAX, known: 0, snapshot: u64::MAX, page: u32::MAX })),
-        comparing(Comparing::Compared(none)),
-        comparing(Comparing::Walk(Walk { pull, ask: u32::MAX, partition: 0, prefixes })),
-        comparing(Comparing::Walk(Walk { pull, ask: 0, partition: 0, prefixes: vec![] })),
-        comparing(Comparing::Walked(Walked { pull, ask: 0, steps: vec![] })),
-        comparing(Comparing::Walked(Walked {
+        exchange(ExchangeMessage::Compare(Compare { pull, partition: u16::MAX, known: 0, snapshot: u64::MAX, page: u32::MAX })),
+        exchange(ExchangeMessage::Compared(none)),
+        exchange(ExchangeMessage::Walk(Walk { pull, ask: u32::MAX, partition: 0, prefixes })),
+        exchange(ExchangeMessage::Walk(Walk { pull, ask: 0, partition: 0, prefixes: vec![] })),
+        exchange(ExchangeMessage::Walked(Walked { pull, ask: 0, steps: vec![] })),
+        exchange(ExchangeMessage::Walked(Walked {
             pull,
             ask: 0,
             steps: vec![
                 Step::Keys(vec![]),
                 Step::Keys(vec![(longest, 0)]),
-                Step::Sums { beyond: vec![15; 300], own: None, sums: (0..16).map(|half| (half, u64::MAX)).collect() },
+                Step::Sums { beyond: vec![15; 300], own: None, sums: (0..16).map(|nibble| (nibble, u64::MAX)).collect() },
                 Step::Sums { beyond: vec![], own: None, sums: vec![] },
             ],
         })),
-        comparing(Comparing::FetchEntries(FetchEntries { pull, ask: 0, partition: 0, known: 0, keys })),
-        comparing(Comparing::Entries(Entries { pull, ask: 0, digest: 0, clock: None, entries: vec![], unreadable: vec![] })),
+        exchange(ExchangeMessage::FetchEntries(FetchEntries { pull, ask: 0, partition: 0, known: 0, keys })),
+        exchange(ExchangeMessage::Entries(Entries { pull, ask: 0, digest: 0, clock: None, entries: vec![], unreadable: vec![] })),
     ]);
     let longest = MemberRecord {
         member: MemberId(u128::MAX),
         actor: Actor(u64::MAX),
-        ended: vec![EndedActor { actor: Actor(u64::MAX), last: Start(u32::MAX) }; crate::limits::ENDED_ACTORS_MAX],
+        ended: vec![RetiredActor { actor: Actor(u64::MAX), last: Start(u32::MAX) }; crate::limits::ENDED_ACTORS_MAX],
         start: Start(u32::MAX),
         nonce: u64::MAX,
         incarnation: u32::MAX,
@@ -172,14 +172,14 @@ pub(in crate::wire) fn all() -> Vec<Said> {
         address: "a".repeat(crate::limits::MEMBER_ADDRESS_BYTES_MAX),
         incomplete: u32::MAX,
     };
-    let standing = Standing { member: MemberId(0), record: longest.rank(), dead: Some(longest.rank()) };
-    all.push(gossip(Gossip::Tell { news: vec![News::Record(Box::new(longest)); 40] }));
-    all.push(gossip(Gossip::Compare { standings: vec![standing; crate::limits::MEMBERS_MAX] }));
+    let summary = MemberSummary { member: MemberId(0), record: longest.rank(), dead: Some(longest.rank()) };
+    all.push(gossip(Gossip::Tell { news: vec![Broadcast::Record(Box::new(longest)); 40] }));
+    all.push(gossip(Gossip::Compare { standings: vec![summary; crate::limits::MEMBERS_MAX] }));
     all.push(gossip(Gossip::Probe(Probe { number: u64::MAX, wall_ms: u64::MAX, digest: u64::MAX, news: vec![] })));
-    for said in all.clone() {
-        match said {
-            Said::Request(_, request) => all.push(Said::Message(Message::Forward(Box::new(Forward { operation, request })))),
-            Said::Reply(_, reply) => all.push(Said::Message(Message::Forwarded(Box::new(Forwarded { operation, reply })))),
+    for sample in all.clone() {
+        match sample {
+            Sample::Request(_, request) => all.push(Sample::Message(Message::Forward(Box::new(Forward { operation, request })))),
+            Sample::Reply(_, reply) => all.push(Sample::Message(Message::Forwarded(Box::new(Forwarded { operation, reply })))),
             _ => {}
         }
     }

@@ -10,13 +10,13 @@ use crate::message::*;
 use crate::ring::{Change, ClusterId, Founder, MemberId, PartitionId};
 use crate::vclock::{Actor, Dot, Path, Seen, Start, Timestamp};
 use bytes::{Bytes, BytesMut};
-use peers::{comparing, fences, gossip, probe, pull, rank, record};
+use peers::{exchange, fences, gossip, probe, pull, rank, record};
 use smallvec::smallvec;
 use std::sync::Arc;
 
 /// Any decoded frame.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Said {
+pub(super) enum Sample {
     Hello(Hello),
     Proof([u8; PROOF_BYTES]),
     Refused(Refused),
@@ -25,38 +25,38 @@ pub(super) enum Said {
     Message(Message),
 }
 
-pub(super) fn encode(said: &Said) -> BytesMut {
+pub(super) fn encode(sample: &Sample) -> BytesMut {
     let mut out = BytesMut::new();
-    match said {
-        Said::Hello(hello) => encode_hello(hello, &mut out),
-        Said::Proof(proof) => encode_proof(proof, &mut out),
-        Said::Refused(refused) => encode_refused(refused, &mut out),
-        Said::Request(id, request) => encode_request(*id, request, &mut out),
-        Said::Reply(id, reply) => encode_reply(*id, reply, &mut out),
-        Said::Message(message) => encode_message(message, &mut out),
+    match sample {
+        Sample::Hello(hello) => encode_hello(hello, &mut out),
+        Sample::Proof(proof) => encode_proof(proof, &mut out),
+        Sample::Refused(refused) => encode_refused(refused, &mut out),
+        Sample::Request(id, request) => encode_request(*id, request, &mut out),
+        Sample::Reply(id, reply) => encode_reply(*id, reply, &mut out),
+        Sample::Message(message) => encode_message(message, &mut out),
     }
     .expect("samples fit a frame");
     out
 }
 
 /// Runs every decoder on a frame and asserts that at most one recognises its kind.
-pub(super) fn decode(frame: &Frame) -> Result<Said, WireError> {
-    let mut taken = Vec::new();
+pub(super) fn decode(frame: &Frame) -> Result<Sample, WireError> {
+    let mut decoded = Vec::new();
     let mut refused = Vec::new();
-    let mut note = |result: Result<Said, WireError>| match result {
-        Ok(said) => taken.push(said),
+    let mut collect = |result: Result<Sample, WireError>| match result {
+        Ok(sample) => decoded.push(sample),
         Err(WireError::UnknownKind { .. }) => {}
         Err(error) => refused.push(error),
     };
-    note(decode_hello(frame).map(Said::Hello));
-    note(decode_proof(frame).map(Said::Proof));
-    note(decode_refused(frame).map(Said::Refused));
-    note(decode_request(frame).map(|request| Said::Request(frame.id(), request)));
-    note(decode_reply(frame).map(|reply| Said::Reply(frame.id(), reply)));
-    note(decode_message(frame).map(Said::Message));
-    assert!(taken.len() + refused.len() <= 1, "two decoders want one kind: {taken:?} {refused:?}");
-    match (taken.pop(), refused.pop()) {
-        (Some(said), _) => Ok(said),
+    collect(decode_hello(frame).map(Sample::Hello));
+    collect(decode_proof(frame).map(Sample::Proof));
+    collect(decode_refused(frame).map(Sample::Refused));
+    collect(decode_request(frame).map(|request| Sample::Request(frame.id(), request)));
+    collect(decode_reply(frame).map(|reply| Sample::Reply(frame.id(), reply)));
+    collect(decode_message(frame).map(Sample::Message));
+    assert!(decoded.len() + refused.len() <= 1, "two decoders want one kind: {decoded:?} {refused:?}");
+    match (decoded.pop(), refused.pop()) {
+        (Some(sample), _) => Ok(sample),
         (None, Some(error)) => Err(error),
         (None, None) => Err(WireError::UnknownKind { number: frame.kind(), expected: "anything" }),
     }
@@ -187,12 +187,12 @@ fn path(encoded: &'static [u8]) -> Path {
 }
 
 /// One sample per kind, in numeric order. The golden file is built from these.
-pub(super) fn one_of_each() -> Vec<Said> {
+pub(super) fn one_of_each() -> Vec<Sample> {
     let key = Bytes::from_static(b"user7");
     let context = Bytes::from_static(b"sealed");
     let operation = OperationId(0x6553_f100_0000_0007);
-    let request = |request| Said::Request(0x0102_0304_0506_0708, request);
-    let reply = |reply| Said::Reply(0x0102_0304_0506_0708, reply);
+    let request = |request| Sample::Request(0x0102_0304_0506_0708, request);
+    let reply = |reply| Sample::Reply(0x0102_0304_0506_0708, reply);
     let identity = Identity {
         cluster: Some(CLUSTER),
         member: member(1),
@@ -204,14 +204,14 @@ pub(super) fn one_of_each() -> Vec<Said> {
         name: "stone-1".into(),
     };
     vec![
-        Said::Hello(Hello {
+        Sample::Hello(Hello {
             versions: Versions { min: 1, max: 1 },
             has_secret: true,
             nonce: *b"sixteen at last!",
             role: Role::Peer(identity),
         }),
-        Said::Proof(*b"a proof of it is"),
-        Said::Refused(Refused { code: RefusalCode::SecretWrong, message: "no".into() }),
+        Sample::Proof(*b"a proof of it is"),
+        Sample::Refused(Refused { code: RefusalCode::SecretWrong, message: "no".into() }),
         request(Request::Put(put())),
         request(Request::Remove(Remove {
             key: key.clone(),
@@ -356,11 +356,11 @@ pub(super) fn one_of_each() -> Vec<Said> {
         reply(Reply::Formed),
         reply(Reply::Failed(failure())),
         reply(Reply::Explained(Box::new(explained()))),
-        Said::Message(Message::Apply(Apply {
+        Sample::Message(Message::Apply(Apply {
             operation,
             key: key.clone(),
             entry: Bytes::from_static(b"packed"),
-            naming: Naming::Of(Arc::new(Uncovered {
+            naming: DotReport::Of(Arc::new(DotFilter {
                 scope: Scope {
                     set: vec![Path::ROOT, path(b"a\0b\x01\x01\0")].into(),
                     removed: vec![path(b"c\0")],
@@ -372,56 +372,56 @@ pub(super) fn one_of_each() -> Vec<Said> {
             owed: vec![member(3)],
             relief: true,
         })),
-        Said::Message(Message::Applied(Applied {
+        Sample::Message(Message::Applied(Applied {
             operations: smallvec![operation],
             sync: SyncMode::Always,
             uncovered: vec![dot(1)].into(),
             refused: None,
             complete: true,
         })),
-        Said::Message(Message::Fetch(Fetch { operation, key, mode: FetchMode::Dots, hash: 0x0123_4567_89ab_cdef })),
-        Said::Message(Message::Fetched(Fetched {
+        Sample::Message(Message::Fetch(Fetch { operation, key, mode: FetchMode::Dots, hash: 0x0123_4567_89ab_cdef })),
+        Sample::Message(Message::Fetched(Fetched {
             operation,
             entry: Bytes::from_static(b"packed"),
             mode: FetchMode::Explain,
             complete: true,
-            holding: Some(Box::new(Holding { context_intervals: 2, owed: vec![member(3)] })),
+            holding: Some(Box::new(ReplicaDiagnostics { context_intervals: 2, owed: vec![member(3)] })),
         })),
-        Said::Message(Message::ScanAsk(ScanAsk {
+        Sample::Message(Message::ScanAsk(ScanAsk {
             operation,
             partitions: vec![0, 7, 255],
             prefix: Bytes::from_static(b"user"),
             after: Bytes::new(),
             limit: 100,
         })),
-        Said::Message(Message::ScanPage(ScanPage {
+        Sample::Message(Message::ScanPage(ScanPage {
             operation,
             items: vec![ScanItem { key: Bytes::from_static(b"user7"), hash: u64::MAX, hidden_ms: 0 }],
             more: false,
             complete: false,
             incomplete: vec![7],
         })),
-        Said::Message(Message::Forward(Box::new(Forward { operation, request: Request::Put(put()) }))),
-        Said::Message(Message::Forwarded(Box::new(Forwarded { operation, reply: Reply::Found(found()) }))),
+        Sample::Message(Message::Forward(Box::new(Forward { operation, request: Request::Put(put()) }))),
+        Sample::Message(Message::Forwarded(Box::new(Forwarded { operation, reply: Reply::Found(found()) }))),
         gossip(Gossip::Probe(probe(vec![]))),
         gossip(Gossip::ProbeAck(probe(vec![
-            News::Record(Box::new(record())),
-            News::Suspect { member: member(2), rank: rank(), from: member(3) },
-            News::Dead { member: member(4), rank: rank() },
+            Broadcast::Record(Box::new(record())),
+            Broadcast::Suspect { member: member(2), rank: rank(), from: member(3) },
+            Broadcast::Dead { member: member(4), rank: rank() },
         ]))),
         gossip(Gossip::ProbeFor { number: operation.0, target: member(2), news: vec![] }),
         gossip(Gossip::ProbeMissed { number: operation.0 }),
-        gossip(Gossip::Tell { news: vec![News::Dead { member: member(4), rank: rank() }] }),
+        gossip(Gossip::Tell { news: vec![Broadcast::Dead { member: member(4), rank: rank() }] }),
         gossip(Gossip::Compare {
             standings: vec![
-                Standing { member: member(1), record: rank(), dead: None },
-                Standing { member: member(2), record: Rank::default(), dead: Some(rank()) },
+                MemberSummary { member: member(1), record: rank(), dead: None },
+                MemberSummary { member: member(2), record: Rank::default(), dead: Some(rank()) },
             ],
         }),
         gossip(Gossip::CatchUp { news: vec![], wanted: vec![member(2)] }),
     ]
     .into_iter()
-    .chain(pull().into_iter().map(comparing))
+    .chain(pull().into_iter().map(exchange))
     .chain(fences(operation))
     .collect()
 }

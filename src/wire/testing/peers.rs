@@ -2,55 +2,55 @@
 
 use super::*;
 
-pub(super) fn fences(operation: OperationId) -> Vec<Said> {
+pub(super) fn fences(operation: OperationId) -> Vec<Sample> {
     vec![
-        Said::Message(Message::FenceAsk(FenceAsk { operation, actor: dot(1).actor, member: member(2), below: attempt().start })),
-        Said::Message(Message::FencePromise(FencePromise {
+        Sample::Message(Message::FenceAsk(FenceAsk { operation, actor: dot(1).actor, member: member(2), below: attempt().start })),
+        Sample::Message(Message::FencePromise(FencePromise {
             operation,
             actor: dot(1).actor,
             below: attempt().start,
             hinted: vec![7, 255],
         })),
-        Said::Message(Message::ActorAsk(ActorAsk { actor: dot(1).actor })),
-        Said::Message(Message::ActorDenial(ActorDenial { actor: dot(1).actor })),
-        Said::Message(Message::Agreed(Agreed { operation, complete: true })),
-        Said::Message(Message::Confirm(Confirm { operation, sums: vec![(PartitionId(7), 0), (PartitionId(255), u64::MAX)] })),
-        Said::Message(Message::Confirmed(Confirmed { operation, others: vec![1] })),
-        Said::Message(Message::ApplyAll(vec![
-            usual_apply(operation, b"user7"),
-            usual_apply(OperationId(operation.0 + 2), b"user8"),
+        Sample::Message(Message::ActorAsk(ActorAsk { actor: dot(1).actor })),
+        Sample::Message(Message::ActorDenial(ActorDenial { actor: dot(1).actor })),
+        Sample::Message(Message::Agreed(Agreed { operation, complete: true })),
+        Sample::Message(Message::Confirm(Confirm { operation, sums: vec![(PartitionId(7), 0), (PartitionId(255), u64::MAX)] })),
+        Sample::Message(Message::Confirmed(Confirmed { operation, others: vec![1] })),
+        Sample::Message(Message::ApplyAll(vec![
+            batchable_apply(operation, b"user7"),
+            batchable_apply(OperationId(operation.0 + 2), b"user8"),
         ])),
     ]
 }
 
-fn usual_apply(operation: OperationId, key: &'static [u8]) -> Apply {
+fn batchable_apply(operation: OperationId, key: &'static [u8]) -> Apply {
     let (key, entry) = (Bytes::from_static(key), Bytes::from_static(b"a packed entry of a plain value"));
-    Apply { operation, key, entry, naming: Naming::Rest, owed: vec![], relief: false }
+    Apply { operation, key, entry, naming: DotReport::Rest, owed: vec![], relief: false }
 }
 
-pub(super) fn comparing(comparing: Comparing) -> Said {
-    Said::Message(Message::Comparing(Box::new(comparing)))
+pub(super) fn exchange(exchange: ExchangeMessage) -> Sample {
+    Sample::Message(Message::Comparing(Box::new(exchange)))
 }
 
 /// The messages of a pull, in the order of their kinds.
-pub(super) fn pull() -> Vec<Comparing> {
+pub(super) fn pull() -> Vec<ExchangeMessage> {
     let pull = OperationId(0x6553_f100_0000_0007);
-    let seen: Seen = [dot(1), dot(2), dot(4)].into_iter().collect();
+    let dot_set: Seen = [dot(1), dot(2), dot(4)].into_iter().collect();
     let (user7, user8) = (Bytes::from_static(b"user7"), Bytes::from_static(b"user8"));
     vec![
-        Comparing::Compare(Compare { pull, partition: 152, known: u64::MAX, snapshot: 0, page: 0 }),
-        Comparing::Compared(Compared {
+        ExchangeMessage::Compare(Compare { pull, partition: 152, known: u64::MAX, snapshot: 0, page: 0 }),
+        ExchangeMessage::Compared(Compared {
             pull,
             page: 0,
             count: 1_000,
             sum: 0x99aa_bbcc_ddee_ff00,
             digest: 0x1122_3344_5566_7788,
-            clock: Some(seen.clone()),
+            clock: Some(dot_set.clone()),
             contexts: vec![KeyContext { key: user7.clone(), hash: 9, context: [dot(9)].into_iter().collect() }],
             snapshot: 3,
             complete: true,
         }),
-        Comparing::Walk(Walk {
+        ExchangeMessage::Walk(Walk {
             pull,
             ask: 1,
             partition: 152,
@@ -60,7 +60,7 @@ pub(super) fn pull() -> Vec<Comparing> {
                 Prefix { bytes: b"user7".to_vec(), odd: false },
             ],
         }),
-        Comparing::Walked(Walked {
+        ExchangeMessage::Walked(Walked {
             pull,
             ask: 1,
             steps: vec![
@@ -69,24 +69,24 @@ pub(super) fn pull() -> Vec<Comparing> {
                 Step::Keys(vec![(Bytes::new(), 1), (Bytes::from_static(b"8"), u64::MAX)]),
             ],
         }),
-        Comparing::FetchEntries(FetchEntries { pull, ask: 2, partition: 152, known: 5, keys: vec![user7, user8] }),
-        Comparing::Entries(Entries {
+        ExchangeMessage::FetchEntries(FetchEntries { pull, ask: 2, partition: 152, known: 5, keys: vec![user7, user8] }),
+        ExchangeMessage::Entries(Entries {
             pull,
             ask: 2,
             digest: 0x1122_3344_5566_7788,
-            clock: Some(seen),
+            clock: Some(dot_set),
             entries: vec![(0, Bytes::from_static(b"packed"))],
             unreadable: vec![1],
         }),
-        Comparing::Declined(Declined { pull, reason: "stone-2 does not own partition 7".into() }),
+        ExchangeMessage::Declined(Declined { pull, reason: "stone-2 does not own partition 7".into() }),
     ]
 }
 
-pub(super) fn gossip(said: Gossip) -> Said {
-    Said::Message(Message::Gossip(Box::new(said)))
+pub(super) fn gossip(message: Gossip) -> Sample {
+    Sample::Message(Message::Gossip(Box::new(message)))
 }
 
-pub(super) fn probe(news: Vec<News>) -> Probe {
+pub(super) fn probe(news: Vec<Broadcast>) -> Probe {
     Probe { number: 0x6553_f100_0000_0007, wall_ms: 1_700_000_000_000, digest: 0x0102_0304_0506_0708, news }
 }
 
@@ -98,7 +98,7 @@ pub(super) fn record() -> MemberRecord {
     MemberRecord {
         member: member(1),
         actor: Actor(0xa1a2_a3a4_a5a6_a7a8),
-        ended: vec![EndedActor { actor: Actor(7), last: Start(0x6553_f000) }],
+        ended: vec![RetiredActor { actor: Actor(7), last: Start(0x6553_f000) }],
         start: Start(0x6553_f100),
         nonce: 0x1112_1314_1516_1718,
         incarnation: 2,
