@@ -17,7 +17,7 @@ fn main() {
         "{:<10} {:>12} {:>12} {:>8} {:>10}   of {keys} keys in one partition",
         "keys", "differences", "bytes", "frames", "ms of CPU"
     );
-    for (kind, name) in [("counted", sequential_key as fn(u64) -> String), ("scattered", random_key)] {
+    for (kind, name) in [("sequential", sequential_key as fn(u64) -> String), ("random", random_key)] {
         let mut owners = TwoOwners::new(&format!("bench-compare-{kind}"));
         owners.fill((0..keys).map(name));
         for count in [0, 10, 100, 1_000, 10_000].into_iter().filter(|count| *count <= keys) {

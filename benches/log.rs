@@ -22,12 +22,15 @@ const RAW_FILE_BYTES: u64 = 128 << 20;
 
 fn main() {
     let root = std::env::var_os("HENGE_BENCH_DIR").map_or_else(|| PathBuf::from("target"), PathBuf::from).join("bench-log");
-    println!("waiters   log records/s   raw records/s   ratio   (median of {ROUNDS} rounds in turns, {RECORD_BYTES}-byte records)");
+    println!(
+        "waiters   log records/s   raw records/s   ratio   (median of {ROUNDS} alternating rounds, {RECORD_BYTES}-byte records)"
+    );
     for waiters in [1, 16, 64, 256] {
         let _ = std::fs::remove_dir_all(&root);
-        let disk = Arc::new(FileDisk::open(&root).expect("the folder can be used"));
+        let disk = Arc::new(FileDisk::open(&root).expect("the data directory opens"));
         let mut threads = Threads::new(&disk);
-        let opened = open(&*disk, &OpenOptions::new(wall_ms(), wall_ms()), &mut |_, _, _| {}).expect("an empty folder opens");
+        let opened =
+            open(&*disk, &OpenOptions::new(wall_ms(), wall_ms()), &mut |_, _, _| {}).expect("an empty data directory opens");
         let mut log = opened.log;
         let mut raw = Raw::new(&disk);
         let mut rounds = Vec::new();
@@ -102,7 +105,7 @@ fn log_round(log: &mut Log, threads: &mut Threads, waiters: usize) -> f64 {
         number += 1;
         let key = number.to_be_bytes();
         let record = Record::Entry { partition: 300, epoch: 1, key: &key, entry: &entry, gone: &[], retry: None };
-        log.append(&record).expect("it is small").position
+        log.append(&record).expect("the record fits a segment").position
     };
     let mut waiting: Vec<Lsn> = (0..waiters).map(|_| append(log)).collect();
     let started = Instant::now();
@@ -127,7 +130,7 @@ fn log_round(log: &mut Log, threads: &mut Threads, waiters: usize) -> f64 {
                 }
             }
             DiskDone::Prepared(done) => log.on_prepared(done).expect("the disk works"),
-            _ => unreachable!("nothing else was asked for"),
+            _ => unreachable!("unexpected disk completion"),
         }
     }
     records as f64 / started.elapsed().as_secs_f64()
@@ -141,12 +144,12 @@ struct Raw {
 
 impl Raw {
     fn new(disk: &FileDisk) -> Raw {
-        let file = disk.open("raw", Mode::Create).expect("it can be made");
+        let file = disk.open("raw", Mode::Create).expect("the file is created");
         let zeros = vec![0; 1 << 20];
         for offset in (0..RAW_FILE_BYTES).step_by(zeros.len()) {
-            disk.write_at(&file, offset, &zeros).expect("it can be written");
+            disk.write_at(&file, offset, &zeros).expect("the write succeeds");
         }
-        disk.sync(&file).expect("it can be synced");
+        disk.sync(&file).expect("fsync succeeds");
         Raw { file, offset: 0 }
     }
 
@@ -159,8 +162,8 @@ impl Raw {
             if self.offset + batch.len() as u64 > RAW_FILE_BYTES {
                 self.offset = 0;
             }
-            disk.write_at(&self.file, self.offset, &batch).expect("it can be written");
-            disk.sync(&self.file).expect("it can be synced");
+            disk.write_at(&self.file, self.offset, &batch).expect("the write succeeds");
+            disk.sync(&self.file).expect("fsync succeeds");
             self.offset += batch.len() as u64;
             records += waiters;
         }

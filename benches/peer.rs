@@ -103,7 +103,7 @@ impl Cluster {
         for output in outbox.drain(..) {
             match output {
                 Output::Send { to, message, after } => {
-                    assert_eq!(after, Lsn(0), "without syncs nothing waits");
+                    assert_eq!(after, Lsn(0), "no output waits for an LSN in sync mode never");
                     let mut frame = BytesMut::new();
                     wire::encode_message(&message, &mut frame).expect("a small message");
                     for to in to {
@@ -137,7 +137,7 @@ impl Cluster {
                 let mut inputs = std::mem::take(&mut self.inputs);
                 for from in 0..3 {
                     let mut buffer = self.in_flight[from][index].split();
-                    while let Some(frame) = wire::take_frame(&mut buffer, 1 << 24).expect("whole") {
+                    while let Some(frame) = wire::take_frame(&mut buffer, 1 << 24).expect("a complete frame") {
                         let message: Message = wire::decode_message(&frame).expect("a message");
                         inputs.push(Input::Message { from: self.ids[from], start, message });
                     }
@@ -167,7 +167,7 @@ impl Cluster {
                 wire::encode_request(count, &request(count), &mut buffer).expect("a small request");
             }
             let mut inputs = std::mem::take(&mut self.inputs);
-            while let Some(frame) = wire::take_frame(&mut buffer, 1 << 24).expect("whole") {
+            while let Some(frame) = wire::take_frame(&mut buffer, 1 << 24).expect("a complete frame") {
                 let request = wire::decode_request(&frame).expect("a request");
                 inputs.push(Input::Request { from: Origin { client: 0, request: frame.id() }, request });
             }
@@ -193,7 +193,7 @@ impl Cluster {
         assert_eq!(self.replies - first, count, "every request was answered");
         assert!(!matches!(self.last, Some(Reply::Failed(_))), "{:?}", self.last);
         println!(
-            "{name:<28} {:>8.0} ns a request {:>12.0} requests/s {count:>10} requests",
+            "{name:<28} {:>8.0} ns/request {:>12.0} requests/s {count:>10} requests",
             elapsed.as_nanos() as f64 / count as f64,
             count as f64 / elapsed.as_secs_f64()
         );
@@ -204,8 +204,8 @@ impl Cluster {
 const BATCH: u64 = 48;
 
 fn node(dir: &Path, index: u64, now: Now) -> Node {
-    std::fs::create_dir_all(dir).expect("a temporary folder");
-    let disk = FileDisk::open(dir).expect("nobody else uses it");
+    std::fs::create_dir_all(dir).expect("a temporary directory");
+    let disk = FileDisk::open(dir).expect("the data directory is unlocked");
     let options = StoreOptions { sync: SyncMode::Never, cache_bytes: 1 << 30, log: OpenOptions::new(now.wall_ms, index + 1) };
     let (store, _) = Store::open(&disk, &options).expect("an empty store");
     let config =

@@ -170,11 +170,11 @@ fn measure<D: Index>(shape: &str, count: u64) {
 
 /// Runs this program again for one structure.
 fn measure_in_child(structure: &str, shape: &str, count: u64) -> Measurement {
-    let program = std::env::current_exe().expect("a program knows its path");
+    let program = std::env::current_exe().expect("the executable's path");
     let output = Command::new(program).args(["child", structure, shape, &count.to_string()]).output().expect("a child starts");
     assert!(output.status.success(), "{structure} {shape}: {}", String::from_utf8_lossy(&output.stderr));
-    let text = String::from_utf8(output.stdout).expect("figures are text");
-    let values: Vec<f64> = text.split_whitespace().map(|metric| metric.parse().expect("a figure")).collect();
+    let text = String::from_utf8(output.stdout).expect("UTF-8 output");
+    let values: Vec<f64> = text.split_whitespace().map(|metric| metric.parse().expect("a number")).collect();
     Measurement { resident: values[0], reported: values[1], inserts: values[2], gets: values[3] }
 }
 
@@ -196,11 +196,9 @@ fn main() {
         };
     }
     let (count, rounds) = (number(0, 1_000_000).max(2), number(1, 3).max(1));
-    println!(
-        "{count} keys in {PARTITIONS} partitions, 24-byte values, median of {rounds}; bytes are a key's, beyond the key itself"
-    );
-    println!("(random: 16 bytes; user: user:00000123:profile, 21 bytes; ×: beside BTreeMap, within a round)\n");
-    println!("| keys   | structure | resident B | own count B | M inserts/s |     × |  M gets/s |     × |");
+    println!("{count} keys in {PARTITIONS} partitions, 24-byte values, median of {rounds}; bytes are per key, excluding the key");
+    println!("(random: 16 bytes; user: user:00000123:profile, 21 bytes; ×: relative to BTreeMap, within a round)\n");
+    println!("| keys   | structure | resident B |  reported B | M inserts/s |     × |  M gets/s |     × |");
     println!("|--------|-----------|-----------:|------------:|------------:|------:|----------:|------:|");
     for shape in SHAPES {
         let measured: Vec<[Measurement; 3]> =

@@ -29,7 +29,7 @@ fn measure(name: &str, encode: impl Fn(u64, &mut BytesMut), decode: impl Fn(&Fra
             }
             let written = Instant::now();
             bytes = out.len() / BATCH;
-            while let Some(frame) = take_frame(&mut out, FRAME_BYTES_MAX).expect("sound") {
+            while let Some(frame) = take_frame(&mut out, FRAME_BYTES_MAX).expect("valid encoding") {
                 decode(&frame);
             }
             reading += written.elapsed().as_nanos();
@@ -44,17 +44,17 @@ fn measure(name: &str, encode: impl Fn(u64, &mut BytesMut), decode: impl Fn(&Fra
 
 fn request(name: &str, request: Request) -> f64 {
     let encode = |id, out: &mut BytesMut| encode_request(id, black_box(&request), out).expect("fits");
-    measure(name, encode, |frame| drop(black_box(decode_request(frame).expect("sound"))))
+    measure(name, encode, |frame| drop(black_box(decode_request(frame).expect("valid encoding"))))
 }
 
 fn reply(name: &str, reply: Reply) -> f64 {
     let encode = |id, out: &mut BytesMut| encode_reply(id, black_box(&reply), out).expect("fits");
-    measure(name, encode, |frame| drop(black_box(decode_reply(frame).expect("sound"))))
+    measure(name, encode, |frame| drop(black_box(decode_reply(frame).expect("valid encoding"))))
 }
 
 fn message(name: &str, message: Message) -> f64 {
     let encode = |_, out: &mut BytesMut| encode_message(black_box(&message), out).expect("fits");
-    measure(name, encode, |frame| drop(black_box(decode_message(frame).expect("sound"))))
+    measure(name, encode, |frame| drop(black_box(decode_message(frame).expect("valid encoding"))))
 }
 
 fn main() {
@@ -108,7 +108,7 @@ fn main() {
     // Baseline: the refcounting that every frame costs as a slice of the receive buffer.
     let mut empty_frame = [0; 141];
     empty_frame[3] = 137;
-    measure("(a frame alone, not looked into)", |_, out| out.extend_from_slice(&empty_frame), |_| {});
+    measure("(framing only)", |_, out| out.extend_from_slice(&empty_frame), |_| {});
     let operation = OperationId(0x6553_f100_0000_0007);
 
     let whole_put = request("put, 100 bytes", Request::Put(put.clone())) + reply("written, 2 acks", Reply::Written(receipt));
@@ -137,5 +137,5 @@ fn main() {
     );
     message("fetch", Message::Fetch(Fetch { operation, key, mode: FetchMode::Full, hash: 0 }));
     message("fetched", Message::Fetched(Fetched { operation, entry: value, mode: FetchMode::Full, complete: true, holding: None }));
-    println!("a put, request and reply, written and read: {whole_put:.0} ns; a get: {whole_get:.0} ns");
+    println!("request and response, encoded and decoded: put {whole_put:.0} ns, get {whole_get:.0} ns");
 }

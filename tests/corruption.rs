@@ -14,7 +14,7 @@ const HEADER_BYTES: usize = 4_096;
 /// The segments of a peer's log, in order, and their bytes.
 fn read_segments(peer: &Peer) -> Vec<(PathBuf, Vec<u8>)> {
     let entries = std::fs::read_dir(peer.dir.join("log")).expect("a log");
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("listed").path()).collect();
+    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("a directory entry").path()).collect();
     paths.sort();
     paths.into_iter().map(|path| (path.clone(), std::fs::read(path).expect("read"))).collect()
 }
@@ -39,7 +39,7 @@ async fn with_one_stopped(name: &str) -> Cluster {
 
 #[tokio::test]
 async fn a_torn_log_is_truncated_and_other_replicas_serve_the_rest() {
-    let mut cluster = with_one_stopped("damage-torn").await;
+    let mut cluster = with_one_stopped("corruption-torn").await;
     let (path, mut bytes, end) = end_of_log(&cluster.peers[0]);
     // A power cut leaves a partial record followed by zeros in a preallocated file.
     let torn = (end - (end - HEADER_BYTES) / 3) | 1;
@@ -59,7 +59,7 @@ async fn a_torn_log_is_truncated_and_other_replicas_serve_the_rest() {
 
 #[tokio::test]
 async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
-    let mut cluster = with_one_stopped("damage-rot").await;
+    let mut cluster = with_one_stopped("corruption-rot").await;
     let peer = &mut cluster.peers[0];
     let (path, intact, end) = end_of_log(peer);
     let name = format!("log/{}", path.file_name().expect("a name").to_string_lossy());
@@ -73,7 +73,7 @@ async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
         &stderr,
         &[&name, "is damaged", &format!("it has {} bytes", end - 101), "its header specifies", "Nothing was changed"],
     );
-    assert!(read_segments(peer) == before, "the refusal has changed the log");
+    assert!(read_segments(peer) == before, "a failed startup changed the log");
 
     // Flip one bit in data known to be durable.
     for at in [HEADER_BYTES + (end - HEADER_BYTES) / 2, HEADER_BYTES + (end - HEADER_BYTES) / 5] {
@@ -88,8 +88,8 @@ async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
         assert_contains(&stderr, &advice);
         let offset: usize =
             stderr.split("at byte ").nth(1).and_then(|rest| rest.split(':').next()?.parse().ok()).expect("an offset");
-        assert!(offset <= at && at - offset < 4_096, "the damage is at byte {at}, and the message says {offset}: {stderr}");
-        assert!(read_segments(peer) == before, "the refusal has changed the log");
+        assert!(offset <= at && at - offset < 4_096, "corrupted byte {at}, but the error reports {offset}: {stderr}");
+        assert!(read_segments(peer) == before, "a failed startup changed the log");
     }
 
     // `henge check` finds the same corruption, and refuses a running peer's directory.
@@ -117,7 +117,7 @@ async fn a_truncated_or_corrupt_segment_is_refused_and_left_unchanged() {
 
 /// Waits until a peer has no incomplete partitions, asserting that it raises no alarm.
 async fn wait_until_complete(peer: &Peer) {
-    until("a peer that is whole", async || {
+    until("all partitions to be complete", async || {
         let status = peer.status().await?.member;
         assert!(status.alarms.is_empty(), "{:?}", status.alarms);
         (status.incomplete_partitions == 0).then_some(())
@@ -127,7 +127,7 @@ async fn wait_until_complete(peer: &Peer) {
 
 #[tokio::test]
 async fn a_quarantined_log_is_repaired_from_replicas_while_reads_stay_correct() {
-    let mut cluster = with_one_stopped("damage-quarantine").await;
+    let mut cluster = with_one_stopped("corruption-quarantine").await;
     let (path, mut bytes, end) = end_of_log(&cluster.peers[0]);
     bytes[HEADER_BYTES + (end - HEADER_BYTES) / 2] ^= 0x10;
     std::fs::write(&path, &bytes).expect("written");
@@ -140,8 +140,8 @@ async fn a_quarantined_log_is_repaired_from_replicas_while_reads_stay_correct() 
     cluster.linked().await;
     read_all(&cluster.client().await, 0..DOCUMENTS).await;
     wait_until_complete(&cluster.peers[0]).await;
-    let quarantined = std::fs::read_dir(cluster.peers[0].dir.join("quarantine")).expect("a folder").count();
-    assert_eq!(quarantined, 1, "the damaged log is kept for a look");
+    let quarantined = std::fs::read_dir(cluster.peers[0].dir.join("quarantine")).expect("a directory").count();
+    assert_eq!(quarantined, 1, "the corrupt log must be quarantined");
 
     // Leaving the flag set is harmless, and the repair persists.
     assert!(cluster.peers[0].stop().await.success());
@@ -155,7 +155,7 @@ async fn a_quarantined_log_is_repaired_from_replicas_while_reads_stay_correct() 
 
 #[tokio::test]
 async fn a_replacement_peer_is_rebuilt_from_replicas() {
-    let mut cluster = with_one_stopped("damage-lost").await;
+    let mut cluster = with_one_stopped("corruption-lost").await;
     std::fs::remove_dir_all(&cluster.peers[0].dir).expect("removed");
     let from = cluster.addresses()[1].clone();
     cluster.peers[0].arguments = ["--replace", "nobody", "--from", &from].map(String::from).into();
@@ -175,9 +175,9 @@ async fn a_replacement_peer_is_rebuilt_from_replicas() {
 
 #[tokio::test]
 async fn replace_uses_the_secret_from_a_config_file() {
-    let folder = Folder::new("damage-secret");
+    let folder = Folder::new("corruption-secret");
     let [secret, options] = ["secret", "henge.toml"].map(|file| folder.path().join(file).display().to_string());
-    std::fs::write(&secret, "what the standing stones have heard").expect("written");
+    std::fs::write(&secret, "the secret of this test cluster").expect("written");
     std::fs::write(&options, format!("secret-file = {secret:?}\n")).expect("written");
     let mut peers = ["peer-1", "peer-2"].map(|name| Peer::new(folder.path(), name));
     for peer in &mut peers {
@@ -195,22 +195,22 @@ async fn replace_uses_the_secret_from_a_config_file() {
     let both_addresses = format!("{lost},{other}");
     let status = ["status", "--wide", "--peer", &both_addresses, "--secret-file", &secret];
     let in_sync = |stdout: String| stdout.matches("in sync with all replicas").count() == 2;
-    until("both are there, and in step", async || in_sync(henge(&status).await.stdout).then_some(())).await;
+    until("both peers to be in sync", async || in_sync(henge(&status).await.stdout).then_some(())).await;
 }
 
 #[tokio::test]
 async fn a_corrupt_record_is_repaired_online() {
-    let mut cluster = with_one_stopped("damage-record").await;
+    let mut cluster = with_one_stopped("corruption-record").await;
     // Restart with an empty cache.
     cluster.peers[0].start().await;
     cluster.linked().await;
     // Pick a key whose first owner is this peer, so that the client routes to it.
     let client = harness::connect(&cluster.addresses()[..1]).await;
-    let me = cluster.peers[0].status().await.expect("it answers").member.member;
+    let me = cluster.peers[0].status().await.expect("the peer responds").member.member;
     let ring = client.ring_table().await.expect("a ring");
     let owners = |n: usize| &ring.owners[usize::from(partition_of(key(n).as_bytes(), ring.owners.len() as u16).0)];
     let first = |n: &usize| ring.members[usize::from(owners(*n)[0])].member == me;
-    let victim = (100..DOCUMENTS).find(first).expect("a third of them");
+    let victim = (100..DOCUMENTS).find(first).expect("a key whose first owner is this peer");
     let needle = format!("\"first-{victim}\"").into_bytes();
     let mut corrupted = 0;
     for (path, mut bytes) in read_segments(&cluster.peers[0]) {
@@ -225,11 +225,11 @@ async fn a_corrupt_record_is_repaired_online() {
     let one = henge::message::Get { r: henge::message::Quorum::Exactly(1), ..harness::get(&key(victim)) };
     let found = harness::values::found(client.get(one).await);
     assert_eq!(value(&found), document(victim));
-    until("the damage in the log of events", async || cluster.peers[0].stderr().contains("repaired a corrupt").then_some(())).await;
-    assert_eq!(cluster.peers[0].status().await.expect("it answers").member.alarms, Vec::<String>::new());
+    until("the repair to be logged", async || cluster.peers[0].stderr().contains("repaired a corrupt").then_some(())).await;
+    assert_eq!(cluster.peers[0].status().await.expect("the peer responds").member.alarms, Vec::<String>::new());
 
     // All later startups skip the repaired range.
-    until("a note of it", async || cluster.peers[0].stderr().contains("the next startup will skip it").then_some(())).await;
+    until("the repair marker", async || cluster.peers[0].stderr().contains("the next startup will skip it").then_some(())).await;
     for is_clean in [true, false] {
         match is_clean {
             true => assert!(cluster.peers[0].stop().await.success()),
@@ -237,12 +237,12 @@ async fn a_corrupt_record_is_repaired_online() {
         }
         cluster.peers[0].start().await;
         assert_contains(&cluster.peers[0].stderr(), &["skipped corrupt log regions"]);
-        let status = cluster.peers[0].status().await.expect("it answers").member;
+        let status = cluster.peers[0].status().await.expect("the peer responds").member;
         assert_eq!((status.incomplete_partitions, status.alarms), (0, Vec::new()));
         cluster.linked().await;
     }
-    let quarantined = std::fs::read_dir(cluster.peers[0].dir.join("quarantine")).expect("a folder").count();
-    assert_eq!(quarantined, 0, "nothing had to be moved aside");
+    let quarantined = std::fs::read_dir(cluster.peers[0].dir.join("quarantine")).expect("a directory").count();
+    assert_eq!(quarantined, 0, "no file should be quarantined");
     cluster.peers[1].kill().await;
     read_all(&harness::connect(&cluster.addresses()[..1]).await, 0..DOCUMENTS).await;
     cluster.check_events();
@@ -267,20 +267,20 @@ async fn corrupt_checkpoint_file(peer: &Peer, files: Vec<PathBuf>) -> PathBuf {
             return path;
         }
     }
-    panic!("a start of {} would read none of them", peer.name);
+    panic!("{} reads none of these checkpoint files at startup", peer.name);
 }
 
 /// The sorted entries of a directory.
 fn files_in(dir: PathBuf) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten();
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("listed").path()).collect();
+    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("a directory entry").path()).collect();
     paths.sort();
     paths
 }
 
 #[tokio::test]
 async fn corrupt_checkpoint_and_identity_files_are_repaired_under_load() {
-    let mut cluster = Cluster::formed("damage-each", 3).await;
+    let mut cluster = Cluster::formed("corruption-each", 3).await;
     let client = cluster.client().await;
     assert_eq!(write(&client, 0..DOCUMENTS, |_| {}).await.acknowledged, DOCUMENTS);
     // Write until a checkpoint is triggered.
@@ -290,9 +290,9 @@ async fn corrupt_checkpoint_and_identity_files_are_repaired_under_load() {
         if checkpoint.join("MANIFEST.1").exists() {
             break;
         }
-        client.put(put(&format!("large:{number}"), large.clone())).await.expect("it is taken");
+        client.put(put(&format!("large:{number}"), large.clone())).await.expect("the write succeeds");
     }
-    until("images", async || checkpoint.join("MANIFEST.1").exists().then_some(())).await;
+    until("a checkpoint", async || checkpoint.join("MANIFEST.1").exists().then_some(())).await;
     // After a restart both identity slots are identical and the cache is empty.
     cluster.peers[0].kill().await;
     cluster.peers[0].start().await;
@@ -331,7 +331,7 @@ async fn corrupt_checkpoint_and_identity_files_are_repaired_under_load() {
         assert_contains(&stderr, &["cannot be used"]);
         wait_until_complete(peer).await;
         let start = files_in(peer.dir.join("quarantine"));
-        assert!(start.len() == 1 && files_in(start[0].clone()).len() == 3, "the bad files are kept for a look: {start:?}");
+        assert!(start.len() == 1 && files_in(start[0].clone()).len() == 3, "the corrupt files must be quarantined: {start:?}");
         // The next startup finds no corruption.
         assert!(peer.stop().await.success());
         let before = peer.stderr().len();
@@ -362,7 +362,7 @@ async fn page(http: &str, path: &str) -> Option<String> {
 #[tokio::test]
 async fn a_corrupt_unloaded_partition_triggers_a_restart_and_recovery() {
     const KEYS: usize = 3_000;
-    let folder = Folder::new("damage-unused");
+    let folder = Folder::new("corruption-unused");
     let mut peers: Vec<Peer> = (1..=3).map(|number| Peer::new(folder.path(), &format!("peer-{number}"))).collect();
     let http = format!("127.0.0.1:{}", harness::free_ports(1));
     peers[0].arguments = ["--unload-after", "1", "--http", &http].map(String::from).into();
@@ -376,25 +376,25 @@ async fn a_corrupt_unloaded_partition_triggers_a_restart_and_recovery() {
     cluster.linked().await;
     assert_eq!(write(&cluster.client().await, 0..KEYS, |_| {}).await.acknowledged, KEYS);
     let is_unloaded = async || page(&http, "/metrics").await?.contains("henge_partitions_unloaded 1\n").then_some(());
-    until("keys that nobody asks for are not in memory", is_unloaded).await;
+    until("the idle partition to be unloaded", is_unloaded).await;
 
     let peer = &mut cluster.peers[0];
-    let start = peer.status().await.expect("it answers").member.start;
+    let start = peer.status().await.expect("the peer responds").member.start;
     let files = files_in(peer.dir.join("checkpoint"));
-    let largest = files.iter().max_by_key(|path| std::fs::metadata(path).expect("a file").len()).expect("there are images");
+    let largest = files.iter().max_by_key(|path| std::fs::metadata(path).expect("a file").len()).expect("a checkpoint file");
     flip(largest, 20_000);
     // Read through the affected peer; the other owners supply the value.
-    let read = page(&http, &format!("/doc/{}", key(7))).await.expect("it is up");
+    let read = page(&http, &format!("/doc/{}", key(7))).await.expect("the peer responds");
     assert_contains(&read, &["200 OK", &document(7).to_string()]);
-    until("another start", async || (peer.status().await?.member.start > start).then_some(())).await;
-    assert!(peer.is_running(), "it is the same process");
+    until("a restart", async || (peer.status().await?.member.start > start).then_some(())).await;
+    assert!(peer.is_running(), "the peer must restart in place");
     let name = largest.file_name().expect("a name").to_string_lossy().into_owned();
     assert_contains(&peer.stderr(), &["the keys of a partition could not be loaded", &name, "restarting this peer"]);
     wait_until_complete(peer).await;
     let quarantined = files_in(peer.dir.join("quarantine"));
     assert!(
         quarantined.len() == 1 && files_in(quarantined[0].clone()).len() == 1,
-        "the bad image is kept for a look: {quarantined:?}"
+        "the corrupt checkpoint file must be quarantined: {quarantined:?}"
     );
     cluster.linked().await;
     cluster.peers[1].kill().await;

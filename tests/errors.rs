@@ -34,7 +34,7 @@ async fn an_invalid_listen_address_is_refused() {
         let (code, stderr) = peer.run_until_exit().await;
         assert_eq!(code, Some(2), "{stderr}");
         assert_contains(&stderr, &[&format!("cannot listen on {wrong}"), "give it as HOST:PORT"]);
-        assert!(!peer.dir.exists(), "a folder was made for it");
+        assert!(!peer.dir.exists(), "a failed startup created the data directory");
     }
     let mut open = Peer::new(folder.path(), "open");
     open.address = format!("0.0.0.0:{}", free_ports(1));
@@ -51,7 +51,7 @@ async fn a_port_in_use_is_refused_before_the_data_directory_is_created() {
     let (code, stderr) = peer.run_until_exit().await;
     assert_eq!(code, Some(3), "{stderr}");
     assert_contains(&stderr, &[&peer.address, "in use", "choose another --listen"]);
-    assert!(!peer.dir.exists(), "a folder was made for it");
+    assert!(!peer.dir.exists(), "a failed startup created the data directory");
 
     let base_port = free_base_port(3);
     let taken = format!("127.0.0.1:{}", base_port + 2);
@@ -60,7 +60,7 @@ async fn a_port_in_use_is_refused_before_the_data_directory_is_created() {
     let up = henge(&["up", "--peers", "3", "--base-port", &base_port.to_string(), "--dir", &dir]).await;
     assert_eq!(up.code, Some(3), "{up:?}");
     assert_contains(&up.stderr, &["peer-2", &taken, "--base-port", "nothing was started"]);
-    assert!(!folder.path().join("up").exists(), "a folder was made for it");
+    assert!(!folder.path().join("up").exists(), "a failed startup created the data directory");
 }
 
 #[tokio::test]
@@ -76,7 +76,7 @@ async fn an_invalid_data_directory_is_refused_and_left_unchanged() {
         assert_eq!(code, Some(4), "{stderr}");
         assert_contains(&stderr, &[&dir.display().to_string(), "cannot be used", "is a file", "choose a directory"]);
     }
-    assert_eq!(std::fs::read(&file).expect("it is there"), b"a letter");
+    assert_eq!(std::fs::read(&file).expect("the path exists"), b"a letter");
 
     let mut peer = Peer::new(folder.path(), "foreign");
     std::fs::create_dir(&peer.dir).expect("made");
@@ -85,7 +85,7 @@ async fn an_invalid_data_directory_is_refused_and_left_unchanged() {
     assert_eq!(code, Some(4), "{stderr}");
     assert_contains(&stderr, &[&peer.dir.display().to_string(), "letter.txt", "give --dir an empty or new directory"]);
     let names: Vec<_> =
-        std::fs::read_dir(&peer.dir).expect("it is there").map(|entry| entry.expect("listed").file_name()).collect();
+        std::fs::read_dir(&peer.dir).expect("the path exists").map(|entry| entry.expect("a directory entry").file_name()).collect();
     assert_eq!(names, ["letter.txt"]);
 }
 
@@ -102,7 +102,7 @@ async fn a_locked_data_directory_is_refused_without_affecting_its_peer() {
     assert_contains(&stderr, &["another henge process (pid ", &first.dir.display().to_string(), "use a different directory"]);
     let client = connect(std::slice::from_ref(&first.address)).await;
     let one = Put { w: Quorum::Exactly(1), ..put("key", bytes(b"value")) };
-    client.put(one).await.expect("the first goes on");
+    client.put(one).await.expect("the first peer keeps serving");
 }
 
 // ---- forming ----
@@ -114,7 +114,9 @@ async fn form_requires_reachable_peers_that_are_in_no_other_cluster() {
     let mut fresh = Peer::new(one.folder.path(), "fresh");
     fresh.start().await;
     let (a, b, c) = (one.peers[0].address.clone(), other.peers[0].address.clone(), fresh.address.clone());
-    let id = async |peer: &Peer| peer.status().await.expect("it answers").member.cluster.expect("it is formed").to_string();
+    let id = async |peer: &Peer| {
+        peer.status().await.expect("the peer responds").member.cluster.expect("the cluster is formed").to_string()
+    };
     let (cluster_a, cluster_b) = (id(&one.peers[0]).await, id(&other.peers[0]).await);
 
     let both = henge(&["form", &a, &b]).await;
@@ -174,7 +176,7 @@ async fn up_rejects_a_second_instance_and_a_changed_topology() {
 
     let mut up = Process::start(folder.path(), "up", &arguments.map(String::from));
     until("the cluster again", async || {
-        assert!(up.exit_status().is_none(), "it has ended: {}", up.stderr());
+        assert!(up.exit_status().is_none(), "`henge up` exited: {}", up.stderr());
         up.stdout().contains("The cluster is back: 3 peers").then_some(())
     })
     .await;
@@ -193,13 +195,13 @@ impl RawConnection {
     }
 
     pub async fn open(address: &str) -> RawConnection {
-        RawConnection::new(TcpStream::connect(address).await.expect("it listens"))
+        RawConnection::new(TcpStream::connect(address).await.expect("the listener accepts"))
     }
 
     async fn after_handshake(address: &str) -> RawConnection {
         let mut raw = RawConnection::open(address).await;
         raw.send(&hello(Role::Client)).await;
-        let response = raw.frame().await.expect("an answer to the hello");
+        let response = raw.frame().await.expect("a hello response");
         decode_hello(&response).expect("a hello");
         raw
     }
@@ -222,12 +224,12 @@ impl RawConnection {
                 }
             }
         };
-        timeout(harness::TIMEOUT, reading).await.expect("a frame or the end")
+        timeout(harness::TIMEOUT, reading).await.expect("a frame or EOF")
     }
 
     pub async fn refused(&mut self) -> Refused {
-        let refused = decode_refused(&self.frame().await.expect("a word before the end")).expect("a refusal");
-        assert_eq!(self.frame().await, None, "the connection is closed behind it");
+        let refused = decode_refused(&self.frame().await.expect("a frame before EOF")).expect("a refusal");
+        assert_eq!(self.frame().await, None, "expected EOF after the refusal");
         refused
     }
 }
@@ -235,13 +237,13 @@ impl RawConnection {
 fn hello(role: Role) -> BytesMut {
     let mut out = BytesMut::new();
     let hello = Hello { versions: Versions::OURS, has_secret: false, nonce: [7; 16], role };
-    encode_hello(&hello, &mut out).expect("it fits");
+    encode_hello(&hello, &mut out).expect("the message fits a frame");
     out
 }
 
 fn status_request(id: u64) -> BytesMut {
     let mut out = BytesMut::new();
-    encode_request(id, &Request::Status, &mut out).expect("it fits");
+    encode_request(id, &Request::Status, &mut out).expect("the message fits a frame");
     out
 }
 
@@ -302,12 +304,12 @@ async fn invalid_connections_are_rejected_without_affecting_other_clients() {
     frame[4] = 99;
     invalid.send(&frame).await;
     let mut malformed = BytesMut::new();
-    encode_request(6, &Request::Get(get("key")), &mut malformed).expect("it fits");
+    encode_request(6, &Request::Get(get("key")), &mut malformed).expect("the message fits a frame");
     malformed[17] = 0xc1;
     invalid.send(&malformed).await;
     invalid.send(&status_request(7)).await;
     for (id, expected) in [(5, Some("99")), (6, Some("malformed")), (7, None)] {
-        let response = invalid.frame().await.expect("an answer");
+        let response = invalid.frame().await.expect("a response");
         assert_eq!(response.id(), id);
         match (decode_reply(&response).expect("a reply"), expected) {
             (henge::message::Reply::Failed(Failure { kind: FailureKind::BadRequest, message, .. }), Some(expected)) => {
@@ -321,7 +323,7 @@ async fn invalid_connections_are_rejected_without_affecting_other_clients() {
 
     // The partial frame is served once it is complete. Connections without a hello time out.
     partial.send(&request[11..]).await;
-    assert_eq!(partial.frame().await.expect("an answer").id(), 9);
+    assert_eq!(partial.frame().await.expect("a response").id(), 9);
     assert_eq!(silent.frame().await, None);
     assert_eq!(partial_hello.frame().await, None);
     assert_unaffected(&client, address, 4).await;
@@ -332,8 +334,8 @@ async fn invalid_connections_are_rejected_without_affecting_other_clients() {
 async fn foreign_peers_and_duplicate_members_are_rejected() {
     let cluster = Cluster::formed("refused-dialling", 3).await;
     let peer = &cluster.peers[0];
-    let member = peer.status().await.expect("it answers").member;
-    let ours = member.cluster.expect("it is formed");
+    let member = peer.status().await.expect("the peer responds").member;
+    let ours = member.cluster.expect("the cluster is formed");
     let foreign = Identity {
         cluster: Some(ClusterId(0xabcd_0123 << 96)),
         member: MemberId(0x1234_5678 << 96),
@@ -358,10 +360,10 @@ async fn foreign_peers_and_duplicate_members_are_rejected() {
     assert_contains(&refused.message, &["12345678", "is not a member"]);
 
     // A duplicate of a running member's generation, then an older generation.
-    let other = cluster.peers[1].status().await.expect("it answers").member;
+    let other = cluster.peers[1].status().await.expect("the peer responds").member;
     let mut raw = RawConnection::open(&cluster.peers[1].address).await;
     raw.send(&hello(Role::Client)).await;
-    let response = decode_hello(&raw.frame().await.expect("an answer to the hello")).expect("a hello");
+    let response = decode_hello(&raw.frame().await.expect("a hello response")).expect("a hello");
     let Role::Peer(known) = response.role else { panic!("a peer answers") };
     assert_eq!(known.member, other.member);
     let mut raw = RawConnection::open(&peer.address).await;
@@ -405,7 +407,7 @@ async fn oversized_and_invalid_requests_are_rejected_without_effect() {
         assert_eq!(larger.kind, FailureKind::TooLarge, "{size} bytes: {larger:?}");
         assert_contains(&larger.message, &["bytes"]);
     }
-    let Some(henge::message::Value::Bytes(kept)) = read(&client, "value").await.value else { panic!("bytes had to be there") };
+    let Some(henge::message::Value::Bytes(kept)) = read(&client, "value").await.value else { panic!("expected bytes") };
     assert!(kept == vec![1; limits::VALUE_BYTES_MAX], "the value is not the one that was acknowledged");
 
     // JSON.
@@ -436,7 +438,7 @@ async fn oversized_and_invalid_requests_are_rejected_without_effect() {
     let path = failed(client.update(update).await);
     assert_eq!(path.kind, FailureKind::BadRequest);
     assert_contains(&path.message, &["a name is missing", "path"]);
-    assert!(matches!(client.get(get("broken")).await, Ok(Read::Missing(_))), "nothing of it was done");
+    assert!(matches!(client.get(get("broken")).await, Ok(Read::Missing(_))), "a rejected write took effect");
 
     // Quorums.
     let r = failed(client.get(Get { r: Quorum::Exactly(4), ..get("value") }).await);
@@ -473,7 +475,7 @@ async fn a_context_not_signed_for_the_key_is_rejected() {
     }
     let kept = read(&client, "one").await;
     assert_eq!((value(&kept), kept.conflicts.len()), (json!({ "name": "one" }), 0));
-    client.put(Put { context: own_context, ..put("one", bytes(b"x")) }).await.expect("the true one is taken");
+    client.put(Put { context: own_context, ..put("one", bytes(b"x")) }).await.expect("the valid context is accepted");
     cluster.check_events();
 }
 
@@ -502,15 +504,15 @@ async fn quorum_loss_names_the_down_peers_and_never_reports_not_found() {
         let one = found(client.get(Get { r: Quorum::Exactly(1), ..get(&key(number)) }).await);
         assert_eq!(value(&one), harness::values::document(number));
     }
-    client.put(Put { w: Quorum::Exactly(1), ..put("one", bytes(b"x")) }).await.expect("one is enough");
+    client.put(Put { w: Quorum::Exactly(1), ..put("one", bytes(b"x")) }).await.expect("W=1 succeeds");
 
     cluster.peers[1].start().await;
     cluster.peers[2].start().await;
     cluster.linked().await;
     let client = cluster.client().await;
     read_all(&client, 0..20).await;
-    assert!(matches!(client.get(get("new")).await, Ok(Read::Missing(_))), "what was refused was not done");
-    until("the write that one peer took, at all of them", async || match client.get(Get { r: Quorum::All, ..get("one") }).await {
+    assert!(matches!(client.get(get("new")).await, Ok(Read::Missing(_))), "a rejected write took effect");
+    until("the W=1 write to reach all replicas", async || match client.get(Get { r: Quorum::All, ..get("one") }).await {
         Ok(Read::Found(found)) if found.agreed == 3 => Some(()),
         _ => None,
     })

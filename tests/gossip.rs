@@ -112,10 +112,10 @@ async fn peers_reconnect_from_persisted_addresses_after_a_full_restart() {
 #[tokio::test]
 async fn a_paused_peer_is_declared_dead_and_declares_no_others_dead_on_resume() {
     let mut cluster = Cluster::formed("gossip-paused", 4).await;
-    let paused = cluster.peers[3].status().await.expect("it answers").member.member;
+    let paused = cluster.peers[3].status().await.expect("the peer responds").member.member;
     let state = |status: &Status| status.gossip.others.iter().find(|view| view.member == paused).expect("a member").state;
     cluster.peers[3].signal(Signal::STOP);
-    until("the death, in all views", async || {
+    until("all peers to mark it dead", async || {
         for peer in &cluster.peers[..3] {
             (state(&peer.status().await?) == ViewState::Dead).then_some(())?;
         }
@@ -124,7 +124,7 @@ async fn a_paused_peer_is_declared_dead_and_declares_no_others_dead_on_resume() 
     .await;
 
     cluster.peers[3].signal(Signal::CONT);
-    until("its return, in all views", async || {
+    until("all peers to mark it alive", async || {
         for peer in &cluster.peers {
             let status = peer.status().await?;
             status.gossip.others.iter().all(|view| view.state == ViewState::Alive).then_some(())?;
@@ -133,10 +133,10 @@ async fn a_paused_peer_is_declared_dead_and_declares_no_others_dead_on_resume() 
     })
     .await;
     let declared_dead = |peer: &Peer| peer.stderr().contains("member marked dead");
-    assert!(cluster.peers[..3].iter().any(declared_dead), "a death is told");
+    assert!(cluster.peers[..3].iter().any(declared_dead), "no peer logged the dead member");
     assert!(!declared_dead(&cluster.peers[3]), "{}", cluster.peers[3].stderr());
-    let status = cluster.peers[3].status().await.expect("it answers");
-    assert!(status.gossip.incarnation > 0, "it has refuted its own death");
+    let status = cluster.peers[3].status().await.expect("the peer responds");
+    assert!(status.gossip.incarnation > 0, "a refutation must raise the incarnation");
     cluster.linked().await;
     cluster.check_events();
 }

@@ -19,7 +19,7 @@ async fn pending_hints(cluster: &mut Cluster) -> Option<u64> {
 }
 
 async fn wait_for_delivery(cluster: &mut Cluster) {
-    until("the end of all debts", async || (pending_hints(cluster).await? == 0).then_some(())).await;
+    until("delivery of all hints", async || (pending_hints(cluster).await? == 0).then_some(())).await;
 }
 
 /// Reads every document with R=all.
@@ -43,7 +43,7 @@ async fn writes_continue_with_two_of_five_down_and_hints_are_delivered() {
     let written = write(&client, 0..WRITES, |_| ()).await;
     assert_eq!(written.acknowledged, WRITES);
     let before = pending_hints(&mut cluster).await.expect("three peers answer");
-    assert!(before > WRITES as u64, "two of five own six fifths of a key of three: {before}");
+    assert!(before > WRITES as u64, "expected about 1.2 hints per write, got {before} in total");
 
     // Receipts show fallback writes and `status` shows pending hints.
     let addresses = cluster.addresses();
@@ -85,14 +85,14 @@ async fn strict_writes_and_deletes_without_a_context_require_owners() {
             Err(failure) => {
                 refused += 1;
                 assert_contains(&failure.message, &["W=2"]);
-                client.put(put(&key(number), json(&document(number)))).await.expect("a stand-in takes it");
+                client.put(put(&key(number), json(&document(number)))).await.expect("a fallback node accepts the write");
                 let removed = henge(&["--peer", &cluster.addresses()[0], "del", &key(number)]).await;
                 assert_eq!(removed.code, Some(3), "{removed:?}");
                 assert_contains(&removed.stderr, &["a delete without a context needs 2 owners"]);
             }
         }
     }
-    assert!(accepted > 0 && refused > 0, "{accepted} taken, {refused} refused");
+    assert!(accepted > 0 && refused > 0, "{accepted} accepted, {refused} refused");
     cluster.peers[1].start().await;
     cluster.peers[3].start().await;
     cluster.linked().await;

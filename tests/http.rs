@@ -28,7 +28,7 @@ impl Response {
     /// Consumes the first response in `received`; `None` if it is incomplete.
     fn take(received: &mut &[u8], is_head: bool) -> Option<Response> {
         let end = received.windows(4).position(|window| window == b"\r\n\r\n")?;
-        let head = std::str::from_utf8(&received[..end]).expect("a head is text");
+        let head = std::str::from_utf8(&received[..end]).expect("UTF-8 headers");
         let mut lines = head.split("\r\n");
         let status = lines.next()?.split(' ').nth(1)?.parse().expect("a status");
         let headers: Vec<(String, String)> = lines
@@ -50,7 +50,7 @@ impl Response {
 
     #[track_caller]
     fn context(&self) -> &str {
-        self.header("henge-context").expect("an answer about a key has a context")
+        self.header("henge-context").expect("a Henge-Context header")
     }
 
     #[track_caller]
@@ -82,7 +82,7 @@ struct Endpoint(String);
 impl Endpoint {
     /// Sends raw bytes and reads until the peer closes the connection.
     async fn raw(&self, sent: &[u8]) -> Vec<u8> {
-        let mut socket = TcpStream::connect(&self.0).await.expect("the door is open");
+        let mut socket = TcpStream::connect(&self.0).await.expect("the listener accepts");
         // The peer may reject the request and close before the write finishes.
         let _ = socket.write_all(sent).await;
         let mut received = Vec::new();
@@ -387,7 +387,7 @@ async fn content_types_survive_replication_restart_and_repair() {
 
     // One peer misses a write and all peers restart. The value is repaired with its content type.
     cluster.peers[2].kill().await;
-    until("a write without the third", async || {
+    until("a write with peer-3 down", async || {
         Some(one.request("PUT", "/kv/late", &type_header("image/png"), Some(PICTURE)).await)
             .filter(|response| response.status == 201)
     })
@@ -407,7 +407,7 @@ async fn content_types_survive_replication_restart_and_repair() {
             "{key}"
         );
         // After read repair, the third peer returns the same with R=1.
-        let own = until("the third's own answer", async || {
+        let own = until("the value at peer-3", async || {
             Some(endpoints[2].get(&format!("{path}?r=one")).await).filter(|response| response.status == 200)
         })
         .await;
@@ -635,7 +635,7 @@ async fn malformed_requests_are_rejected_without_affecting_other_clients() {
         let _ = socket.write_all(sent).await;
         let _ = socket.shutdown().await;
         let mut received = Vec::new();
-        let _ = timeout(TIMEOUT, socket.read_to_end(&mut received)).await.expect("it is closed");
+        let _ = timeout(TIMEOUT, socket.read_to_end(&mut received)).await.expect("the peer closes the connection");
         assert!(received.is_empty() || first(&received) == Some(400), "{}", String::from_utf8_lossy(&received));
     }
     for odd in [
@@ -752,7 +752,7 @@ async fn shutdown_completes_in_flight_requests() {
                 if received.is_empty() {
                     break;
                 }
-                let response = Response::take(&mut received.as_slice(), false).expect("no answer breaks off");
+                let response = Response::take(&mut received.as_slice(), false).expect("a complete response");
                 assert!([201, 503, 504].contains(&response.status), "{response:?}");
                 written += usize::from(response.status == 201);
                 let _ = progress_tx.send(());
@@ -761,11 +761,11 @@ async fn shutdown_completes_in_flight_requests() {
         });
     }
     for _ in 0..50 {
-        timeout(TIMEOUT, progress_rx.recv()).await.expect("they write").expect("somebody does");
+        timeout(TIMEOUT, progress_rx.recv()).await.expect("a write before the timeout").expect("a writer is running");
     }
     cluster.peers[0].signal(Signal::TERM);
     assert!(cluster.peers[0].wait().await.success());
-    let written: usize = timeout(TIMEOUT, writers.join_all()).await.expect("the door is closed").iter().sum();
+    let written: usize = timeout(TIMEOUT, writers.join_all()).await.expect("the listener closes").iter().sum();
     assert!(written >= 50);
     cluster.check_events();
 }
@@ -783,17 +783,21 @@ async fn requests_and_readiness_fail_without_a_majority() {
         let refused = one.request(method, "/kv/a?deadline=1000", &[], body).await;
         // A write that began before the failures were detected may have an unknown outcome.
         if refused.status != 504 {
-            let retry: u32 =
-                refused.assert_status(503, "unavailable").header("retry-after").expect("when").parse().expect("seconds");
+            let retry: u32 = refused
+                .assert_status(503, "unavailable")
+                .header("retry-after")
+                .expect("a Retry-After header")
+                .parse()
+                .expect("seconds");
             assert!(retry >= 1);
         }
     }
     assert_eq!(one.get("/kv/a?r=one").await.assert_status(200, "").header("content-type"), Some("application/octet-stream"));
     one.get("/healthz").await.assert_status(200, "");
-    until("a peer that knows that it is alone", async || (one.get("/readyz").await.status == 503).then_some(())).await;
+    until("readiness to fail", async || (one.get("/readyz").await.status == 503).then_some(())).await;
     let why = one.get("/readyz").await.assert_status(503, "not-ready").json();
     assert_contains(why["detail"].as_str().unwrap(), &["256 partitions", "no majority"]);
-    let ready = cluster.peers[0].status().await.expect("it answers");
+    let ready = cluster.peers[0].status().await.expect("the peer responds");
     assert_eq!(ready.gossip.others.len(), 2);
 }
 
@@ -882,7 +886,7 @@ fn steps() -> Vec<(String, String)> {
             _ => match (line.strip_prefix("$ "), steps.last_mut()) {
                 (Some(command), _) => steps.push((command.to_string(), String::new())),
                 (None, Some(step)) => step.1 += &format!("{line}\n"),
-                (None, None) => panic!("an answer before the first command: {line}"),
+                (None, None) => panic!("output before the first command: {line}"),
             },
         }
     }
@@ -921,9 +925,9 @@ async fn http_doc_examples_print_the_documented_output() {
     let up = Process::start(folder.path(), "up", &["up", "--base-port", &base_port.to_string(), "--dir", &data].map(String::from));
     until("the cluster", async || up.stdout().contains("The cluster is formed").then_some(())).await;
 
-    const SEPARATOR: &str = "=== said ===";
+    const SEPARATOR: &str = "=== end of output ===";
     let steps = steps();
-    assert!(steps.len() > 20, "the page has more than {} commands", steps.len());
+    assert!(steps.len() > 20, "found only {} commands", steps.len());
     let mut script = "exec 2>&1\ncurl() {\n".to_string();
     for peer in 1..=5 {
         script += &format!("set -- \"${{@//localhost:{}/localhost:{}}}\"\n", 7_500 + peer, base_port + 100 + peer);
@@ -935,7 +939,7 @@ async fn http_doc_examples_print_the_documented_output() {
     let output = run(Command::new("bash").args(["-c", &script]).current_dir(folder.path())).await.stdout;
     let separator = format!("{SEPARATOR}\n");
     let responses: Vec<&str> = output.split(separator.as_str()).collect();
-    assert_eq!(responses.len(), steps.len() + 1, "all of them were typed: {output}");
+    assert_eq!(responses.len(), steps.len() + 1, "not every command ran: {output}");
     for ((command, documented), output) in steps.iter().zip(responses) {
         assert_eq!(normalize(output).trim_end(), normalize(documented).trim_end(), "$ {command}");
     }

@@ -21,7 +21,7 @@ async fn killing_a_peer_under_load_loses_no_acknowledged_write() {
         async move {
             let on_ack = move |acknowledged| {
                 if acknowledged >= KILLED_AT
-                    && let Some(reached) = reached.lock().expect("nobody panics").take()
+                    && let Some(reached) = reached.lock().expect("the lock is not poisoned").take()
                 {
                     let _ = reached.send(acknowledged);
                 }
@@ -29,12 +29,12 @@ async fn killing_a_peer_under_load_loses_no_acknowledged_write() {
             write(&client, 0..WRITES, on_ack).await
         }
     });
-    let acknowledged = threshold.await.expect("the writes go on until then");
+    let acknowledged = threshold.await.expect("the writer reaches the threshold");
     cluster.peers[1].kill().await;
-    assert!(!writing.is_finished(), "all was written before the peer was killed");
+    assert!(!writing.is_finished(), "the writes finished before the peer was killed");
     let written = writing.await.expect("every write is acknowledged");
     assert_eq!(written.acknowledged, WRITES);
-    println!("killed at {acknowledged} of {WRITES}; issued again: {} unknown, {} refused", written.unknown, written.refused);
+    println!("killed at {acknowledged} of {WRITES}; retried: {} unknown, {} refused", written.unknown, written.refused);
 
     read_all(&client, 0..WRITES).await;
     cluster.peers[1].start().await;

@@ -51,13 +51,13 @@ fn every_module_imports_only_what_its_layer_allows() {
     let mut violations = Vec::new();
     for (module, allowed) in LAYERS {
         for file in files_of(module) {
-            let text = fs::read_to_string(&file).expect("the file is there");
+            let text = fs::read_to_string(&file).expect("a readable source file");
             let named = crate_paths(&text);
             for name in named
                 .iter()
                 .filter(|name| *name != module && *name != "limits" && *name != "broken" && !allowed.contains(&name.as_str()))
             {
-                violations.push(format!("{} names crate::{name}, and {module} may name {allowed:?}", file.display()));
+                violations.push(format!("{} imports crate::{name}, but {module} may import only {allowed:?}", file.display()));
             }
         }
     }
@@ -66,14 +66,14 @@ fn every_module_imports_only_what_its_layer_allows() {
 
 #[test]
 fn the_table_holds_every_module_in_order() {
-    let lib = fs::read_to_string("src/lib.rs").expect("the map is there");
+    let lib = fs::read_to_string("src/lib.rs").expect("a readable source file");
     let modules: Vec<&str> = lib.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';')).collect();
     assert_eq!(modules, LAYERS.iter().lib(|layer| layer.0).collect::<Vec<_>>());
 }
 
 #[test]
 fn the_architecture_page_has_the_same_table() {
-    let page = fs::read_to_string("ARCHITECTURE.md").expect("the page is there");
+    let page = fs::read_to_string("ARCHITECTURE.md").expect("a readable page");
     let table = page.lines().skip_while(|line| !line.starts_with("| module |")).take_while(|line| line.starts_with('|'));
     let rows: Vec<&str> = table.filter(|line| line.starts_with("| `")).collect();
     assert_eq!(rows.len(), LAYERS.len(), "one row for each module");
@@ -98,7 +98,7 @@ fn core_modules_forbid_io_and_async() {
             "src/{module}/mod.rs lacks the lint"
         );
         for file in files_of(module) {
-            let text = fs::read_to_string(&file).expect("the file is there");
+            let text = fs::read_to_string(&file).expect("a readable source file");
             for word in ["async fn", ".await", "tokio::", "std::thread", "std::net", "std::fs", "allow(clippy::disallowed"] {
                 assert!(!text.contains(word), "{} has `{word}`", file.display());
             }
@@ -109,14 +109,14 @@ fn core_modules_forbid_io_and_async() {
 #[test]
 fn every_test_file_belongs_to_a_test_binary() {
     for (dir, binaries) in [("tests", &["main"][..]), ("sim/tests", &["simulator", "processes"])] {
-        let text = |name: &&str| fs::read_to_string(format!("{dir}/{name}.rs")).expect("the program is there");
+        let text = |name: &&str| fs::read_to_string(format!("{dir}/{name}.rs")).expect("a readable source file");
         let named: String = binaries.iter().lib(text).collect();
-        for entry in fs::read_dir(dir).expect("the folder is there") {
-            let path = entry.expect("it can be listed").path();
+        for entry in fs::read_dir(dir).expect("a readable directory") {
+            let path = entry.expect("a directory entry").path();
             let name = path.file_stem().and_then(|name| name.to_str()).expect("a name").to_string();
             let holds_tests = path.extension().is_some_and(|extension| extension == "rs") || path.join("mod.rs").exists();
             let is_run = binaries.contains(&name.as_str()) || named.contains(&format!("\nmod {name};\n"));
-            assert!(is_run || !holds_tests, "{} is named by none of {binaries:?}: nobody runs it", path.display());
+            assert!(is_run || !holds_tests, "{} never runs: declare it in one of {binaries:?}", path.display());
         }
     }
 }
@@ -141,8 +141,8 @@ fn files_of(module: &str) -> Vec<PathBuf> {
 }
 
 fn collect(dir: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(dir).expect("the folder is there") {
-        let path = entry.expect("it can be listed").path();
+    for entry in fs::read_dir(dir).expect("a readable directory") {
+        let path = entry.expect("a directory entry").path();
         if path.is_dir() {
             collect(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {

@@ -17,7 +17,7 @@ async fn reads_and_writes_succeed_while_a_peer_is_paused() {
     let mut cluster = Cluster::formed("pause", 5).await;
     let client = cluster.client().await;
     for n in 0..KEYS {
-        client.put(put(&format!("key{n}"), json(&text!({ "n": n })))).await.expect("it is written");
+        client.put(put(&format!("key{n}"), json(&text!({ "n": n })))).await.expect("the write succeeds");
     }
     cluster.peers[2].signal(Signal::STOP);
     let mut read = 0;
@@ -56,19 +56,19 @@ async fn an_overloaded_peer_rejects_new_requests_and_completes_accepted_ones() {
         |key: &str| Request::Put(Put { deadline_ms: REQUEST_DEADLINE_MS_MAX as u32, ..put(key, bytes(b"value")) });
     let mut connections = Vec::new();
     for number in 0..REQUESTS_IN_FLIGHT_MAX / CLIENT_IN_FLIGHT_MAX {
-        let mut connection = open().await.expect("it serves");
+        let mut connection = open().await.expect("the peer accepts connections");
         for n in 0..CLIENT_IN_FLIGHT_MAX {
-            connection.send(&put_with_max_timeout(&format!("key{number}-{n}"))).expect("it fits a frame");
+            connection.send(&put_with_max_timeout(&format!("key{number}-{n}"))).expect("the message fits a frame");
         }
-        connection.flush().await.expect("it is read");
+        connection.flush().await.expect("the requests are sent");
         connections.push(connection);
     }
-    until("a peer with as much under way as it takes", async || {
+    until("the in-flight limit", async || {
         let status = cluster.peers[0].status().await?;
         (status.member.in_flight as usize >= REQUESTS_IN_FLIGHT_MAX).then_some(())
     })
     .await;
-    let refused = open().await.expect("it still serves").request(&put_with_max_timeout("one more")).await;
+    let refused = open().await.expect("an overloaded peer accepts connections").request(&put_with_max_timeout("one more")).await;
     assert!(
         matches!(&refused, Ok(Reply::Failed(Failure { kind: FailureKind::Overloaded, retry_after_ms: 1.., .. }))),
         "{refused:?}"
@@ -76,11 +76,11 @@ async fn an_overloaded_peer_rejects_new_requests_and_completes_accepted_ones() {
     cluster.peers[1..].iter_mut().for_each(|peer| peer.signal(Signal::CONT));
     for connection in &mut connections {
         for _ in 0..CLIENT_IN_FLIGHT_MAX {
-            let reply = timeout(TIMEOUT, connection.recv()).await.expect("each is answered");
+            let reply = timeout(TIMEOUT, connection.recv()).await.expect("a response before the timeout");
             assert!(matches!(reply, Ok((_, Reply::Written(_)))), "{reply:?}");
         }
     }
-    let written = open().await.expect("it serves").request(&put_with_max_timeout("one more")).await;
+    let written = open().await.expect("the peer accepts connections").request(&put_with_max_timeout("one more")).await;
     assert!(matches!(written, Ok(Reply::Written(_))), "{written:?}");
     cluster.check_events();
 }

@@ -286,7 +286,7 @@ async fn check_expiry(redis: &mut Redis) {
     )
     .await;
     for key in ["soon", "over"] {
-        until("the end of a value", async || (redis.call(&format!("GET {key}")).await == "null").then_some(())).await;
+        until("the key to expire", async || (redis.call(&format!("GET {key}")).await == "null").then_some(())).await;
     }
     // An increment preserves the counter's TTL.
     let ttl: i64 = redis.call("TTL count").await.trim_start_matches(':').parse().expect("a number");
@@ -369,13 +369,13 @@ async fn misbehaving_clients_do_not_affect_others() {
     let mut slow = Redis::connect(address).await;
     slow.send(b"*3\r\n$3\r\nSET\r\n$4\r\nslow\r\n$1048576\r\nx").await;
     let buffered = async |redis: &mut Redis| info_number(redis, "used_memory_buffers").await;
-    until("answers that nobody takes", async || (buffered(&mut good).await > 4 << 20).then_some(())).await;
+    until("unread responses to accumulate", async || (buffered(&mut good).await > 4 << 20).then_some(())).await;
     for number in 0..20 {
         assert_eq!(good.call(&format!("SET fine {number}")).await, "+OK");
         assert!(buffered(&mut good).await < 160 << 20);
     }
     // The non-reading client is eventually disconnected and its buffers are freed.
-    until("the end of the one who does not read", async || (buffered(&mut good).await < 1 << 20).then_some(())).await;
+    until("the non-reading client to be disconnected", async || (buffered(&mut good).await < 1 << 20).then_some(())).await;
     // A client that keeps reading gets every response, whatever the total size.
     let mut reader = Redis::connect(address).await;
     reader.send(&encoded(&["GET", "large"]).repeat(100)).await;
@@ -448,7 +448,11 @@ async fn reads_resolve_and_count_conflicts_and_return_documents_as_json() {
     )
     .await;
     let kept = henge::message::Typed::new("text/plain", b"typed").expect("a content type");
-    assert_eq!(harness::read(&client, "typed").await.value, Some(henge::message::Value::Typed(kept)), "an expiry changes no type");
+    assert_eq!(
+        harness::read(&client, "typed").await.value,
+        Some(henge::message::Value::Typed(kept)),
+        "EXPIRE must keep the content type"
+    );
     let info = redis.call("INFO stats").await;
     assert!(info.contains("conflicts_resolved:1\r\n") && info.contains("conflicts_hidden_siblings:1\r\n"), "{info}");
     // A RESP write supersedes both siblings.

@@ -20,8 +20,8 @@ impl Up<'_> {
     /// Starts `henge up` and waits until it prints `expected`.
     async fn start(&self, expected: &str) -> Process {
         let mut up = Process::start(self.folder, "up", &self.arguments);
-        until(&format!("`up` saying {expected:?}"), async || {
-            assert!(up.exit_status().is_none(), "it has ended: {}", up.stderr());
+        until(&format!("`henge up` to print {expected:?}"), async || {
+            assert!(up.exit_status().is_none(), "`henge up` exited: {}", up.stderr());
             up.stdout().contains(expected).then_some(())
         })
         .await;
@@ -35,7 +35,7 @@ impl Up<'_> {
     /// The PID in a peer's lock file.
     fn pid_of(&self, peer: u16) -> u32 {
         let lock = self.folder.join(format!("data/peer-{peer}/LOCK"));
-        std::fs::read_to_string(lock).expect("a lock").trim().parse().expect("the number of a process")
+        std::fs::read_to_string(lock).expect("a lock").trim().parse().expect("a valid PID")
     }
 }
 
@@ -64,7 +64,7 @@ async fn acknowledged_writes_survive_stopping_and_killing_all_peers() {
     for peer in 1..=PEERS {
         harness::process::kill_grandchild(cluster.pid_of(peer), up.id());
     }
-    until("five lines that bring the peers back", async || {
+    until("a restart command for each peer", async || {
         let lines = up.stderr();
         let all_exited = (1..=PEERS).all(|peer| lines.contains(&format!("peer-{peer} exited (killed by signal 9)")));
         (all_exited && lines.matches(" serve --dir ").count() == usize::from(PEERS)).then_some(())
@@ -75,8 +75,8 @@ async fn acknowledged_writes_survive_stopping_and_killing_all_peers() {
 
     let restarts = up.stdout().matches("The cluster is back").count();
     let mut up = Process::start(cluster.folder, "up", &cluster.arguments);
-    until("`up` being back", async || {
-        assert!(up.exit_status().is_none(), "it has ended: {}", up.stderr());
+    until("the cluster to restart", async || {
+        assert!(up.exit_status().is_none(), "`henge up` exited: {}", up.stderr());
         (up.stdout().matches("The cluster is back").count() > restarts).then_some(())
     })
     .await;

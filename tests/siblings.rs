@@ -26,7 +26,7 @@ async fn set(client: &Client, key: &str, path: &str, value: &str, context: &Byte
         strict: false,
         ttl_ms: 0,
     };
-    client.update(update).await.expect("all three peers are there")
+    client.update(update).await.expect("W=all succeeds")
 }
 
 #[tokio::test]

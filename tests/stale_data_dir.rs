@@ -24,7 +24,7 @@ async fn a_stale_data_directory_is_rejected_after_a_full_restart_without_data_lo
     let written = write(&cluster.client().await, DOCUMENTS..2 * DOCUMENTS, |_| {}).await;
     assert_eq!(written.acknowledged, DOCUMENTS);
 
-    let newest = cluster.peers[0].status().await.expect("it answers").member.start;
+    let newest = cluster.peers[0].status().await.expect("the peer responds").member.start;
 
     // Stop all peers, so that detection depends only on persisted state.
     for peer in &mut cluster.peers {
@@ -63,16 +63,18 @@ async fn a_stale_data_directory_is_rejected_after_a_full_restart_without_data_lo
     cluster.peers[0].arguments = vec!["--quarantine".into()];
     cluster.peers[0].start().await;
     cluster.linked().await;
-    until("a peer that is whole", async || (cluster.peers[0].status().await?.member.incomplete_partitions == 0).then_some(()))
-        .await;
+    until("all partitions to be complete", async || {
+        (cluster.peers[0].status().await?.member.incomplete_partitions == 0).then_some(())
+    })
+    .await;
     cluster.peers[1].kill().await;
     read_all(&harness::connect(&cluster.addresses()[..1]).await, 0..2 * DOCUMENTS).await;
 }
 
 pub fn copy_dir(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("a folder");
-    for entry in std::fs::read_dir(from).expect("a folder") {
-        let path = entry.expect("listed").path();
+    std::fs::create_dir_all(to).expect("a directory");
+    for entry in std::fs::read_dir(from).expect("a directory") {
+        let path = entry.expect("a directory entry").path();
         let target = to.join(path.file_name().expect("a name"));
         if path.is_dir() {
             copy_dir(&path, &target);

@@ -29,7 +29,7 @@ fn steps() -> Vec<Step> {
             _ => match (line.strip_prefix("$ "), steps.last_mut()) {
                 (Some(command), _) => steps.push(Step { block, command: command.to_string(), printed: String::new() }),
                 (None, Some(step)) => step.printed += &format!("{line}\n"),
-                (None, None) => panic!("an answer before the first command: {line}"),
+                (None, None) => panic!("output before the first command: {line}"),
             },
         }
     }
@@ -38,14 +38,14 @@ fn steps() -> Vec<Step> {
 
 /// Runs the commands in one shell and captures the output of each.
 fn run_steps(steps: &[Step], folder: &Path, peer: &str) -> Vec<Step> {
-    const SEPARATOR: &str = "=== said ===";
+    const SEPARATOR: &str = "=== end of output ===";
     let mut script = format!("henge() {{ '{PROGRAM}' \"$@\"; }}\n");
     for step in steps {
         script += &format!("{}\necho '{SEPARATOR}'\n", step.command);
     }
     let mut shell = Command::new("bash");
     shell.args(["-c", &format!("exec 2>&1\n{script}")]).current_dir(folder).env("HENGE_PEER", peer);
-    let actual = String::from_utf8(shell.output().expect("bash is there").stdout).expect("text");
+    let actual = String::from_utf8(shell.output().expect("bash starts").stdout).expect("text");
     let separator = format!("{SEPARATOR}\n");
     let responses = actual.split(separator.as_str());
     let response =
@@ -103,13 +103,13 @@ async fn readme_examples_print_the_documented_output() {
     until("the cluster", async || up.stdout().contains("The cluster is formed").then_some(())).await;
 
     let mut steps = steps();
-    assert!(steps.len() > 20, "the tour is longer than {} commands", steps.len());
+    assert!(steps.len() > 20, "found only {} commands", steps.len());
     // Skip whole blocks, since commands within a block depend on each other.
     let skipped: BTreeSet<usize> = steps.iter().filter(|step| !has_required_tool(step)).map(|step| step.block).collect();
     steps.retain(|step| !skipped.contains(&step.block));
     steps.iter_mut().for_each(|step| step.command = with_test_ports(&step.command, base_port));
     let results = run_steps(&steps, folder.path(), &format!("127.0.0.1:{}", base_port + 1));
-    assert_eq!(results.len(), steps.len(), "all of them were typed");
+    assert_eq!(results.len(), steps.len(), "not every command ran");
     for (expected, actual) in steps.iter().zip(results) {
         // The output of `why` is too long to show in full.
         if !expected.command.starts_with("henge why") {

@@ -43,7 +43,8 @@ impl<'a> BodyReader<'a> {
         if values == 0 {
             return Ok(());
         }
-        self.rest = skip_values(self.rest, u64::from(values)).ok_or_else(|| self.malformed("additional fields", "broken"))?;
+        self.rest =
+            skip_values(self.rest, u64::from(values)).ok_or_else(|| self.malformed("additional fields", "invalid or truncated"))?;
         Ok(())
     }
 
@@ -57,7 +58,7 @@ impl<'a> BodyReader<'a> {
 
     /// Returns the next value, of any type, still encoded.
     pub(super) fn value(&mut self, field: &str) -> Result<&'a [u8], WireError> {
-        let after = skip_values(self.rest, 1).ok_or_else(|| self.malformed(field, "broken"))?;
+        let after = skip_values(self.rest, 1).ok_or_else(|| self.malformed(field, "invalid or truncated"))?;
         let value = &self.rest[..self.rest.len() - after.len()];
         self.rest = after;
         Ok(value)

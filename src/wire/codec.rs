@@ -82,7 +82,7 @@ mod tests {
         let mut buffer = BytesMut::from(&claim[..]);
         let refused = codec.decode(&mut buffer).unwrap_err();
         assert_eq!(refused.to_string(), "a frame of 65537 bytes is over the limit of 65536 bytes; send less at once");
-        assert!(refused.failure().is_none(), "nothing sound can follow it");
+        assert!(refused.failure().is_none(), "the stream must be unusable");
         codec.accept_hello();
         assert!(codec.decode(&mut buffer).unwrap().is_none(), "the same frame may now arrive");
         let mut buffer = BytesMut::from(&(FRAME_BYTES_MAX as u32 - 3).to_be_bytes()[..]);
@@ -96,6 +96,6 @@ mod tests {
         let mut buffer = BytesMut::with_capacity(64);
         buffer.extend_from_slice(&(FRAME_BYTES_MAX as u32 - 4).to_be_bytes());
         assert!(codec.decode(&mut buffer).unwrap().is_none());
-        assert!(buffer.capacity() <= 64, "{} bytes for four", buffer.capacity());
+        assert!(buffer.capacity() <= 64, "allocated {} bytes for a length field", buffer.capacity());
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! per key:     shared: short (bytes)       | rest: short (bytes)       | the rest
-//! per prefix:  shared: short (half bytes)  | rest: short (half bytes)  | the rest, two half bytes in a byte, high half first
+//! per prefix:  shared: short (nibbles)     | rest: short (nibbles)     | the rest, two nibbles per byte, high nibble first
 //! short: one byte below 128, else two: 128 + its high seven bits, its low eight bits
 //! ```
 //!

@@ -182,10 +182,10 @@ fn read_broadcast(body: &mut BodyReader<'_>) -> Result<Broadcast, WireError> {
         DEAD => 3,
         _ => return Err(body.malformed("news", "expected 0, 1 or 2")),
     };
-    let extra = (more + 3u32).checked_sub(known).ok_or_else(|| body.malformed("news", "it has too few fields"))?;
+    let extra = (more + 3u32).checked_sub(known).ok_or_else(|| body.malformed("news", "too few fields"))?;
     let news = match kind {
         RECORD => Broadcast::Record(Box::new(read_record(member, body)?)),
-        SUSPECT => Broadcast::Suspect { member, rank: read_rank(body)?, from: body.member("suspect's witness")? },
+        SUSPECT => Broadcast::Suspect { member, rank: read_rank(body)?, from: body.member("suspecting member")? },
         _ => Broadcast::Dead { member, rank: read_rank(body)? },
     };
     body.skip(extra)?;

@@ -147,7 +147,7 @@ mod tests {
         let hex = |bytes: [u8; 16]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         assert_eq!(hex(mac(&key, &[])), "a3817f04ba25a8e66df67214c7550293");
         assert_eq!(hex(mac(&key, &[&input])), "5150d1772f50834a503e069a973fbd7c");
-        assert_eq!(mac(&key, &[&input[..7], &input[7..]]), mac(&key, &[&input]), "parts are one after the other");
+        assert_eq!(mac(&key, &[&input[..7], &input[7..]]), mac(&key, &[&input]), "parts are concatenated");
     }
 
     #[test]
@@ -170,7 +170,10 @@ mod tests {
         assert!(check(&secret, Side::Dialer, hellos, &proof));
         assert!(!check(&other, Side::Dialer, hellos, &proof), "another secret");
         assert!(!check(&secret, Side::Acceptor, hellos, &proof), "reflected");
-        assert!(!check(&secret, Side::Dialer, Hellos { dialer: b"onet", acceptor: b"wo" }, &proof), "cut elsewhere");
+        assert!(
+            !check(&secret, Side::Dialer, Hellos { dialer: b"onet", acceptor: b"wo" }, &proof),
+            "different boundary between the hellos"
+        );
         assert!(!check(&secret, Side::Dialer, Hellos { dialer: b"one", acceptor: b"twO" }, &proof), "another hello");
         for bit in 0..128 {
             let mut flipped = proof;

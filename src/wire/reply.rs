@@ -146,9 +146,9 @@ fn read_written(body: &mut BodyReader<'_>) -> Result<Receipt, WireError> {
         dots: body.dots("dots")?,
         covered: body.dots("covered")?,
         context: body.bytes("context")?,
-        stood_in: body.list("stood in", 20, |body| {
-            let extra = body.fields("stood in", 2)?;
-            let member = body.member("stand-in")?;
+        stood_in: body.list("stood_in", 20, |body| {
+            let extra = body.fields("stood_in", 2)?;
+            let member = body.member("fallback node")?;
             let owed = body.list("owed", 18, |body| body.member("owed"))?;
             body.skip(extra)?;
             Ok(StoodIn { member, owed })

@@ -9,7 +9,7 @@ use proptest::test_runner::{RngAlgorithm, TestRng};
 
 fn frame_of(bytes: impl AsRef<[u8]>) -> Frame {
     let mut buffer = BytesMut::from(bytes.as_ref());
-    let frame = take_frame(&mut buffer, FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame");
+    let frame = take_frame(&mut buffer, FRAME_BYTES_MAX).expect("a valid frame").expect("a whole frame");
     assert!(buffer.is_empty());
     frame
 }
@@ -34,7 +34,7 @@ fn hex(bytes: &[u8]) -> String {
 fn every_sample_round_trips() {
     for sample in testing::all() {
         let frame = frame_of(encode(&sample));
-        assert_eq!(decode(&frame).expect("what we write we read"), sample);
+        assert_eq!(decode(&frame).expect("an encoded frame decodes"), sample);
     }
 }
 
@@ -47,8 +47,8 @@ fn frames_decode_in_order_for_any_chunk_size() {
         let mut decoded = Vec::new();
         for chunk in stream.chunks(step) {
             buffer.extend_from_slice(chunk);
-            while let Some(frame) = take_frame(&mut buffer, FRAME_BYTES_MAX).expect("sound") {
-                decoded.push(decode(&frame).expect("sound"));
+            while let Some(frame) = take_frame(&mut buffer, FRAME_BYTES_MAX).expect("valid encoding") {
+                decoded.push(decode(&frame).expect("valid encoding"));
             }
         }
         assert_eq!(decoded, all);
@@ -71,7 +71,12 @@ fn every_kind_matches_the_golden_file() {
     let kinds: Vec<u8> = testing::one_of_each().iter().map(|sample| encode(sample)[4]).collect();
     assert_eq!(kinds, Kind::ALL.iter().map(|kind| *kind as u8).collect::<Vec<u8>>(), "one sample of each kind");
     let golden: Vec<&str> = golden.lines().filter(|line| !line.starts_with('#')).collect();
-    assert_eq!(golden, actual, "the protocol has changed. If it was meant to: a new version, and\n{}", actual.join("\n"));
+    assert_eq!(
+        golden,
+        actual,
+        "the encoding changed; if intended, add a protocol version with these frames:\n{}",
+        actual.join("\n")
+    );
 }
 
 #[test]
@@ -83,7 +88,7 @@ fn the_protocol_page_lists_every_kind_and_its_number() {
     }
     let golden = include_str!("../../tests/golden/frames.txt");
     for example in page.lines().filter_map(|line| line.strip_prefix("whole frame: ")) {
-        assert!(golden.contains(example), "an example of docs/protocol.md is none of the golden frames: {example}");
+        assert!(golden.contains(example), "an example in docs/protocol.md is not a golden frame: {example}");
     }
     assert!(page.lines().filter(|line| line.starts_with("whole frame: ")).count() >= 4, "the page has worked examples");
 }
@@ -143,7 +148,7 @@ fn an_oversized_frame_leaves_the_send_buffer_unchanged() {
     encode_request(1, &Request::Put(Put { body, ..long_put() }), &mut out).expect("just fits");
     out.advance(6);
     assert_eq!(out.len(), FRAME_BYTES_MAX);
-    assert!(take_frame(&mut out, FRAME_BYTES_MAX - 1).is_err(), "and not by one byte less");
+    assert!(take_frame(&mut out, FRAME_BYTES_MAX - 1).is_err(), "the limit must be exact");
     assert!(take_frame(&mut out, FRAME_BYTES_MAX).unwrap().is_some());
 }
 
@@ -177,17 +182,17 @@ fn unknown_kinds_and_malformed_bodies_are_recoverable() {
     let malformed = decode_request(&raw_frame(Kind::Get as u8, 7, b"\x97\x01", b"")).unwrap_err();
     assert_eq!(malformed.to_string(), "the body of a Get frame is malformed: key: expected a byte string");
     for error in [unknown, reply, malformed] {
-        let failure = error.failure().expect("the stream can go on");
+        let failure = error.failure().expect("a recoverable error");
         assert_eq!(failure.message, error.to_string());
     }
 }
 
 #[test]
 fn invalid_content_types_are_rejected_on_decode() {
-    let [put, found, _] = &testing::typed()[..] else { panic!("three") };
+    let [put, found, _] = &testing::typed()[..] else { panic!("expected three samples") };
     for sample in [put, found] {
         let frame = frame_of(encode(sample));
-        assert_eq!(&decode(&frame).expect("what we write we read"), sample);
+        assert_eq!(&decode(&frame).expect("an encoded frame decodes"), sample);
         for payload in
             [&b""[..], b"\0", b"\x0aimage/png", b"\x05image", b"\x80", b"\xff", b"\x03a/\n", &[&[127][..], &[b'a'; 127]].concat()]
         {
@@ -199,7 +204,7 @@ fn invalid_content_types_are_rejected_on_decode() {
     let error = decode_request(&raw_frame(frame.kind(), 7, frame.body(), b"\x05image")).unwrap_err();
     let expected = "the body of a Put frame is malformed: value: `image` is not a valid content type: use type/subtype, such as image/png, or with \
                     parameters text/html; charset=utf-8";
-    assert_eq!(error.failure().expect("the stream can go on").message, expected);
+    assert_eq!(error.failure().expect("a recoverable error").message, expected);
 }
 
 #[test]
@@ -210,14 +215,14 @@ fn appended_fields_are_ignored_in_every_kind() {
         let mut rest = body;
         let fields = rmp::decode::read_array_len(&mut rest).expect("every body is an array");
         let mut longer = Vec::new();
-        rmp::encode::write_array_len(&mut longer, fields + 2).expect("memory takes it");
+        rmp::encode::write_array_len(&mut longer, fields + 2).expect("writing to a Vec cannot fail");
         longer.extend_from_slice(rest);
         longer.extend_from_slice(b"\xc0\x82\x01\x93\x01\x02\xa1x\xc4\x01y\xcb\0\0\0\0\0\0\0\0");
         let frame = raw_frame(frame.kind(), frame.id(), &longer, &frame.payload());
-        assert_eq!(decode(&frame).expect("still understood"), sample);
+        assert_eq!(decode(&frame).expect("appended fields are ignored"), sample);
         longer.push(0xc0);
         let frame = raw_frame(frame.kind(), frame.id(), &longer, &frame.payload());
-        assert!(decode(&frame).is_err(), "but nothing stands behind the array");
+        assert!(decode(&frame).is_err(), "trailing bytes must be rejected");
     }
 }
 
@@ -229,13 +234,13 @@ fn a_missing_field_is_an_error_in_every_kind() {
         let fields = rmp::decode::read_array_len(&mut rest).expect("every body is an array");
         if let Some(fewer) = fields.checked_sub(1) {
             let mut short = Vec::new();
-            rmp::encode::write_array_len(&mut short, fewer).expect("memory takes it");
+            rmp::encode::write_array_len(&mut short, fewer).expect("writing to a Vec cannot fail");
             let mut values = rest;
             for _ in 0..fewer {
-                values = body_reader::skip_values(values, 1).expect("sound");
+                values = body_reader::skip_values(values, 1).expect("valid encoding");
             }
             short.extend_from_slice(&rest[..rest.len() - values.len()]);
-            let error = decode(&raw_frame(frame.kind(), frame.id(), &short, &frame.payload())).expect_err("a field short");
+            let error = decode(&raw_frame(frame.kind(), frame.id(), &short, &frame.payload())).expect_err("a field is missing");
             assert!(matches!(error, WireError::Malformed { .. }), "{error}");
         }
     }
@@ -268,7 +273,7 @@ fn deep_nesting_is_refused_or_skipped_without_a_deep_stack() {
             let _ = decode(&raw_frame(*kind as u8, 1, &first, b""));
         }
         let appended = [b"\x91".as_slice(), &deep].concat();
-        let decoded = decode(&raw_frame(Kind::Formed as u8, 1, &appended, b"")).expect("appended fields are not looked at");
+        let decoded = decode(&raw_frame(Kind::Formed as u8, 1, &appended, b"")).expect("appended fields are skipped");
         assert_eq!(decoded, Sample::Reply(1, Reply::Formed));
     }
 }
@@ -282,7 +287,11 @@ fn a_claimed_count_is_refused_before_anything_is_allocated() {
             for at in 0..frame.body().len() {
                 let body = [&frame.body()[..at], oversized, &frame.body()[at..]].concat();
                 if let Ok(decoded) = decode(&raw_frame(frame.kind(), frame.id(), &body, &frame.payload())) {
-                    assert_eq!(decode(&frame_of(encode(&decoded))).expect("again"), decoded, "the claim lay inside of a value");
+                    assert_eq!(
+                        decode(&frame_of(encode(&decoded))).expect("an encoded frame decodes"),
+                        decoded,
+                        "bytes inserted inside a value must round-trip"
+                    );
                 }
             }
         }
@@ -313,14 +322,17 @@ fn mutated_frames_are_rejected_or_round_trip() {
             match decode(&frame) {
                 Ok(sample) => {
                     accepted += 1;
-                    assert_eq!(decode(&frame_of(encode(&sample))).expect("what we write we read"), sample);
+                    assert_eq!(decode(&frame_of(encode(&sample))).expect("an encoded frame decodes"), sample);
                 }
                 Err(_) => malformed += 1,
             }
         }
         truncated += u32::from(!buffer.is_empty());
     }
-    assert!(accepted > 5_000 && malformed > 5_000 && truncated > 5_000, "a lame corpus: {accepted} {malformed} {truncated}");
+    assert!(
+        accepted > 5_000 && malformed > 5_000 && truncated > 5_000,
+        "unbalanced corpus: {accepted} accepted, {malformed} malformed, {truncated} truncated"
+    );
 }
 
 fn rand_below(rng: &mut TestRng, below: usize) -> usize {

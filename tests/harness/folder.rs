@@ -15,7 +15,7 @@ impl Folder {
         let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
         // Left by an earlier process with the same PID.
         let _ = std::fs::remove_dir_all(&path);
-        std::fs::create_dir_all(&path).expect("a folder can be made under target/tmp");
+        std::fs::create_dir_all(&path).expect("target/tmp is writable");
         Folder { path }
     }
 
@@ -27,7 +27,7 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("the folder of the failed test is {}", self.path.display());
+            eprintln!("kept the failed test's directory: {}", self.path.display());
         } else {
             let _ = std::fs::remove_dir_all(&self.path);
         }
@@ -60,7 +60,7 @@ pub fn free_ports(count: u16) -> u16 {
             }
         }
     }
-    panic!("{count} free ports in a row between {PORT_RANGE_START} and {PORT_RANGE_END}");
+    panic!("no {count} consecutive free ports between {PORT_RANGE_START} and {PORT_RANGE_END}");
 }
 
 /// A base port for `henge up` at which every peer's native, HTTP and RESP ports are free.

@@ -35,7 +35,7 @@ pub async fn until<T>(condition: &str, mut poll: impl AsyncFnMut() -> Option<T>)
         if let Some(found) = poll().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "after {} s still missing: {condition}", TIMEOUT.as_secs());
+        assert!(Instant::now() < deadline, "timed out after {} s waiting for: {condition}", TIMEOUT.as_secs());
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -48,13 +48,13 @@ pub async fn connect(addresses: &[String]) -> Client {
 /// Unwraps an expected failure.
 #[track_caller]
 pub fn failed<T: std::fmt::Debug>(result: Result<T, Failure>) -> Failure {
-    result.expect_err("this had to fail")
+    result.expect_err("the request should fail")
 }
 
 /// Asserts that `text` contains all of `parts`.
 #[track_caller]
 pub fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
-        assert!(text.contains(part), "{part:?} is not said in {text:?}");
+        assert!(text.contains(part), "{part:?} not found in {text:?}");
     }
 }

@@ -42,8 +42,8 @@ impl Peer {
     pub async fn start(&mut self) {
         let (name, address) = (self.name.clone(), self.address.clone());
         let process = self.launch();
-        until(&format!("an answer of {name}"), async || {
-            assert!(process.exit_status().is_none(), "{name} has ended: {}", process.stderr());
+        until(&format!("a response from {name}"), async || {
+            assert!(process.exit_status().is_none(), "{name} exited: {}", process.stderr());
             Client::connect(std::slice::from_ref(&address), Options::default()).await.ok()
         })
         .await;
@@ -59,26 +59,26 @@ impl Peer {
 
     /// Sends the peer a signal.
     pub fn signal(&mut self, signal: Signal) {
-        self.process.as_mut().expect("it runs").signal(signal);
+        self.process.as_mut().expect("the peer is running").signal(signal);
     }
 
     /// Kills the peer with SIGKILL.
     pub async fn kill(&mut self) {
-        let mut process = self.process.take().expect("it runs");
+        let mut process = self.process.take().expect("the peer is running");
         process.signal(Signal::KILL);
         process.wait().await;
     }
 
     /// Stops the peer cleanly with SIGTERM.
     pub async fn stop(&mut self) -> ExitStatus {
-        let mut process = self.process.take().expect("it runs");
+        let mut process = self.process.take().expect("the peer is running");
         process.signal(Signal::TERM);
         process.wait().await
     }
 
     /// Waits for the peer to exit.
     pub async fn wait(&mut self) -> ExitStatus {
-        let status = self.process.as_mut().expect("it runs").wait().await;
+        let status = self.process.as_mut().expect("the peer is running").wait().await;
         self.process = None;
         status
     }

@@ -67,13 +67,13 @@ impl Process {
     /// Sends the process a signal.
     pub fn signal(&mut self, signal: Signal) {
         // The PID of a reaped child may have been reused.
-        assert!(self.exit_status().is_none(), "it has ended already: {}", self.stderr());
+        assert!(self.exit_status().is_none(), "the process has already exited: {}", self.stderr());
         kill_process(pid(self.id()), signal).expect("a child can be sent a signal");
     }
 
     /// Waits for the process to exit.
     pub async fn wait(&mut self) -> ExitStatus {
-        until("the end of a process", async || self.exit_status()).await
+        until("the process to exit", async || self.exit_status()).await
     }
 }
 
@@ -123,8 +123,8 @@ pub async fn run(command: &mut Command) -> CommandOutput {
 /// Kills process `id` after checking that it is a child of `parent`.
 pub fn kill_grandchild(id: u32, parent: u32) {
     let ps = Command::new("ps").args(["-o", "ppid=", "-p", &id.to_string()]).output().expect("ps runs");
-    assert_eq!(String::from_utf8_lossy(&ps.stdout).trim(), parent.to_string(), "process {id} is no child of {parent}");
-    kill_process(pid(id), Signal::KILL).expect("it can be killed");
+    assert_eq!(String::from_utf8_lossy(&ps.stdout).trim(), parent.to_string(), "process {id} is not a child of {parent}");
+    kill_process(pid(id), Signal::KILL).expect("SIGKILL is delivered");
 }
 
 /// A command without the `HENGE_` variables of the caller.
@@ -138,11 +138,11 @@ pub fn command(program: &str) -> Command {
 }
 
 fn pid(id: u32) -> Pid {
-    i32::try_from(id).ok().and_then(Pid::from_raw).expect("the number of a process")
+    i32::try_from(id).ok().and_then(Pid::from_raw).expect("a valid PID")
 }
 
 fn append(path: &Path) -> File {
-    OpenOptions::new().create(true).append(true).open(path).expect("a file can be made under target/tmp")
+    OpenOptions::new().create(true).append(true).open(path).expect("target/tmp is writable")
 }
 
 fn text(path: &Path) -> String {

@@ -45,8 +45,8 @@ impl TwoOwners {
         let now = Now { monotonic_ms: 1, wall_ms: 1_700_000_000_000 };
         let node = |index: u64| {
             let dir = dir.join(format!("owner-{index}"));
-            std::fs::create_dir_all(&dir).expect("a temporary folder");
-            let disk = FileDisk::open(&dir).expect("nobody else uses it");
+            std::fs::create_dir_all(&dir).expect("a temporary directory");
+            let disk = FileDisk::open(&dir).expect("the data directory is unlocked");
             let options =
                 StoreOptions { sync: SyncMode::Never, cache_bytes: 64 << 20, log: OpenOptions::new(now.wall_ms, index + 1) };
             let (store, _) = Store::open(&disk, &options).expect("an empty store");
@@ -113,13 +113,13 @@ impl TwoOwners {
 
     fn send(&mut self, to: usize, message: &Message) {
         let mut frame = BytesMut::new();
-        wire::encode_message(message, &mut frame).expect("it fits a frame");
+        wire::encode_message(message, &mut frame).expect("the message fits a frame");
         if matches!(message, Message::Comparing(exchange) if !matches!(**exchange, ExchangeMessage::Declined(_))) {
             self.cost.bytes += frame.len();
             self.cost.frames += 1;
         }
-        let frame = wire::take_frame(&mut frame, 1 << 24).expect("sound").expect("whole");
-        self.in_flight.push_back((to, wire::decode_message(&frame).expect("what we write we read")));
+        let frame = wire::take_frame(&mut frame, 1 << 24).expect("valid encoding").expect("a complete frame");
+        self.in_flight.push_back((to, wire::decode_message(&frame).expect("an encoded frame decodes")));
     }
 
     fn message(&mut self, to: usize, message: Message) {

@@ -51,7 +51,7 @@ pub fn bytes(value: &[u8]) -> Body {
 pub fn found(read: Result<Read, Failure>) -> Found {
     match read {
         Ok(Read::Found(found)) => found,
-        other => panic!("something had to be there: {other:?}"),
+        other => panic!("expected a value, got {other:?}"),
     }
 }
 
@@ -65,7 +65,7 @@ pub async fn read(client: &Client, key: &str) -> Found {
 pub fn value(found: &Found) -> Json {
     match &found.value {
         Some(Value::Json(text)) => serde_json::from_slice(text).expect("JSON"),
-        other => panic!("JSON had to be there: {other:?}"),
+        other => panic!("expected JSON, got {other:?}"),
     }
 }
 

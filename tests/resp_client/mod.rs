@@ -20,19 +20,19 @@ pub struct Redis {
 
 impl Redis {
     pub async fn connect(address: &str) -> Redis {
-        let stream = TcpStream::connect(address).await.expect("the door is open");
+        let stream = TcpStream::connect(address).await.expect("the listener accepts");
         Redis { stream, read_buffer: Vec::new(), resp3: false }
     }
 
     /// Sends bytes, ignoring errors: the server may reject them and close before the write finishes. Its response can still be
     /// read.
     pub async fn send(&mut self, bytes: &[u8]) {
-        let _ = timeout(TIMEOUT, self.stream.write_all(bytes)).await.expect("the door reads in time");
+        let _ = timeout(TIMEOUT, self.stream.write_all(bytes)).await.expect("the server reads before the timeout");
     }
 
     /// Half-closes the connection.
     pub async fn finish(&mut self) {
-        self.stream.shutdown().await.expect("it is open");
+        self.stream.shutdown().await.expect("an open descriptor");
     }
 
     /// The next response, or `None` if the connection is closed.
@@ -50,9 +50,9 @@ impl Redis {
                 self.read_buffer.drain(..bytes);
                 return Some(formatted);
             }
-            let read = timeout(TIMEOUT, self.stream.read_buf(&mut self.read_buffer)).await.expect("an answer in time");
+            let read = timeout(TIMEOUT, self.stream.read_buf(&mut self.read_buffer)).await.expect("a response before the timeout");
             if !read.is_ok_and(|read| read > 0) {
-                assert!(self.read_buffer.is_empty(), "cut off within an answer: {}", self.read_buffer.escape_ascii());
+                assert!(self.read_buffer.is_empty(), "truncated response: {}", self.read_buffer.escape_ascii());
                 return None;
             }
         }
@@ -66,7 +66,7 @@ impl Redis {
     /// Sends a command and returns the response.
     pub async fn call_args(&mut self, args: &[&str]) -> String {
         self.send(&encoded(args)).await;
-        self.next().await.expect("an answer")
+        self.next().await.expect("a response")
     }
 
     /// Pipelines the commands and returns their responses.
@@ -75,9 +75,9 @@ impl Redis {
         self.send(&bytes).await;
         let mut responses = Vec::new();
         for _ in commands {
-            responses.push(self.next().await.expect("an answer"));
+            responses.push(self.next().await.expect("a response"));
         }
-        assert_eq!(self.read_buffer, b"", "nobody has asked for this");
+        assert_eq!(self.read_buffer, b"", "unexpected extra response");
         responses
     }
 }

@@ -22,8 +22,8 @@ pub fn run(args: &Args) {
     let mut random = ChaCha8Rng::seed_from_u64(2);
     let mut engine = Engine::open(&dir, SyncMode::Interval(1_000), 1 << 20);
     fill(&mut engine, keys.iter().cloned(), &value);
-    println!("Live: {} MB. All else in parts of that; the longest turn of the core for a disk job in ms.\n", live / 1_000_000);
-    println!("| round | s | disk | written | log | images | copies | zeros | turn |\n|---|---|---|---|---|---|---|---|---|");
+    println!("Live: {} MB. Sizes are multiples of that. Stall: longest handling of a disk completion, in ms.\n", live / 1_000_000);
+    println!("| round | s | disk | written | log | checkpoints | copies | zeros | stall |\n|---|---|---|---|---|---|---|---|---|");
     let ratio = |bytes: u64| bytes as f64 / live as f64;
     let print = |label: &str, elapsed: Duration, disk: u64, (from, to): (BytesWritten, BytesWritten), longest: Duration| {
         println!(
@@ -64,7 +64,7 @@ pub fn run(args: &Args) {
             engine.poll();
             std::thread::sleep(Duration::from_millis(1));
         }
-        print("rest", idle, disk_bytes(&dir), (before, engine.written), std::mem::take(&mut engine.longest));
+        print("idle", idle, disk_bytes(&dir), (before, engine.written), std::mem::take(&mut engine.longest));
     }
     let all = (engine.written.all() - loaded.all()) as f64 / (live * ROUNDS as u64) as f64;
     println!("\nWrite amplification over all rounds: {all:.2}");

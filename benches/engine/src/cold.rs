@@ -31,12 +31,12 @@ pub fn run(args: &Args) {
     let keys: Vec<Bytes> = names(args, 1).collect();
     let log = dir.join("log");
     // Skip the newest segments, which are not full.
-    let mut names: Vec<_> = std::fs::read_dir(&log).expect("the log is there").flatten().map(|entry| entry.path()).collect();
+    let mut names: Vec<_> = std::fs::read_dir(&log).expect("the log directory exists").flatten().map(|entry| entry.path()).collect();
     names.sort();
     names.truncate(names.len() - 2);
     let open = |path| {
-        let file = File::open(path).expect("it can be read");
-        let length = file.metadata().expect("it is open").len();
+        let file = File::open(path).expect("the read succeeds");
+        let length = file.metadata().expect("an open descriptor").len();
         (file, length)
     };
     let files: Vec<(File, u64)> = names.iter().map(open).collect();
@@ -47,14 +47,14 @@ pub fn run(args: &Args) {
         evict_page_cache(&log);
         let requested: Vec<Bytes> = (0..reads).map(|_| keys[random.next_u64() as usize % keys.len()].clone()).collect();
         let started = Instant::now();
-        assert_eq!(engine.get_all(&requested, GETS), reads, "all are there");
+        assert_eq!(engine.get_all(&requested, GETS), reads, "keys are missing");
         let ours = reads as f64 / started.elapsed().as_secs_f64();
         evict_page_cache(&log);
         let started = Instant::now();
         read(&files, args.value, reads, random.next_u64());
         rounds.push((ours, reads as f64 / started.elapsed().as_secs_f64()));
     }
-    println!("| cold gets, beside {DEPTH} plain reads at a time | henge /s | plain reads /s | ratio |\n|---|---|---|---|");
+    println!("| cold gets, against raw reads at depth {DEPTH} | henge /s | raw reads /s | ratio |\n|---|---|---|---|");
     for (number, (ours, plain)) in rounds.iter().enumerate() {
         println!("| round {} | {ours:.0} | {plain:.0} | {:.2} |", number + 1, ours / plain);
     }
@@ -64,10 +64,10 @@ pub fn run(args: &Args) {
 /// Evicts a directory's files from the page cache.
 #[cfg(target_os = "linux")]
 fn evict_page_cache(dir: &Path) {
-    for entry in std::fs::read_dir(dir).expect("it is there").flatten() {
-        let file = File::open(entry.path()).expect("it can be read");
-        file.sync_all().expect("it can be synced");
-        fadvise(&file, 0, None, Advice::DontNeed).expect("the system takes advice");
+    for entry in std::fs::read_dir(dir).expect("the path exists").flatten() {
+        let file = File::open(entry.path()).expect("the read succeeds");
+        file.sync_all().expect("fsync succeeds");
+        fadvise(&file, 0, None, Advice::DontNeed).expect("fadvise succeeds");
     }
 }
 
@@ -88,7 +88,7 @@ fn read(files: &[(File, u64)], bytes: usize, reads: usize, seed: u64) {
                 while count.fetch_add(1, Ordering::Relaxed) < reads as u64 {
                     let (file, length) = &files[random.next_u64() as usize % files.len()];
                     let at = random.next_u64() % (length - bytes as u64);
-                    file.read_exact_at(&mut into, at).expect("it can be read");
+                    file.read_exact_at(&mut into, at).expect("the read succeeds");
                 }
             });
         }

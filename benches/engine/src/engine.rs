@@ -60,7 +60,7 @@ impl BytesWritten {
 impl Engine {
     /// Opens a store with a value cache of `cache_bytes`, bootstrapping a one-member cluster if it is new.
     pub fn open(root: &FilePath, sync: SyncMode, cache_bytes: usize) -> Engine {
-        let disk = Arc::new(FileDisk::open(root).expect("the folder can be used"));
+        let disk = Arc::new(FileDisk::open(root).expect("the data directory opens"));
         let log = OpenOptions::new(wall_ms(), rand::random());
         let (mut store, _) = Store::open(&*disk, &StoreOptions { sync, cache_bytes, log }).expect("the store opens");
         if store.membership().is_empty() {
@@ -81,7 +81,7 @@ impl Engine {
             };
             store.append_membership(&change);
         }
-        let (threads, done) = DiskThreads::start(disk.clone()).expect("threads can be had");
+        let (threads, done) = DiskThreads::start(disk.clone()).expect("the disk threads start");
         Engine {
             store,
             disk,
@@ -108,10 +108,10 @@ impl Engine {
         // Act as a coordinator whose client has seen all current versions.
         let context = match self.store.read_dots(partition, key) {
             Ok((entry, _)) => entry.dots().collect(),
-            Err(error) => panic!("the dot of a plain value stands in memory: {error:?}"),
+            Err(error) => panic!("the dot of a plain value must be in the index: {error:?}"),
         };
         let packed = pack_with(&version, context);
-        self.store.take(partition, key, &packed, None).expect("it is plain");
+        self.store.take(partition, key, &packed, None).expect("a plain value needs no disk read");
     }
 
     /// Reads a value, from the disk if need be.
@@ -123,9 +123,9 @@ impl Engine {
                 Err(StoreError::Cold(location)) => {
                     let job = DiskJob::Read(self.store.read_job(0, location));
                     let done = execute(&*self.disk, &mut self.files, job);
-                    assert!(matches!(self.store.on_disk(done), DiskEvent::Record { result: Ok(()), .. }), "it can be read");
+                    assert!(matches!(self.store.on_disk(done), DiskEvent::Record { result: Ok(()), .. }), "the read succeeds");
                 }
-                Err(error) => panic!("it cannot be read: {error:?}"),
+                Err(error) => panic!("read failed: {error:?}"),
             }
         }
     }
@@ -141,14 +141,14 @@ impl Engine {
             }
             let tickets = records.iter().map(|done| match done {
                 DiskDone::Read(record) => record.ticket as usize,
-                _ => panic!("nothing else was asked for"),
+                _ => panic!("unexpected disk completion"),
             });
             let until = keys.len().min(requested + depth - waiting);
             self.store.look_ahead(tickets.chain(requested..until).map(|at| Some((partition_of(&keys[at]), &keys[at][..], false))));
             waiting -= records.len();
             for done in records.drain(..) {
                 let event = self.store.on_disk(done);
-                let DiskEvent::Record { ticket, result: Ok(()) } = event else { panic!("it can be read: {event:?}") };
+                let DiskEvent::Record { ticket, result: Ok(()) } = event else { panic!("read failed: {event:?}") };
                 let key = &keys[ticket as usize];
                 found += self.store.read(partition_of(key), key).expect("its record has just been read").0.versions().len();
             }
@@ -160,7 +160,7 @@ impl Engine {
                         assert!(self.threads.run(DiskJob::Read(job)), "the threads run");
                         waiting += 1;
                     }
-                    Err(error) => panic!("it cannot be read: {error:?}"),
+                    Err(error) => panic!("read failed: {error:?}"),
                 }
             }
             requested = until;
@@ -221,7 +221,7 @@ impl Engine {
         let started = Instant::now();
         let event = self.store.on_disk(done);
         self.longest = self.longest.max(started.elapsed());
-        assert!(!matches!(event, DiskEvent::Lost { .. } | DiskEvent::Failed { .. }), "the disk works: {event:?}");
+        assert!(!matches!(event, DiskEvent::Lost { .. } | DiskEvent::Failed { .. }), "disk error: {event:?}");
     }
 
     fn submit_jobs(&mut self) {

@@ -33,7 +33,7 @@ const CACHE_BYTES: usize = 1 << 30;
 const BATCH: usize = 64;
 
 #[derive(Parser)]
-#[command(version, about = "henge's storage engine beside others")]
+#[command(version, about = "Compares henge's storage engine with fjall and the raw disk")]
 struct Args {
     /// Benchmark to run
     #[arg(value_enum)]
@@ -185,7 +185,7 @@ fn gets(args: &Args) {
         let started = Instant::now();
         let theirs =
             requested.iter().filter(|key| keyspace.get(&key[..]).expect("fjall reads").is_some_and(|found| found.len() == value.len()));
-        assert_eq!((found, theirs.count()), (requested.len(), requested.len()), "all are there");
+        assert_eq!((found, theirs.count()), (requested.len(), requested.len()), "keys are missing");
         if round > 0 {
             rounds.push((henge, requested.len() as f64 / started.elapsed().as_secs_f64()));
         }
@@ -210,7 +210,7 @@ fn keys(args: &Args) {
     let dir = args.dir.join("henge");
     let key_bytes: u64 = names(args, 1).map(|key| key.len() as u64).sum();
     let live_bytes = key_bytes + (args.count * args.value) as u64;
-    println!("| | time s | resident, bytes per key beyond it | on disk, of live data | scan, keys/s |\n|---|---|---|---|---|");
+    println!("| | time s | memory overhead, bytes/key | space amplification | scan, keys/s |\n|---|---|---|---|---|");
     let mut engine = Engine::open(&dir, SyncMode::Never, 1 << 20);
     let before = resident();
     for round in 0..4 {
@@ -243,12 +243,12 @@ fn keys(args: &Args) {
                     }
                 }
             }
-            assert_eq!(scanned, args.count, "all keys are there");
+            assert_eq!(scanned, args.count, "keys are missing");
             let rate = scanned as f64 / started.elapsed().as_secs_f64();
             println!("| started | {elapsed:.2} | | {:.2} | {rate:.0} |", disk_bytes(&dir) as f64 / live_bytes as f64);
         }
     }
     let mut random = ChaCha8Rng::seed_from_u64(5);
     let sample: Vec<Bytes> = names(args, 1).filter(|_| random.next_u64() % 1_000 == 0).collect();
-    assert!(sample.iter().all(|key| engine.get(key).as_ref() == Some(&value)), "what was written is there");
+    assert!(sample.iter().all(|key| engine.get(key).as_ref() == Some(&value)), "a written value is missing");
 }

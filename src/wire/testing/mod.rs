@@ -54,7 +54,7 @@ pub(super) fn decode(frame: &Frame) -> Result<Sample, WireError> {
     collect(decode_request(frame).map(|request| Sample::Request(frame.id(), request)));
     collect(decode_reply(frame).map(|reply| Sample::Reply(frame.id(), reply)));
     collect(decode_message(frame).map(Sample::Message));
-    assert!(decoded.len() + refused.len() <= 1, "two decoders want one kind: {decoded:?} {refused:?}");
+    assert!(decoded.len() + refused.len() <= 1, "two decoders accept one kind: {decoded:?} {refused:?}");
     match (decoded.pop(), refused.pop()) {
         (Some(sample), _) => Ok(sample),
         (None, Some(error)) => Err(error),
