@@ -6,7 +6,7 @@ use super::contents::Contents;
 use super::fence::{ActorBody, FenceAskBody, FencePromiseBody};
 use super::frame::write_frame;
 use super::{Frame, Kind, WireError, exchange, fence, gossip, positional, reply, request};
-use crate::broken::{Rule, is_broken};
+use crate::broken::mutant;
 use crate::message::{
     Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Message,
     OperationId, ReplicaDiagnostics, ScanAsk, ScanItem, ScanPage, Scope,
@@ -163,7 +163,7 @@ fn write_body(message: &Message, out: &mut BytesMut) {
             BodyWriter::write(out, |out| {
                 out.array(3);
                 out.number(mode_number(fetched.mode));
-                out.flag(fetched.complete || is_broken(Rule::CompleteSent));
+                write_complete(fetched.complete, out);
                 out.option(fetched.holding.as_deref(), |out, holding| {
                     out.array(2);
                     out.number(holding.context_intervals);
@@ -173,7 +173,7 @@ fn write_body(message: &Message, out: &mut BytesMut) {
         }
         Message::Agreed(agreed) => BodyWriter::write(out, |out| {
             out.array(1);
-            out.flag(agreed.complete || is_broken(Rule::CompleteSent));
+            write_complete(agreed.complete, out);
         }),
         Message::Confirm(confirm) => BodyWriter::write(out, |out| {
             out.array(1);
@@ -350,6 +350,12 @@ fn read_applied(operation: OperationId, body: &mut BodyReader<'_>) -> Result<App
         return Err(body.malformed("further operations", "dots may be given only for a single operation"));
     }
     Ok(applied)
+}
+
+#[inline]
+fn write_complete(mut complete: bool, out: &mut BodyWriter<'_>) {
+    mutant!(CompleteSent, complete = true);
+    out.flag(complete);
 }
 
 fn mode_number(mode: FetchMode) -> u8 {
