@@ -1,6 +1,6 @@
-//! Enforces module layering by checking every `crate::` path in the source against a table.
+//! Enforces the structure of the source tree: module layers, acyclic subsystems, and the conventions for tests and mutation hooks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -130,58 +130,205 @@ fn crate_paths_finds_inline_and_grouped_imports() {
     assert_eq!(crate_paths("use crate::{vclock::{Dot}, ring};"), BTreeSet::from(["vclock".into(), "ring".into()]));
 }
 
-fn files_of(module: &str) -> Vec<PathBuf> {
-    let dir = PathBuf::from(format!("src/{module}"));
-    if !dir.is_dir() {
-        return vec![PathBuf::from(format!("src/{module}.rs"))];
+#[test]
+fn subsystems_have_no_import_cycles() {
+    for root in ["src/peer/mod.rs", "src/storage/mod.rs", "sim/src/lib.rs"].map(Path::new) {
+        let cycles = cyclic_imports(subsystem_imports(root, &production_sources(root.parent().unwrap())));
+        assert!(cycles.is_empty(), "import cycle below {}: {cycles:#?}", root.display());
     }
-    let mut found = Vec::new();
-    collect(&dir, &mut found);
-    found
 }
 
-fn collect(dir: &Path, found: &mut Vec<PathBuf>) {
+#[test]
+fn peer_subsystems_do_not_extend_peer() {
+    let root = Path::new("src/peer");
+    for (file, code) in production_sources(root) {
+        let extends_peer =
+            code.lines().any(|line| line.starts_with("impl") && (line.ends_with(" Peer {") || line.ends_with("::Peer {")));
+        assert!(
+            !extends_peer || file.parent() == Some(root),
+            "{} has an `impl Peer`; use the subsystem's own type",
+            file.display()
+        );
+    }
+}
+
+#[test]
+fn mutation_hooks_use_the_macro() {
+    for (file, code) in ["src", "sim/src"].map(Path::new).into_iter().flat_map(production_sources) {
+        let has_call = code.split(|c| !is_identifier_char(c)).any(|word| word == "is_broken");
+        assert!(!has_call || file == Path::new("src/broken.rs"), "{} uses `is_broken`; use `mutant!`", file.display());
+    }
+}
+
+#[test]
+fn unit_test_files_follow_one_convention() {
+    for file in ["src", "sim/src", "sim/tests", "tests"].map(Path::new).into_iter().flat_map(rust_files) {
+        assert!(!file.to_string_lossy().ends_with("_tests.rs"), "move {} to X/tests.rs or X/tests/", file.display());
+    }
+}
+
+#[test]
+fn cycles_are_found_through_every_form_of_import() {
+    for (code, expected) in [
+        ("use crate::peer::a::A;", 3),
+        ("use crate::{ring, peer::{x::{X, Y,}, a}};", 3),
+        ("fn f() { super::super::a::f() }", 3),
+        ("use crate::peer::Renamed;", 3),
+        ("#[cfg(test)]\nuse x::X;\nuse crate::peer::a::*;", 3),
+        ("use super::a::A;", 0),
+        ("use crate::storage::a::A;", 0),
+        ("/// See [`crate::peer::a`].", 0),
+        ("#[cfg(test)]\nmod tests {\n    fn f() {}\n\n    use crate::peer::a::A;\n}", 0),
+    ] {
+        let files = [
+            ("mod.rs", "pub use a::{A as Renamed, Other};"),
+            ("a/mod.rs", "use super::b::B;"),
+            ("b/mod.rs", "use super::c::C;"),
+            ("c/file.rs", code),
+            ("d/mod.rs", "use super::a::A;"),
+        ];
+        let sources = files.map(|(name, text)| (Path::new("src/peer").join(name), production_code(text)));
+        assert_eq!(cyclic_imports(subsystem_imports(Path::new("src/peer/mod.rs"), &sources.into())).len(), expected, "{code}");
+    }
+}
+
+fn files_of(module: &str) -> Vec<PathBuf> {
+    let dir = Path::new("src").join(module);
+    if dir.is_dir() { rust_files(&dir) } else { vec![dir.with_extension("rs")] }
+}
+
+fn rust_files(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
     for entry in fs::read_dir(dir).expect("a readable directory") {
         let path = entry.expect("a directory entry").path();
         if path.is_dir() {
-            collect(&path, found);
+            files.extend(rust_files(&path));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            found.push(path);
+            files.push(path);
+        }
+    }
+    files
+}
+
+/// The module path of a source file within its crate.
+fn module_path(file: &Path) -> Vec<&str> {
+    let names = file.iter().map(|name| name.to_str().expect("a UTF-8 path")).skip_while(|name| *name != "src").skip(1);
+    names.filter(|name| !["mod.rs", "lib.rs"].contains(name)).map(|name| name.trim_end_matches(".rs")).collect()
+}
+
+/// The code of each file below `dir`, except tests, test support and deprecated aliases.
+fn production_sources(dir: &Path) -> BTreeMap<PathBuf, String> {
+    let is_exempt = |file: &Path| module_path(file).iter().any(|name| ["tests", "testing", "compat"].contains(name));
+    let files = rust_files(dir).into_iter().filter(|file| !is_exempt(file));
+    files.map(|file| (file.clone(), production_code(&fs::read_to_string(file).expect("a readable source file")))).collect()
+}
+
+fn code_lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().filter(|line| !line.trim_start().starts_with("//"))
+}
+
+/// Removes comment lines and `#[cfg(test)]` items. Relies on rustfmt: an item ends at the indentation of its attribute.
+fn production_code(text: &str) -> String {
+    let (mut kept, mut test_indent) = (Vec::new(), None);
+    for line in code_lines(text) {
+        let indent = Some(line.len() - line.trim_start().len());
+        match test_indent {
+            None if line.trim() == "#[cfg(test)]" => test_indent = indent,
+            None => kept.push(line),
+            Some(_) if indent <= test_indent && line.ends_with([';', '}', ',']) => test_indent = None,
+            Some(_) => {}
+        }
+    }
+    kept.join("\n")
+}
+
+/// For each pair of importing and imported subsystem, one example of the import.
+type Imports = BTreeMap<(String, String), String>;
+
+/// The imports between the directories next to the file `root`, including those that go through its re-exports.
+fn subsystem_imports(root: &Path, sources: &BTreeMap<PathBuf, String>) -> Imports {
+    let base = module_path(root);
+    let nested = sources.keys().filter(|file| file.parent() != root.parent());
+    let subsystems: BTreeSet<&str> = nested.map(|file| module_path(file)[base.len()]).collect();
+    let exports = paths_after("use ", &sources[root]);
+    let exports = exports.iter().filter_map(|path| Some((*path.last()?, *subsystems.get(path[0])?)));
+    let owners: BTreeMap<&str, &str> = exports.chain(subsystems.iter().map(|name| (*name, *name))).collect();
+
+    let mut imports = Imports::new();
+    for (file, code) in sources {
+        let module = module_path(file);
+        let Some(from) = module.get(base.len()).filter(|name| subsystems.contains(*name)) else { continue };
+        let relative = paths_after("super::", code).into_iter().map(|path| {
+            let levels = path.iter().take_while(|name| **name == "super").count();
+            [&module[..module.len().saturating_sub(levels + 1)], &path[levels..]].concat()
+        });
+        for path in relative.chain(paths_after("crate::", code)).filter(|path| path.starts_with(&base)) {
+            if let Some(to) = path.get(base.len()).and_then(|name| owners.get(name)).filter(|to| *to != from) {
+                imports.insert((from.to_string(), to.to_string()), format!("{} uses {}", file.display(), path.join("::")));
+            }
+        }
+    }
+    imports
+}
+
+/// Prunes imports without a predecessor or a successor until only those on or between cycles remain.
+fn cyclic_imports(mut imports: Imports) -> Imports {
+    loop {
+        let (importers, imported): (Vec<String>, Vec<String>) = imports.keys().cloned().unzip();
+        imports.retain(|(from, to), _| imported.contains(from) && importers.contains(to));
+        if imports.len() == importers.len() {
+            return imports;
         }
     }
 }
 
-/// The first segments of all paths that begin with `crate::`, groups in braces included.
+/// The layers that `text` refers to through `crate::` paths.
 fn crate_paths(text: &str) -> BTreeSet<String> {
-    let mut named = BTreeSet::new();
-    let code = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n");
-    for after in code.split("crate::").skip(1) {
-        if let Some(group) = after.strip_prefix('{') {
-            let mut depth = 0;
-            let mut name = String::new();
-            for letter in group.chars() {
-                match letter {
-                    '{' => depth += 1,
-                    '}' if depth == 0 => break,
-                    '}' => depth -= 1,
-                    ',' if depth == 0 => name.clear(),
-                    letter if depth == 0 && (letter.is_alphanumeric() || letter == '_') => name.push(letter),
-                    _ => {
-                        named.extend((depth == 0 && !name.is_empty()).then(|| name.clone()));
-                        if letter == ':' {
-                            name.clear();
-                        }
-                    }
-                }
-                if depth == 0 && LAYERS.iter().any(|layer| layer.0 == name) {
-                    named.insert(name.clone());
-                }
-            }
-        } else {
-            let name: String = after.chars().take_while(|letter| letter.is_alphanumeric() || *letter == '_').collect();
-            named.insert(name);
+    let code = code_lines(text).collect::<Vec<_>>().join("\n");
+    let paths = paths_after("crate::", &code);
+    LAYERS
+        .iter()
+        .map(|layer| layer.0)
+        .filter(|name| paths.iter().any(|path| path.first() == Some(name)))
+        .map(String::from)
+        .collect()
+}
+
+fn is_identifier_char(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
+}
+
+/// The segments of every path that follows `prefix`, with groups in braces expanded.
+fn paths_after<'a>(prefix: &str, code: &'a str) -> Vec<Vec<&'a str>> {
+    let mut paths = Vec::new();
+    for (offset, _) in code.match_indices(prefix) {
+        if !code[..offset].ends_with(|c| is_identifier_char(c) || c == ':') {
+            parse_use_tree(&code[offset + prefix.len()..], Vec::new(), &mut paths);
         }
     }
-    named.retain(|name| LAYERS.iter().any(|layer| layer.0 == name));
-    named
+    paths
+}
+
+/// Appends the paths of the use tree at the start of `code` and returns the remaining code. An `as` name becomes a last segment.
+fn parse_use_tree<'a>(code: &'a str, mut path: Vec<&'a str>, paths: &mut Vec<Vec<&'a str>>) -> &'a str {
+    let code = code.trim_start();
+    if let Some(mut rest) = code.strip_prefix('{') {
+        loop {
+            rest = parse_use_tree(rest, path.clone(), paths).trim_start();
+            match rest.strip_prefix(',') {
+                Some(next) => rest = next,
+                None => return rest.strip_prefix('}').unwrap_or(rest),
+            }
+        }
+    }
+    let (name, rest) = code.split_at(code.find(|c| !is_identifier_char(c) && c != '*').unwrap_or(code.len()));
+    if name.is_empty() {
+        return rest;
+    }
+    path.push(name);
+    if let Some(next) = rest.strip_prefix("::").filter(|next| !next.starts_with('<')).or(rest.strip_prefix(" as ")) {
+        return parse_use_tree(next, path, paths);
+    }
+    paths.push(path);
+    rest
 }
