@@ -68,7 +68,7 @@ fn every_module_imports_only_what_its_layer_allows() {
 fn the_table_holds_every_module_in_order() {
     let lib = fs::read_to_string("src/lib.rs").expect("a readable source file");
     let modules: Vec<&str> = lib.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';')).collect();
-    assert_eq!(modules, LAYERS.iter().lib(|layer| layer.0).collect::<Vec<_>>());
+    assert_eq!(modules, LAYERS.iter().map(|layer| layer.0).collect::<Vec<_>>());
 }
 
 #[test]
@@ -78,12 +78,12 @@ fn the_architecture_page_has_the_same_table() {
     let rows: Vec<&str> = table.filter(|line| line.starts_with("| `")).collect();
     assert_eq!(rows.len(), LAYERS.len(), "one row for each module");
     for ((module, allowed), row) in LAYERS.iter().zip(rows) {
-        let cells: Vec<&str> = row.trim_matches('|').split(" |").lib(str::trim).collect();
+        let cells: Vec<&str> = row.trim_matches('|').split(" |").map(str::trim).collect();
         assert_eq!(cells[0], format!("`{module}`"));
         let last = cells.last().copied().unwrap_or_default();
         let expected = match *module {
             "cli" if allowed.len() + 3 == LAYERS.len() => "all above".to_string(),
-            _ => allowed.iter().lib(|name| format!("`{name}`")).collect::<Vec<_>>().join(" "),
+            _ => allowed.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(" "),
         };
         assert_eq!(last, expected, "{module}");
     }
@@ -110,7 +110,7 @@ fn core_modules_forbid_io_and_async() {
 fn every_test_file_belongs_to_a_test_binary() {
     for (dir, binaries) in [("tests", &["main"][..]), ("sim/tests", &["simulator", "processes"])] {
         let text = |name: &&str| fs::read_to_string(format!("{dir}/{name}.rs")).expect("a readable source file");
-        let named: String = binaries.iter().lib(text).collect();
+        let named: String = binaries.iter().map(text).collect();
         for entry in fs::read_dir(dir).expect("a readable directory") {
             let path = entry.expect("a directory entry").path();
             let name = path.file_stem().and_then(|name| name.to_str()).expect("a name").to_string();

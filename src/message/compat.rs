@@ -1,7 +1,7 @@
 //! Deprecated aliases for renamed public items.
 
 use super::{
-    Apply, Broadcast, DotFilter, DotReport, ExchangeMessage, KeyContext, MemberRecord, MemberSummary, Message, OperationId,
+    Apply, DotFilter, DotReport, ExchangeMessage, KeyContext, MemberRecord, MemberSummary, MemberUpdate, Message, OperationId,
     OperationOwner, ReplicaDiagnostics, RetiredActor, Step, dot_set_approx_bytes,
 };
 use crate::vclock::{Actor, Entry, Seen, Start};
@@ -16,8 +16,8 @@ pub use super::Lsn as Position;
 pub type Comparing = ExchangeMessage;
 
 #[doc(hidden)]
-#[deprecated = "renamed to `Broadcast`"]
-pub type News = Broadcast;
+#[deprecated = "renamed to `MemberUpdate`"]
+pub type News = MemberUpdate;
 
 #[doc(hidden)]
 #[deprecated = "renamed to `MemberSummary`"]

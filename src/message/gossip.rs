@@ -77,7 +77,7 @@ impl MemberRecord {
 
 /// A gossip broadcast.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Broadcast {
+pub enum MemberUpdate {
     /// A member's own record, which doubles as SWIM's alive message.
     Record(Box<MemberRecord>),
     /// A probe of the member has failed.
@@ -98,21 +98,21 @@ pub enum Broadcast {
     },
 }
 
-impl Broadcast {
+impl MemberUpdate {
     /// Upper bound on the encoded size, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
-            Broadcast::Record(record) => 64 + record.name.len() + record.address.len() + 16 * record.ended.len(),
-            Broadcast::Suspect { .. } => 54,
-            Broadcast::Dead { .. } => 36,
+            MemberUpdate::Record(record) => 64 + record.name.len() + record.address.len() + 16 * record.ended.len(),
+            MemberUpdate::Suspect { .. } => 54,
+            MemberUpdate::Dead { .. } => 36,
         }
     }
 
     /// The member this broadcast is about.
     pub fn member(&self) -> MemberId {
         match self {
-            Broadcast::Record(record) => record.member,
-            Broadcast::Suspect { member, .. } | Broadcast::Dead { member, .. } => *member,
+            MemberUpdate::Record(record) => record.member,
+            MemberUpdate::Suspect { member, .. } | MemberUpdate::Dead { member, .. } => *member,
         }
     }
 }
@@ -138,7 +138,7 @@ pub struct Probe {
     /// Digest of the sender's membership view. Equal views have equal digests.
     pub digest: u64,
     /// Piggybacked broadcasts.
-    pub news: Vec<Broadcast>,
+    pub news: Vec<MemberUpdate>,
 }
 
 /// A gossip message.
@@ -155,7 +155,7 @@ pub enum Gossip {
         /// Member to probe.
         target: MemberId,
         /// Piggybacked broadcasts.
-        news: Vec<Broadcast>,
+        news: Vec<MemberUpdate>,
     },
     /// The indirect probe also went unanswered (Lifeguard's nack).
     ProbeMissed {
@@ -165,7 +165,7 @@ pub enum Gossip {
     /// Broadcasts sent without waiting for a probe.
     Tell {
         /// The broadcasts.
-        news: Vec<Broadcast>,
+        news: Vec<MemberUpdate>,
     },
     /// A summary of the sender's whole view, sent when views differ.
     Compare {
@@ -175,7 +175,7 @@ pub enum Gossip {
     /// Sends state that is newer at the sender and requests records that are newer at the recipient.
     CatchUp {
         /// Updates the recipient lacks.
-        news: Vec<Broadcast>,
+        news: Vec<MemberUpdate>,
         /// Members whose records the sender lacks.
         wanted: Vec<MemberId>,
     },

@@ -21,7 +21,7 @@ pub use exchange::{
 #[doc(hidden)]
 pub use fence::{ActorAsk, ActorDenial, FenceAsk, FencePromise};
 #[doc(hidden)]
-pub use gossip::{Broadcast, Gossip, MemberRecord, MemberSummary, Probe, Rank, RetiredActor};
+pub use gossip::{Gossip, MemberRecord, MemberSummary, MemberUpdate, Probe, Rank, RetiredActor};
 #[doc(hidden)]
 pub use peer::{
     Agreed, Applied, Apply, Confirm, Confirmed, DotFilter, DotReport, Fetch, FetchMode, Fetched, Forward, Forwarded, Lsn, Message,

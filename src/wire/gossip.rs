@@ -7,7 +7,7 @@ use super::peer::MEMBER_BYTES;
 use super::{Kind, WireError};
 use crate::broken::mutant;
 use crate::limits::{ENDED_ACTORS_MAX, MEMBER_ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
-use crate::message::{Broadcast, Gossip, MemberRecord, MemberSummary, OperationId, Probe, Rank, RetiredActor};
+use crate::message::{Gossip, MemberRecord, MemberSummary, MemberUpdate, OperationId, Probe, Rank, RetiredActor};
 use crate::vclock::{Actor, Start};
 
 /// Wire tags of the broadcast kinds.
@@ -39,7 +39,7 @@ pub(super) fn kind_and_id(message: &Gossip) -> (Kind, OperationId) {
 
 /// Estimated body size.
 pub(super) fn body_bytes(message: &Gossip) -> usize {
-    let broadcast_bytes = |news: &[Broadcast]| news.iter().map(Broadcast::bytes).sum::<usize>();
+    let broadcast_bytes = |news: &[MemberUpdate]| news.iter().map(MemberUpdate::bytes).sum::<usize>();
     let variable_bytes = match message {
         Gossip::Probe(probe) | Gossip::ProbeAck(probe) => broadcast_bytes(&probe.news),
         Gossip::ProbeFor { news, .. } | Gossip::Tell { news } => broadcast_bytes(news),
@@ -131,9 +131,9 @@ fn read_summary(body: &mut BodyReader<'_>) -> Result<MemberSummary, WireError> {
     Ok(summary)
 }
 
-fn write_broadcast(out: &mut BodyWriter<'_>, news: &Broadcast) {
+fn write_broadcast(out: &mut BodyWriter<'_>, news: &MemberUpdate) {
     match news {
-        Broadcast::Record(record) => {
+        MemberUpdate::Record(record) => {
             out.array(10);
             out.number(RECORD);
             out.member(record.member);
@@ -152,14 +152,14 @@ fn write_broadcast(out: &mut BodyWriter<'_>, news: &Broadcast) {
             out.text(&record.address);
             out.number(record.incomplete);
         }
-        Broadcast::Suspect { member, rank, from } => {
+        MemberUpdate::Suspect { member, rank, from } => {
             out.array(4);
             out.number(SUSPECT);
             out.member(*member);
             write_rank(out, *rank);
             out.member(*from);
         }
-        Broadcast::Dead { member, rank } => {
+        MemberUpdate::Dead { member, rank } => {
             out.array(3);
             out.number(DEAD);
             out.member(*member);
@@ -168,12 +168,12 @@ fn write_broadcast(out: &mut BodyWriter<'_>, news: &Broadcast) {
     }
 }
 
-fn read_broadcasts(body: &mut BodyReader<'_>) -> Result<Vec<Broadcast>, WireError> {
+fn read_broadcasts(body: &mut BodyReader<'_>) -> Result<Vec<MemberUpdate>, WireError> {
     // Every broadcast is larger than this, so the decoded list takes at most a small multiple of the frame's size.
     body.list("news", MEMBER_BYTES, read_broadcast)
 }
 
-fn read_broadcast(body: &mut BodyReader<'_>) -> Result<Broadcast, WireError> {
+fn read_broadcast(body: &mut BodyReader<'_>) -> Result<MemberUpdate, WireError> {
     // The required field count depends on the tag that follows the array length.
     let more = body.fields("news", 3)?;
     let kind = body.number("news")?;
@@ -186,9 +186,9 @@ fn read_broadcast(body: &mut BodyReader<'_>) -> Result<Broadcast, WireError> {
     };
     let extra = (more + 3u32).checked_sub(known).ok_or_else(|| body.malformed("news", "too few fields"))?;
     let news = match kind {
-        RECORD => Broadcast::Record(Box::new(read_record(member, body)?)),
-        SUSPECT => Broadcast::Suspect { member, rank: read_rank(body)?, from: body.member("suspecting member")? },
-        _ => Broadcast::Dead { member, rank: read_rank(body)? },
+        RECORD => MemberUpdate::Record(Box::new(read_record(member, body)?)),
+        SUSPECT => MemberUpdate::Suspect { member, rank: read_rank(body)?, from: body.member("suspecting member")? },
+        _ => MemberUpdate::Dead { member, rank: read_rank(body)? },
     };
     body.skip(extra)?;
     Ok(news)

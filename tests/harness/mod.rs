@@ -25,10 +25,10 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Polls `poll` until it returns a value.
+/// Calls `poll` until it returns a value.
 ///
 /// # Panics
-/// On timeout. `condition` names the condition in the message.
+/// On timeout. The message names `condition`.
 pub async fn until<T>(condition: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TIMEOUT;
     loop {

@@ -1,6 +1,6 @@
 //! Space and write amplification under sustained overwrites.
 
-use crate::engine::{Engine, BytesWritten};
+use crate::engine::{BytesWritten, Engine};
 use crate::{Args, BATCH, disk_bytes, fill, names, value};
 use bytes::Bytes;
 use henge::message::SyncMode;

@@ -31,7 +31,8 @@ pub fn run(args: &Args) {
     let keys: Vec<Bytes> = names(args, 1).collect();
     let log = dir.join("log");
     // Skip the newest segments, which are not full.
-    let mut names: Vec<_> = std::fs::read_dir(&log).expect("the log directory exists").flatten().map(|entry| entry.path()).collect();
+    let mut names: Vec<_> =
+        std::fs::read_dir(&log).expect("the log directory exists").flatten().map(|entry| entry.path()).collect();
     names.sort();
     names.truncate(names.len() - 2);
     let open = |path| {

@@ -43,7 +43,9 @@ impl BytesWritten {
     fn count(&mut self, job: &DiskJob) {
         match job {
             DiskJob::Write(job) => self.log += job.bytes.len() as u64,
-            DiskJob::StoreImage(job) => self.checkpoints += (job.bytes.len() + job.spare.as_ref().map_or(0, |spare| spare.len())) as u64,
+            DiskJob::StoreImage(job) => {
+                self.checkpoints += (job.bytes.len() + job.spare.as_ref().map_or(0, |spare| spare.len())) as u64
+            }
             // The manifest is written twice.
             DiskJob::StoreManifest(job) => self.checkpoints += 2 * job.bytes.len() as u64,
             DiskJob::Copy(job) => self.copies += job.records.iter().map(|(_, size)| u64::from(*size)).sum::<u64>(),

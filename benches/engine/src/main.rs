@@ -183,8 +183,9 @@ fn gets(args: &Args) {
         let found: usize = requested.chunks(BATCH).map(found).sum();
         let henge = requested.len() as f64 / started.elapsed().as_secs_f64();
         let started = Instant::now();
-        let theirs =
-            requested.iter().filter(|key| keyspace.get(&key[..]).expect("fjall reads").is_some_and(|found| found.len() == value.len()));
+        let theirs = requested
+            .iter()
+            .filter(|key| keyspace.get(&key[..]).expect("fjall reads").is_some_and(|found| found.len() == value.len()));
         assert_eq!((found, theirs.count()), (requested.len(), requested.len()), "keys are missing");
         if round > 0 {
             rounds.push((henge, requested.len() as f64 / started.elapsed().as_secs_f64()));

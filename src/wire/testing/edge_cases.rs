@@ -173,7 +173,7 @@ pub(in crate::wire) fn all() -> Vec<Sample> {
         incomplete: u32::MAX,
     };
     let summary = MemberSummary { member: MemberId(0), record: longest.rank(), dead: Some(longest.rank()) };
-    all.push(gossip(Gossip::Tell { news: vec![Broadcast::Record(Box::new(longest)); 40] }));
+    all.push(gossip(Gossip::Tell { news: vec![MemberUpdate::Record(Box::new(longest)); 40] }));
     all.push(gossip(Gossip::Compare { standings: vec![summary; crate::limits::MEMBERS_MAX] }));
     all.push(gossip(Gossip::Probe(Probe { number: u64::MAX, wall_ms: u64::MAX, digest: u64::MAX, news: vec![] })));
     for sample in all.clone() {

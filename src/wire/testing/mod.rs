@@ -405,13 +405,13 @@ pub(super) fn one_of_each() -> Vec<Sample> {
         Sample::Message(Message::Forwarded(Box::new(Forwarded { operation, reply: Reply::Found(found()) }))),
         gossip(Gossip::Probe(probe(vec![]))),
         gossip(Gossip::ProbeAck(probe(vec![
-            Broadcast::Record(Box::new(record())),
-            Broadcast::Suspect { member: member(2), rank: rank(), from: member(3) },
-            Broadcast::Dead { member: member(4), rank: rank() },
+            MemberUpdate::Record(Box::new(record())),
+            MemberUpdate::Suspect { member: member(2), rank: rank(), from: member(3) },
+            MemberUpdate::Dead { member: member(4), rank: rank() },
         ]))),
         gossip(Gossip::ProbeFor { number: operation.0, target: member(2), news: vec![] }),
         gossip(Gossip::ProbeMissed { number: operation.0 }),
-        gossip(Gossip::Tell { news: vec![Broadcast::Dead { member: member(4), rank: rank() }] }),
+        gossip(Gossip::Tell { news: vec![MemberUpdate::Dead { member: member(4), rank: rank() }] }),
         gossip(Gossip::Compare {
             standings: vec![
                 MemberSummary { member: member(1), record: rank(), dead: None },

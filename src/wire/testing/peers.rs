@@ -86,7 +86,7 @@ pub(super) fn gossip(message: Gossip) -> Sample {
     Sample::Message(Message::Gossip(Box::new(message)))
 }
 
-pub(super) fn probe(news: Vec<Broadcast>) -> Probe {
+pub(super) fn probe(news: Vec<MemberUpdate>) -> Probe {
     Probe { number: 0x6553_f100_0000_0007, wall_ms: 1_700_000_000_000, digest: 0x0102_0304_0506_0708, news }
 }
 
