@@ -1,36 +1,57 @@
 //! henge's deterministic simulator, its oracles, and a harness that checks real processes with the same oracles.
+//!
+//! Each module imports only those above it. The command line (`cli/`) belongs to the binary.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`rng`] | seeded random streams |
+//! | [`tooling`] | cargo builds and the progress bar |
+//! | [`disk`] | an in-memory disk with power cuts and I/O errors |
+//! | [`network`] | link state and network partitions |
+//! | [`plan`] | the cluster, fault rates and fault schedule that a seed determines |
+//! | [`history`] | the record of client operations |
+//! | [`workload`] | request generators |
+//! | [`oracle`] | invariant checkers |
+//! | [`trace`] | the event trace and its fingerprint |
+//! | [`node`] | one simulated machine: peer, disk and clocks |
+//! | [`world`] | the event loop: drives nodes and clients, injects faults, calls the oracles |
+//! | [`scenarios`] | scripted runs |
+//! | [`runner`] | batches of seeds, shrinking, regression seeds and the ledger |
+//! | [`gossip`] | gossip alone, with hundreds of peers |
+//! | [`crash`] | exhaustive crash testing of storage |
+//! | [`fuzz`] | decoder fuzzing |
+//! | [`chaos`] | fault injection against real processes |
 
-mod array_edits;
-pub mod batch;
-pub mod building;
-pub mod chaos;
-pub mod client;
-pub mod conversation;
-pub mod crash;
-pub mod dice;
-pub mod directed;
+pub mod rng;
+
+pub mod tooling;
+
 pub mod disk;
-pub mod disk_plan;
-pub mod figures;
-pub mod fuzz;
-pub mod gossip;
-pub mod history;
-pub mod hurt;
-pub mod ledger;
-pub mod machine_clock;
+
 pub mod network;
-pub mod node;
-pub mod oracle;
+
 pub mod plan;
-pub mod progress;
-pub mod questions;
-pub mod regressions;
-pub mod run;
-pub mod scenarios;
-pub mod schedule;
-pub mod shrink;
-pub mod tally;
-pub mod trace;
-pub mod tuning;
+
+pub mod history;
+
 pub mod workload;
+
+pub mod oracle;
+
+pub mod trace;
+
+pub mod node;
+
 pub mod world;
+
+pub mod scenarios;
+
+pub mod runner;
+
+pub mod gossip;
+
+pub mod crash;
+
+pub mod fuzz;
+
+pub mod chaos;

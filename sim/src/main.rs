@@ -1,18 +1,13 @@
 //! `cargo sim`: the command line of the deterministic simulator and the real-process harness.
 
-mod commands;
-mod fuzzing;
-mod mutants;
-mod night;
-mod rehearsal;
-mod replaying;
-mod stages;
+mod cli;
 
 use clap::{Args, Parser, Subcommand};
-use commands::{SeedCommand, obey};
+use cli::seeds::{self, SeedCommand};
+use cli::{chaos, fuzz, suites};
 use sim::crash::{Extent, exhaust, lying_disk_is_noticed};
 use sim::gossip::print_table;
-use sim::ledger::Line;
+use sim::runner::ledger::Line;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -45,14 +40,14 @@ enum Command {
         seed: u64,
     },
     /// Fuzzes every decoder of external input.
-    Fuzz(fuzzing::FuzzArguments),
+    Fuzz(fuzz::FuzzArguments),
     /// Injects faults into real processes and checks them with the simulator's oracles.
-    Chaos(rehearsal::ChaosArguments),
+    Chaos(chaos::ChaosArguments),
     /// Real peers under a session-store workload; fails on client errors or resources that keep growing.
-    Soak(rehearsal::SoakArguments),
+    Soak(chaos::SoakArguments),
     /// Runs fresh seeds, mutants, crash states, determinism checks, fuzzing and real processes, and records the result in the
     /// ledger.
-    Night(night::NightArguments),
+    Night(suites::NightArguments),
     /// Runs the fixed checks that every commit must pass. Takes a few minutes.
     Gate,
 }
@@ -76,13 +71,13 @@ struct CrashArguments {
 
 fn main() -> ExitCode {
     match Arguments::parse().command {
-        Command::Seeds(command) => obey(command),
+        Command::Seeds(command) => seeds::obey(command),
         Command::Crash(arguments) => crash(&arguments),
-        Command::Night(arguments) => night::night(&arguments),
-        Command::Gate => night::gate(),
-        Command::Fuzz(arguments) => fuzzing::obey(arguments),
-        Command::Chaos(arguments) => rehearsal::chaos(arguments),
-        Command::Soak(arguments) => rehearsal::soak(arguments),
+        Command::Night(arguments) => suites::night(&arguments),
+        Command::Gate => suites::gate(),
+        Command::Fuzz(arguments) => fuzz::obey(arguments),
+        Command::Chaos(arguments) => chaos::chaos(arguments),
+        Command::Soak(arguments) => chaos::soak(arguments),
         Command::Gossip { peers, deaths, peer_hours, seed } => {
             print_table(&sim::gossip::Extent { sizes: peers, deaths, peer_hours }, seed);
             ExitCode::SUCCESS
@@ -114,5 +109,5 @@ fn crash(arguments: &CrashArguments) -> ExitCode {
         Err(violation) => line.object([violation.to_string()]),
     }
     line.seconds = begin.elapsed().as_secs();
-    commands::end(&line, &line.violated, arguments.json)
+    seeds::end(&line, &line.violated, arguments.json)
 }

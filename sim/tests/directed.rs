@@ -1,6 +1,6 @@
 //! Runs the directed scenarios without mutants. `cargo sim rules` checks that each one catches its mutant.
 
-use sim::directed::DIRECTED;
+use sim::scenarios::directed::DIRECTED;
 
 #[test]
 fn directed_runs_pass_without_mutants() {

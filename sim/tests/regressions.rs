@@ -1,7 +1,7 @@
 //! Replays the regression seeds.
 
-use sim::conversation::Telling;
-use sim::regressions;
+use sim::runner::regressions;
+use sim::trace::filter::Telling;
 
 #[test]
 fn regression_seeds_pass() {

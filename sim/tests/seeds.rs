@@ -1,8 +1,8 @@
 //! A small set of simulator seeds. `.ci/run` runs a thousand.
 
-use sim::batch::run_seeds;
 use sim::plan::Plant;
-use sim::run::run;
+use sim::runner::batch::run_seeds;
+use sim::runner::case::run;
 
 #[test]
 fn fifty_seeds_pass() {

@@ -1,10 +1,10 @@
 //! Tests fault schedule shrinking with injected bugs: the result must be much smaller and still fail.
 
-use sim::conversation::Telling;
 use sim::plan::Plant;
-use sim::run::Case;
-use sim::schedule::{Kind, Selection};
-use sim::shrink::{Limit, shrink};
+use sim::plan::schedule::{Kind, Selection};
+use sim::runner::case::Case;
+use sim::runner::shrink::{Limit, shrink};
+use sim::trace::filter::Telling;
 use std::time::Duration;
 
 /// Bounded by run count, so that results do not depend on machine speed.
@@ -68,8 +68,10 @@ fn omitting_a_fault_leaves_the_others_unchanged() {
         cuts.map(|occurrence| (occurrence.name, occurrence.words)).collect::<Vec<_>>()
     };
     let all = cuts(Selection::default());
-    let without =
-        |kinds: &str| Selection { without: kinds.parse::<sim::schedule::Listed>().expect("a list").0, ..Selection::default() };
+    let without = |kinds: &str| Selection {
+        without: kinds.parse::<sim::plan::schedule::Listed>().expect("a list").0,
+        ..Selection::default()
+    };
     assert!(all.len() > 2);
     assert_eq!(all, cuts(without("crash:1,loss,duplicate:2")));
 }

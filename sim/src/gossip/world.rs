@@ -1,6 +1,6 @@
 //! Gossip state machines and their network. Links always appear up, so a dead peer is merely silent, the hardest case to detect.
 
-use crate::dice::Dice;
+use crate::rng::Dice;
 use bytes::BytesMut;
 use henge::gossip::{Event as Said, Moment, Outcome, Pace, Swim};
 use henge::message::{Gossip, MemberRecord, Message};

@@ -11,11 +11,12 @@
 //! | f | deleted values stay deleted and take no space in any trie | after healing (`siblings`, `world::convergence`) |
 //! | g | every partition has N distinct owners, balanced across zones; fallback nodes are not owners | at bootstrap (`placement`) |
 //! | h | held outputs, WAL backlog, keys, contexts, operations, pulls, the dedup table, hints and hint bytes stay within `limits` and what the workload justifies; no operation, pull or hint remains at the end; no timer busy loops | every 64th event and at the end (`world::convergence`) |
-//! | i | liveness: in bounded time after healing all links are up, requests answered and hints delivered; no livelock | at the end of each run and batch (`run`, `batch`) |
+//! | i | liveness: in bounded time after healing all links are up, requests answered and hints delivered; no livelock | at the end of each run and batch (`world::phases`, `runner::batch`) |
 //! | m | membership views never go backwards, and converge on each member's own record | every 64th event and after healing (`views`) |
-//! | n | no acknowledged increment is lost or counted twice; a set member is present from its addition to its removal | for every response and after healing (`tallies`) |
+//! | n | no acknowledged increment is lost or counted twice; a set member is present from its addition to its removal | for every response and after healing (`crdts`) |
 //! | x | all copies of a value share one expiry time; it is never returned after that, and is purged everywhere a minute later but not earlier | in every message and response, and at the end (`expiry`); a and b check the effect on other values |
 
+pub mod crdts;
 pub mod dots;
 pub mod durability;
 pub mod expiry;
@@ -24,7 +25,6 @@ pub mod placement;
 pub mod reads;
 pub mod receipts;
 pub mod siblings;
-pub mod tallies;
 pub mod views;
 
 use crate::history::{History, KeyId, Outcome, ValueId, Values, Write, contains};

@@ -2,6 +2,8 @@
 //! (m).
 
 use super::World;
+use crate::history::crdt;
+use crate::history::key_name;
 use crate::oracle::Violation;
 use crate::oracle::views::{self, Belief};
 use henge::gossip::MemberState;
@@ -86,10 +88,10 @@ impl World {
     /// space in any trie.
     pub(crate) fn same_roots(&mut self) {
         let mut live: BTreeMap<(usize, u16), u64> = BTreeMap::new();
-        for key in self.keys().chain(crate::tally::KEYS).collect::<Vec<_>>() {
+        for key in self.keys().chain(crdt::KEYS).collect::<Vec<_>>() {
             let partition = self.partition(key);
             for owner in self.owners(key) {
-                let entry = self.ask(owner, &super::key_name(key), FetchMode::Dots);
+                let entry = self.ask(owner, &key_name(key), FetchMode::Dots);
                 let is_live = entry.is_some_and(|entry| !entry.versions().is_empty());
                 *live.entry((owner, partition.0)).or_default() += u64::from(is_live);
             }
@@ -169,7 +171,7 @@ impl World {
         let node = &self.nodes[n];
         let Some(peer) = node.peer.as_ref() else { return };
         let (store, load) = (peer.store(), peer.load());
-        let keys = u64::from(self.plan.clients.keys) + crate::tally::KEYS.len() as u64;
+        let keys = u64::from(self.plan.clients.keys) + crdt::KEYS.len() as u64;
         let writes = self.history.writes().len();
         let measured = [
             ("outputs held back", node.held.len() as u64, HELD_MAX as u64),

@@ -1,11 +1,11 @@
 //! Delivery of messages, requests and responses, as frames passed through the real codec.
 
 use super::{Event, World, frames};
-use crate::conversation::About;
 use crate::oracle::Violation;
+use crate::plan::schedule::{Kind, Strike};
 use crate::plan::{NetworkPlan, Plant};
-use crate::schedule::{Kind, Strike};
 use crate::trace;
+use crate::trace::filter::About;
 use bytes::Bytes;
 use henge::message::{Applied, Apply, FetchMode, Message, Reply, Request};
 use henge::peer::{Input, Origin};

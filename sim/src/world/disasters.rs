@@ -4,12 +4,12 @@
 //! owners are complete and in sync and no hints are pending, so that every acknowledged write is on N disks. After that one disk
 //! may be lost at any time, since newer acknowledged writes are on W disks.
 
-use super::{Event, Fault, Stream, World, key_name};
-use crate::history::KeyId;
+use super::{Event, Fault, Stream, World};
+use crate::history::{KeyId, key_name};
 use crate::node::{Down, Hurt, Node};
 use crate::oracle::Violation;
 use crate::plan::Disaster;
-use crate::schedule::{Kind, Name, Strike};
+use crate::plan::schedule::{Kind, Name, Strike};
 use henge::message::{Comparing, Message};
 use henge::ring::{MemberId, PartitionId};
 use henge::storage::Store;

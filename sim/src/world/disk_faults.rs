@@ -9,7 +9,7 @@ use crate::disk::Faults;
 use crate::node::{Down, Started};
 use crate::oracle::Violation;
 use crate::plan::Disaster;
-use crate::schedule::{Kind, Strike};
+use crate::plan::schedule::{Kind, Strike};
 use henge::storage::{Call, DiskJob};
 
 /// Failure rate multiplier for writes and syncs outside the WAL, which are rare.

@@ -1,11 +1,11 @@
 //! Scheduling, injection and healing of random faults.
 
 use super::{Event, World};
-use crate::dice::Dice;
-use crate::machine_clock::TRUE_RATE;
+use crate::node::clock::TRUE_RATE;
 use crate::node::{Down, Node};
+use crate::plan::schedule::{Kind, Name, Strike};
 use crate::plan::{ClockFault, ProcessPlan};
-use crate::schedule::{Kind, Name, Strike};
+use crate::rng::Dice;
 use henge::message::SyncMode;
 
 /// A randomly scheduled fault.

@@ -1,40 +1,45 @@
 //! The discrete-event simulation of one seed: an event queue and all simulated state.
 //!
-//! Time advances from event to event, and each event may schedule others. `process` is the peers' driver, `links` and `delivery`
-//! are the network, `faults` injects faults, and `notes` reports peer outputs to the oracles as they are sent.
+//! Time advances from event to event, and each event may schedule others. `driver` runs the peers, `links` and `delivery`
+//! are the network, `faults` injects faults, and `observer` reports peer outputs to the oracles as they are sent.
 
-mod ambush;
+mod bootstrap;
+mod client;
 mod convergence;
 mod delivery;
 mod disasters;
 mod disk_faults;
-mod expired;
+mod driver;
+mod expiry;
 mod faults;
-mod forming;
 mod frames;
-mod gate;
+mod interceptor;
 mod links;
-mod notes;
-mod process;
+mod observer;
+mod phases;
 mod restarts;
+mod stats;
 mod streams;
+mod triggers;
 
+use client::Client;
 pub use faults::Fault;
-pub(crate) use gate::Passage;
+pub(crate) use interceptor::Passage;
+pub use phases::Report;
+pub use stats::Stats;
 use streams::{LinkDice, Stream};
 
-use crate::client::{Client, Stats};
-use crate::conversation::About;
-use crate::dice::Dice;
-use crate::history::{History, KeyId};
+use crate::history::crdt::Tallies;
+use crate::history::{History, KeyId, key_name};
 use crate::network::Network;
 use crate::node::{Down, Node};
 use crate::oracle::Violation;
 use crate::oracle::dots::Dots;
+use crate::plan::schedule::{Name, Schedule, Selection, Strike};
 use crate::plan::{Disaster, Plan};
-use crate::schedule::{Name, Schedule, Selection, Strike};
-use crate::tally::Tallies;
+use crate::rng::Dice;
 use crate::trace::Trace;
+use crate::trace::filter::About;
 use bytes::Bytes;
 use henge::peer::{Input, Origin, Output};
 use henge::ring::{Change, MemberId, PartitionId, Placement};
@@ -158,25 +163,12 @@ pub struct World {
     /// The highest wall-clock reading so far (Unix milliseconds).
     latest_wall_ms: u64,
     /// Used only by directed runs.
-    gate: Option<gate::Gate>,
-    pub(crate) kept_back: Vec<gate::KeptBack>,
+    gate: Option<interceptor::Gate>,
+    pub(crate) kept_back: Vec<interceptor::KeptBack>,
     jobs: u64,
     /// The number of the last disk job started during the fault phase.
     slow_jobs: u64,
     outbox: Vec<Output>,
-}
-
-/// The name of a key in the store.
-pub(crate) fn key_name(key: KeyId) -> Bytes {
-    match crate::tally::is_tally(key) {
-        true => Bytes::from(format!("tally{}", key.0)),
-        false => Bytes::from(format!("key{}", key.0)),
-    }
-}
-
-/// Parses a key name of the main workload.
-pub(crate) fn key_of(name: &[u8]) -> Option<KeyId> {
-    std::str::from_utf8(name.strip_prefix(b"key")?).ok()?.parse().ok().map(KeyId)
 }
 
 /// First RNG stream numbers for the latency of checkpoint jobs and, below, scrub jobs.

@@ -1,8 +1,8 @@
 //! Graceful restarts, and the long uptime that leads a peer to ask for one.
 
 use super::{Event, World};
-use crate::dice::Dice;
-use crate::schedule::Name;
+use crate::plan::schedule::Name;
+use crate::rng::Dice;
 
 /// How long a draining peer waits before it stops regardless, as in the server (microseconds).
 const DRAIN_TIMEOUT: u64 = 2_000_000;

@@ -1,7 +1,7 @@
 //! Per-link and per-process RNG streams, so that draws in one place do not shift those in another.
 
 use super::World;
-use crate::dice::Dice;
+use crate::rng::Dice;
 
 /// An event that occurs once per process lifetime.
 #[derive(Clone, Copy, Debug)]

@@ -1,8 +1,8 @@
 //! Oracle a″ (dot uniqueness) and the other checks on write receipts.
 
 use super::Trial;
-use super::story::{Story, delete, json, put, remove, set};
-use super::versions::{dot, version};
+use super::testing::versions::{dot, version};
+use super::testing::{Story, delete, json, put, remove, set};
 use henge::message::StoodIn;
 use henge::ring::MemberId;
 use sim::history::WriteId;

@@ -1,8 +1,8 @@
 //! Oracle a′: a peer recovers without data that it had acknowledged or returned.
 
 use super::Trial;
-use super::story::Story;
-use super::versions::{dot, entry};
+use super::testing::Story;
+use super::testing::versions::{dot, entry};
 use bytes::Bytes;
 use henge::ring::MemberId;
 use henge::vclock::Entry;

@@ -1,8 +1,8 @@
 //! Oracle x (expiry), and oracles a and b applied to expiring values.
 
 use super::Trial;
-use super::story::{Story, ids, put, read};
-use super::versions::{entry, version};
+use super::testing::versions::{entry, version};
+use super::testing::{Story, ids, put, read};
 use henge::vclock::{Entry, Version};
 use sim::history::KeyId;
 use sim::oracle::expiry;

@@ -1,8 +1,8 @@
 //! Oracle c: after healing, all peers agree and scans return exactly the live keys.
 
 use super::Trial;
-use super::story::{Story, ids, put};
-use super::versions::entry;
+use super::testing::versions::entry;
+use super::testing::{Story, ids, put};
 use henge::vclock::{Entry, Version};
 use sim::history::KeyId;
 use sim::oracle::owners::{self, Held};

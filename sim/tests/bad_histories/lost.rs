@@ -1,7 +1,7 @@
 //! Oracles a and b: an acknowledged value is missing although no write could have superseded it.
 
 use super::Trial;
-use super::story::{delete, json, put, remove, set};
+use super::testing::{delete, json, put, remove, set};
 
 pub const TRIALS: &[Trial] = &[
     Trial {

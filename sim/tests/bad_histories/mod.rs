@@ -4,7 +4,6 @@
 //! `either(right, wrong)` marks the changed fact. The trials cover the history oracles (`siblings`, `reads`), the version oracles
 //! (`dots`, `expiry`), the per-peer durability model (`durability`) and the chaos harness's `verdict`.
 
-mod back;
 mod dots;
 mod durability;
 mod expiry;
@@ -12,14 +11,14 @@ mod final_state;
 mod lost;
 mod phantoms;
 mod quorum_reads;
+mod resurrection;
 mod session;
-mod story;
-mod versions;
+mod testing;
 mod views;
 
 use sim::oracle::Violation;
 use std::collections::BTreeSet;
-use story::Story;
+use testing::Story;
 
 /// One anomaly that the oracles must detect.
 pub struct Trial {
@@ -34,7 +33,7 @@ pub struct Trial {
 fn trials() -> impl Iterator<Item = &'static Trial> {
     [
         lost::TRIALS,
-        back::TRIALS,
+        resurrection::TRIALS,
         phantoms::TRIALS,
         dots::TRIALS,
         quorum_reads::TRIALS,

@@ -1,8 +1,8 @@
 //! Oracle b: a value is stored or returned where it was never written.
 
 use super::Trial;
-use super::story::{json, put, read, set};
-use super::versions::version;
+use super::testing::versions::version;
+use super::testing::{json, put, read, set};
 
 pub const TRIALS: &[Trial] = &[
     Trial {

@@ -1,7 +1,7 @@
 //! Oracle e: a quorum read misses a write acknowledged before the read began.
 
 use super::Trial;
-use super::story::{delete, json, put, read, set};
+use super::testing::{delete, json, put, read, set};
 
 pub const TRIALS: &[Trial] = &[
     Trial {

@@ -1,7 +1,7 @@
 //! Oracle d: reads in a session are monotonic for any R.
 
 use super::Trial;
-use super::story::{json, put, read, set};
+use super::testing::{json, put, read, set};
 
 pub const TRIALS: &[Trial] = &[
     Trial {

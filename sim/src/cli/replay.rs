@@ -1,0 +1,155 @@
+//! The commands that look at one seed: `replay` and `shrink`.
+
+use super::seeds::plant;
+use clap::Args;
+use sim::history::KeyId;
+use sim::plan::schedule::{Kind, Listed, Selection};
+use sim::plan::{Plan, Plant};
+use sim::runner::batch::{name_the_seed_in_panics, replay_line};
+use sim::runner::case::Case;
+use sim::runner::regressions;
+use sim::runner::shrink::{Limit, shrink};
+use sim::trace::filter::Telling;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+/// A seed and overrides for its run.
+#[derive(Args)]
+pub struct CaseArguments {
+    /// The seed.
+    pub seed: u64,
+    /// Injects only these faults, by kind or number, as in `crash:3,cut:1+4-6,loss`, or `none`. Clients can be selected too.
+    #[arg(long)]
+    only: Option<Listed>,
+    /// Skips these faults.
+    #[arg(long)]
+    without: Option<Listed>,
+    /// Injects this environment bug.
+    #[arg(long, value_parser = plant)]
+    plant: Option<Plant>,
+    /// Enables this mutant of the store.
+    #[arg(long)]
+    pub mutant: Option<String>,
+}
+
+impl CaseArguments {
+    fn case(&self) -> Case {
+        let only = self.only.clone().map(|listed| listed.0);
+        let without = self.without.clone().map(|listed| listed.0).unwrap_or_default();
+        Case { selection: Selection { only, without }, ..Case::of(self.seed, self.plant.unwrap_or_default()) }
+    }
+
+    /// The `--mutant` option for a replay command, or an empty string.
+    fn planted(&self) -> String {
+        self.mutant.as_ref().map(|name| format!(" --mutant {name}")).unwrap_or_default()
+    }
+}
+
+/// Arguments of `replay`.
+#[derive(Args)]
+pub struct ReplayArguments {
+    #[command(flatten)]
+    pub case: CaseArguments,
+    /// Replays the mutant's directed run with this seed.
+    #[arg(long, requires = "mutant")]
+    pub directed: bool,
+    /// Traces only the key with this number [default: the key in the first violation]
+    #[arg(long)]
+    key: Option<u16>,
+    /// Prints the plan and traces all keys, timers, disk jobs and gossip.
+    #[arg(long, conflicts_with = "key")]
+    everything: bool,
+}
+
+/// Arguments of `shrink`.
+#[derive(Args)]
+pub struct ShrinkArguments {
+    #[command(flatten)]
+    pub case: CaseArguments,
+    /// Maximum number of runs.
+    #[arg(long, default_value_t = Limit::default().runs)]
+    runs: u32,
+    /// Time limit.
+    #[arg(long, default_value_t = Limit::default().time.as_secs())]
+    seconds: u64,
+}
+
+/// Runs a case and prints its trace and any violations.
+pub fn replay(arguments: &ReplayArguments) -> ExitCode {
+    let case = arguments.case.case();
+    name_the_seed_in_panics(case.plant);
+    let plan = Plan::draw(case.seed, case.plant);
+    let telling = match arguments.key {
+        Some(key) => Telling::of_key(KeyId(key)),
+        None if arguments.everything => {
+            println!("{plan:#?}");
+            Telling::All
+        }
+        // Run silently first, to find the key worth tracing.
+        None => match case.run(Telling::Nothing).violations.first().and_then(|violation| violation.key()) {
+            Some(key) => Telling::of_key(key),
+            None => Telling::Conversation,
+        },
+    };
+    println!(
+        "seed {}: {} peers, N = {}, {} partitions, {} clients, {} keys, sync {:?}",
+        case.seed, plan.peers, plan.replicas, plan.partitions, plan.clients.count, plan.clients.keys, plan.sync
+    );
+    let report = case.run(telling);
+    println!("\n{} events, fingerprint {:016x}", report.events, report.hash);
+    println!("{:.1} % of {} requests answered", report.share_answered() * 100.0, report.stats.asked);
+    println!(
+        "\nwhat went wrong, but for messages ({} more):",
+        report.schedule.iter().filter(|it| is_of_messages(it.name.0)).count()
+    );
+    let kept = report.schedule.iter().filter(|occurrence| !is_of_messages(occurrence.name.0) || report.schedule.len() < 40);
+    kept.filter(|occurrence| occurrence.name.0 != Kind::Client).for_each(|occurrence| println!("{occurrence}"));
+    if !report.writes.is_empty() {
+        println!("\nthe writes of that key, as the oracles know them:");
+        report.writes.iter().for_each(|write| println!("{write}"));
+    }
+    println!();
+    report.violations.iter().for_each(|violation| println!("VIOLATED {violation}"));
+    if report.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn is_of_messages(kind: Kind) -> bool {
+    matches!(kind, Kind::Loss | Kind::Duplicate | Kind::LateDuplicate | Kind::SlowMessage | Kind::SlowDisk)
+}
+
+/// Shrinks a failing case and prints the result.
+pub fn shrink_one(arguments: &ShrinkArguments) -> ExitCode {
+    let case = arguments.case.case();
+    name_the_seed_in_panics(case.plant);
+    let limit = Limit { runs: arguments.runs, time: Duration::from_secs(arguments.seconds) };
+    if tell_shrunk(&case, limit, &arguments.case.planted()) {
+        return ExitCode::SUCCESS;
+    }
+    eprintln!("seed {} breaks no promise", case.seed);
+    ExitCode::FAILURE
+}
+
+/// Shrinks a case and prints the result, appending `planted` to the replay command. Returns false if the case does not fail.
+pub fn tell_shrunk(case: &Case, limit: Limit, planted: &str) -> bool {
+    let begin = Instant::now();
+    let Some(shrunk) = shrink(case, limit) else { return false };
+    let violation = &shrunk.report.violations[0];
+    println!(
+        "seed {}, shrunk from {} faults and {} clients to {} and {} ({} runs, {:.1} s{}):",
+        case.seed,
+        shrunk.faults_before,
+        shrunk.clients_before,
+        shrunk.faults().count(),
+        shrunk.clients(),
+        shrunk.runs,
+        begin.elapsed().as_secs_f64(),
+        if shrunk.is_cut_short { ", and then there was no more time" } else { "" }
+    );
+    shrunk.faults().for_each(|fault| println!("{fault}"));
+    println!("{violation}");
+    println!("replay it with: {}{planted}", replay_line(&shrunk.case));
+    if case.plant == Plant::None && planted.is_empty() {
+        println!("keep it in sim/regressions.txt: {}", regressions::line(&shrunk.case, &violation.to_string()));
+    }
+    true
+}

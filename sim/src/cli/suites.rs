@@ -1,0 +1,123 @@
+//! Multi-stage commands: `night` fills a time budget, and `gate` runs a fixed few minutes of checks for every commit.
+
+use super::seeds::{end, keep};
+use super::stages::{Stage, run_all};
+use clap::{Args, ValueEnum};
+use sim::runner::ledger::first_fresh_seed;
+use std::process::ExitCode;
+
+/// The stages of `night`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum Part {
+    /// Regression seeds.
+    Regressions,
+    /// Seeds that were never run.
+    Seeds,
+    /// Mutants of the store.
+    Mutants,
+    /// Every power cut, I/O error and bit flip in a small WAL.
+    Crash,
+    /// Determinism check: each seed in two processes.
+    Repeat,
+    /// Decoder fuzzing.
+    Fuzz,
+    /// Real processes.
+    Chaos,
+}
+
+impl Part {
+    /// Percentage of the time budget when all stages run. Regressions are quick and always run in full.
+    fn share(self) -> u64 {
+        match self {
+            Part::Regressions => 0,
+            Part::Seeds => 35,
+            Part::Mutants => 20,
+            Part::Crash => 5,
+            Part::Repeat => 5,
+            Part::Fuzz => 10,
+            Part::Chaos => 25,
+        }
+    }
+}
+
+/// Arguments of `night`.
+#[derive(Args)]
+#[command(
+    after_help = "Of the minutes, 35 % are for fresh seeds, 20 % for planted bugs (after they have been built), 25 % for real processes, 10 % for \
+                        decoders, 5 % for crash states and 5 % for repeating seeds; where only some stages are chosen, they share in the same proportions."
+)]
+pub struct NightArguments {
+    /// Time budget.
+    #[arg(long, default_value_t = 60)]
+    minutes: u64,
+    /// The first fresh seed [default: after all seeds in sim/LEDGER.jsonl]
+    #[arg(long)]
+    from: Option<u64>,
+    /// Only these stages.
+    #[arg(long, value_delimiter = ',', value_enum)]
+    stages: Vec<Part>,
+    /// Does not append to the ledger.
+    #[arg(long)]
+    no_ledger: bool,
+}
+
+/// A lower bound on seeds per second on one core, used to size the `repeat` stage.
+const REPEATED_IN_A_SECOND: u64 = 8;
+/// More seeds than any run has time for.
+const SEEDS_MAX: u64 = 100_000_000;
+
+/// Runs the selected stages and appends the result to the ledger.
+pub fn night(arguments: &NightArguments) -> ExitCode {
+    let first = arguments.from.unwrap_or_else(first_fresh_seed);
+    let parts = if arguments.stages.is_empty() { Part::value_variants() } else { &arguments.stages };
+    let all: u64 = parts.iter().map(|part| part.share()).sum();
+    let stage = |part: &Part| of_night(*part, first, arguments.minutes * 60 * part.share() / all.max(1));
+    let line = run_all(&parts.iter().map(stage).collect::<Vec<_>>()).signed("night");
+    if !arguments.no_ledger {
+        keep(&line);
+    }
+    end(&line, &[], false)
+}
+
+/// Builds a stage that takes about `seconds`.
+fn of_night(part: Part, first: u64, seconds: u64) -> Stage {
+    let bound = seconds.to_string();
+    let range = |length: u64| format!("{first}..{}", first + length);
+    let (name, arguments): (_, &[&str]) = match part {
+        Part::Regressions => ("regressions", &["regressions"]),
+        Part::Seeds => ("seeds", &["run", "--seeds", &range(SEEDS_MAX), "--seconds", &bound]),
+        // Rotate the first mutant, so that short runs eventually cover all of them.
+        Part::Mutants => ("mutants", &["mutants", "--seconds", &bound, "--first", &(first / 1_000).to_string()]),
+        Part::Crash => ("crash", &["crash", "--seconds", &bound]),
+        Part::Repeat => ("repeat", &["repeat", "--seeds", &range((seconds * REPEATED_IN_A_SECOND).clamp(20, 5_000))]),
+        Part::Fuzz => ("fuzz", &["fuzz", "--runs", "20000", "--seconds", &bound, "--seed", &first.to_string()]),
+        Part::Chaos => ("chaos", &["chaos", "--minutes", &seconds.div_ceil(60).to_string(), "--seed", &first.to_string()]),
+    };
+    Stage { name, arguments: arguments.iter().map(ToString::to_string).collect() }
+}
+
+/// The stages of the gate. None depends on timing or the machine, so the result is reproducible.
+const GATE: [(&str, &str); 5] = [
+    ("regressions", "regressions"),
+    ("seeds", "run --seeds 0..1000"),
+    ("repeat", "repeat --seeds 0..50"),
+    ("crash", "crash --histories 1 --every 16"),
+    ("mutants", "mutants --quick"),
+];
+
+/// Runs the simulator checks that every commit must pass.
+pub fn gate() -> ExitCode {
+    let stage =
+        |(name, command): &(&'static str, &str)| Stage { name, arguments: command.split(' ').map(str::to_string).collect() };
+    end(&run_all(&GATE.iter().map(stage).collect::<Vec<_>>()), &[], false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stage_shares_sum_to_100() {
+        assert_eq!(Part::value_variants().iter().map(|part| part.share()).sum::<u64>(), 100);
+    }
+}

@@ -1,0 +1,242 @@
+//! Loss, rollback and corruption of a peer's disk.
+
+use super::{Hurt, Node};
+use crate::disk::{Fate, Faults, SimDisk};
+use crate::oracle::durability::Shadow;
+use crate::rng::Dice;
+use bytes::Bytes;
+use henge::message::{Position, SyncMode};
+use henge::ring::{Change, PartitionId};
+use henge::storage::{
+    DiskDone, DiskJob, Location, OpenFiles, OpenOptions, Store, StoreOptions, execute, replace, segment_path, store_refusal,
+};
+use henge::vclock::{Actor, Start};
+use std::ops::Range;
+
+/// Size of a segment header.
+const HEADER_BYTES: usize = 4_096;
+
+impl Node {
+    /// Erases the disk. The peer must be down.
+    pub fn wipe(&mut self) {
+        self.disk = SimDisk::new();
+        self.files = OpenFiles::default();
+        (self.hurt, self.quarantine, self.capacity, self.has_scars) = (None, false, None, false);
+        self.forget();
+    }
+
+    /// Initializes an empty disk as this member's replacement, with a power cut at disk call `crash_at` if given. The peer must be
+    /// down.
+    pub fn replace(
+        &mut self,
+        time: u64,
+        (change, last): (&Change, Start),
+        crash_at: Option<u64>,
+        dice: &mut Dice,
+    ) -> Result<(), String> {
+        let options = self.open_options(time, dice);
+        self.disk.set_faults(Faults { crash: crash_at, ..Default::default() });
+        let replaced = replace(&self.disk, &options, (self.member, last), std::slice::from_ref(change));
+        self.disk.set_faults(Faults::default());
+        if crash_at.is_some() {
+            self.lose_power(dice);
+        }
+        replaced.map_err(|error| error.to_string())
+    }
+
+    /// Snapshots the disk for a later rollback.
+    pub fn keep_old_disk(&mut self) {
+        self.old_disk = Some(self.disk.copy());
+        self.old_start = self.start;
+    }
+
+    /// Restores the snapshot, without its unsynced writes. The peer must be down.
+    pub fn put_old_disk_back(&mut self) {
+        if let Some(old) = self.old_disk.take() {
+            self.disk = old.after_power_cut(|_| Fate::Lost);
+            self.files = OpenFiles::default();
+            self.forget();
+            self.hurt = Some(Hurt::Old);
+        }
+    }
+
+    /// Marks the data directory as rejected for being a stale copy. The next startup quarantines its contents.
+    pub fn note_refusal(&mut self, reason: &str) -> Result<(), String> {
+        self.forget();
+        self.hurt = Some(Hurt::Refused);
+        self.quarantine = true;
+        store_refusal(&self.disk, reason).map_err(|error| error.to_string())
+    }
+
+    /// Corrupts a random range of the durable WAL. Returns false if nothing was corrupted.
+    ///
+    /// Only bytes that a later marker proves durable qualify. Corruption elsewhere looks like a torn write, and recovery truncates
+    /// it.
+    pub fn damage_log(&mut self, dice: &mut Dice) -> bool {
+        let end = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        let files = self.disk.durable_files().into_iter().filter(|(path, _)| path.starts_with("log/"));
+        let used: Vec<(String, usize)> =
+            files.map(|(path, bytes)| (path, end(&bytes))).filter(|file| file.1 > HEADER_BYTES).collect();
+        if used.is_empty() {
+            return false;
+        }
+        let (path, end) = dice.pick(&used).clone();
+        let first = HEADER_BYTES + dice.below((end - HEADER_BYTES) as u64) as usize;
+        let last = end.min(first + dice.spread(1, 2_000) as usize);
+        self.damage_bytes(&path, first..last, dice)
+    }
+
+    /// Corrupts the record of a live key, so that a read hits it. Returns false if there is none or it would look like a torn
+    /// write.
+    pub fn damage_record(&mut self, dice: &mut Dice) -> bool {
+        let live = self.live_records();
+        if live.is_empty() {
+            return false;
+        }
+        let location = *dice.pick(&live);
+        self.damage_record_at(location, dice)
+    }
+
+    /// Record locations of the keys in loaded partitions.
+    fn live_records(&self) -> Vec<Location> {
+        let Some(store) = self.peer.as_ref().map(|peer| peer.store()) else { return Vec::new() };
+        let partitions = (0..=u16::MAX).map(PartitionId).take_while(|partition| store.has_partition(*partition));
+        let live = partitions.filter(|partition| store.is_loaded(*partition)).flat_map(|partition| {
+            let (keys, _) = store.list(&[partition.0], &[], &[], 1_000);
+            keys.into_iter().filter_map(move |listed| Some(store.lost(partition, &listed.key)?.location))
+        });
+        live.collect()
+    }
+
+    /// Whether a live record may be unreadable. Startup would not notice, since it loads a checkpoint and replays only the WAL
+    /// tail.
+    pub fn has_bad_records(&self) -> bool {
+        let Some(store) = self.peer.as_ref().map(|peer| peer.store()).filter(|_| self.has_scars) else { return false };
+        let mut partitions = (0..=u16::MAX).map(PartitionId).take_while(|partition| store.has_partition(*partition));
+        if !partitions.all(|partition| store.is_loaded(partition)) {
+            // Record locations in unloaded partitions are unknown, so assume the worst.
+            return true;
+        }
+        let (disk, mut files) = (self.disk.copy(), OpenFiles::default());
+        disk.set_faults(Faults::default());
+        self.live_records().into_iter().any(|location| {
+            let done = execute(&disk, &mut files, DiskJob::Read(store.read_job(0, location)));
+            matches!(done, DiskDone::Read(read) if read.result.is_err())
+        })
+    }
+
+    /// Like `damage_record`, for a given key.
+    pub fn damage_record_of(&mut self, partition: PartitionId, key: &Bytes, dice: &mut Dice) -> bool {
+        let lost = self.peer.as_ref().and_then(|peer| peer.store().lost(partition, key));
+        lost.is_some_and(|lost| self.damage_record_at(lost.location, dice))
+    }
+
+    fn damage_record_at(&mut self, location: Location, dice: &mut Dice) -> bool {
+        let first = location.byte() as usize + dice.below(40) as usize;
+        self.damage_bytes(&segment_path(location.segment), first..first + dice.spread(1, 60) as usize, dice)
+    }
+
+    /// Flips one durable bit anywhere: in a record, a header, the identity file or unused space. Returns whether startup detects
+    /// it, or `None` if the flip was skipped, for example because it would look like a torn write.
+    pub fn flip_bit(&mut self, dice: &mut Dice) -> Option<bool> {
+        let files = self.disk.durable_files();
+        let is_of_identity = dice.chance(0.2);
+        let files: Vec<_> = files.iter().filter(|(path, _)| path.starts_with("NODE") == is_of_identity).collect();
+        let places = dice.number();
+        let (reach, bit) = (dice.unit(), 1 << dice.below(8));
+        if files.is_empty() {
+            return None;
+        }
+        let (path, bytes) = files[(places % files.len() as u64) as usize];
+        let used = bytes.iter().rposition(|byte| *byte != 0)?;
+        // Occasionally lands past the written data.
+        let at = ((used + 64) as f64 * reach) as usize;
+        let flip = |bytes: &mut Vec<u8>| bytes[at] ^= bit;
+        let (before, after) = (self.disk.after_power_cut(|_| Fate::Lost), self.disk.after_power_cut(|_| Fate::Lost));
+        let is_done = at < bytes.len() && after.damage_if_synced(path, flip);
+        let (was, is) = (found_by_a_start(&before), found_by_a_start(&after));
+        if !is_done || was.is_none() || (is.is_some() && is != was) || !self.disk.damage_if_synced(path, flip) {
+            return None;
+        }
+        self.has_scars = true;
+        let is_noticed = is.is_none();
+        if is_noticed || is_of_identity {
+            self.hurt = Some(Hurt::Damaged);
+        }
+        Some(is_noticed)
+    }
+
+    /// Whether startup would load a checkpoint.
+    pub fn has_checkpoint(&self) -> bool {
+        self.disk.durable_files().iter().any(|(path, _)| path == "checkpoint/MANIFEST.1")
+    }
+
+    /// Makes one partition unrecoverable by deleting the checkpointed WAL prefix and flipping a bit in its checkpoint file. Returns
+    /// false if the whole WAL is still needed or there is no checkpoint file. The peer must be down.
+    pub fn damage_image(&mut self, dice: &mut Dice) -> bool {
+        let options = StoreOptions { sync: SyncMode::Always, cache_bytes: 1 << 10, log: OpenOptions::new(0, 1) };
+        let opened = |disk: &SimDisk| {
+            let (store, found) = Store::open(&disk.copy(), &options).ok()?;
+            Some((store.digest(), store.appended(), found.has_images, found.lost_partitions))
+        };
+        let disk = self.disk.after_power_cut(|_| Fate::Lost);
+        let whole = opened(&disk);
+        let files = disk.durable_files();
+        let mut has_beginning = true;
+        for (path, _) in files.iter().filter(|(path, _)| path.starts_with("log/")) {
+            let trial = disk.copy();
+            trial.lose(path);
+            if whole.is_none_or(|whole| !whole.2) || opened(&trial) != whole {
+                break;
+            }
+            disk.lose(path);
+            has_beginning = false;
+        }
+        // A file that was being written may still be empty.
+        let images: Vec<_> = files.iter().filter(|(path, bytes)| path.ends_with(".img") && !bytes.is_empty()).collect();
+        if has_beginning || images.is_empty() {
+            return false;
+        }
+        let (path, bytes) = *dice.pick(&images);
+        let at = dice.below(bytes.len() as u64) as usize;
+        disk.damage(path, |bytes| bytes[at] ^= 1 << (at % 8));
+        if opened(&disk).is_none_or(|found| found.3 != 1) {
+            return false;
+        }
+        self.disk = disk;
+        self.settle_disk();
+        (self.hurt, self.has_scars) = (Some(Hurt::Damaged), true);
+        true
+    }
+
+    fn damage_bytes(&mut self, path: &str, place: Range<usize>, dice: &mut Dice) -> bool {
+        let with = dice.number() as u8 | 1;
+        let damage = |bytes: &mut Vec<u8>| bytes[place.clone()].iter_mut().for_each(|byte| *byte ^= with);
+        let trial = self.disk.after_power_cut(|_| Fate::Lost);
+        let has_room = self.disk.durable_files().iter().any(|(name, bytes)| name == path && place.end <= bytes.len());
+        let before = found_by_a_start(&trial.copy());
+        if !has_room || !trial.damage_if_synced(path, damage) {
+            return false;
+        }
+        // The corruption must either fail startup or lie in bytes that startup skips, where a later read detects it.
+        let is_told = found_by_a_start(&trial).is_none_or(|after| Some(after) == before);
+        let is_done = is_told && self.disk.damage_if_synced(path, damage);
+        if is_done {
+            (self.hurt, self.has_scars) = (Some(Hurt::Damaged), true);
+        }
+        is_done
+    }
+
+    /// Resets the durability oracle, which no longer expects data acknowledged under the old actor.
+    pub(crate) fn forget(&mut self) {
+        self.shadow = Shadow::default();
+        self.start = Start(0);
+    }
+}
+
+/// Runs recovery and returns the last LSN, actor, generation and content digest, or `None` if startup fails.
+fn found_by_a_start(disk: &SimDisk) -> Option<(Position, Actor, Start, u64)> {
+    let options = StoreOptions { sync: SyncMode::Always, cache_bytes: 0, log: OpenOptions::new(0, 1) };
+    let (store, _) = Store::open(disk, &options).ok()?;
+    Some((store.appended(), store.actor(), store.start(), store.digest()))
+}

@@ -1,0 +1,386 @@
+//! A simulated machine: one sans-I/O peer with its disk, disk jobs and clocks.
+
+pub mod clock;
+mod corruption;
+pub mod requests;
+
+use crate::disk::{Fate, Faults, NO_ROOM, SimDisk};
+use crate::oracle::durability::Shadow;
+use crate::oracle::views::Beliefs;
+use crate::plan::tuning::Tuning;
+use crate::rng::Dice;
+use clock::MachineClock;
+use henge::broken::{Rule, is_broken};
+use henge::message::{Position, SyncMode};
+use henge::peer::{Input, Now, Output, Peer, PeerConfig};
+use henge::ring::MemberId;
+use henge::storage::{
+    CheckError, Disk, DiskDone, DiskJob, Finding, LogWrite, OpenFiles, OpenOptions, Store, StoreOptions, check, execute,
+};
+use henge::vclock::{Actor, Start};
+use requests::{Asked, Questions};
+use std::collections::BTreeMap;
+
+/// How a peer goes down.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Down {
+    /// The process is killed; unsynced writes survive.
+    Kill,
+    /// The machine loses power; any subset of unsynced writes may be lost.
+    PowerCut,
+    /// A graceful stop after flushing the WAL.
+    Clean,
+}
+
+/// The outcome of a startup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Started {
+    /// The peer is running.
+    Up,
+    /// Power failed during startup.
+    Crashed,
+    /// A disk call failed, and the process exited with the error.
+    Failed,
+    /// The disk is too full to start.
+    NoRoom,
+}
+
+/// The kind of damage injected into a disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Hurt {
+    /// Durable bytes are corrupt.
+    Damaged,
+    /// The disk was rolled back to a stale copy.
+    Old,
+    /// A stale copy that other peers have rejected.
+    Refused,
+}
+
+/// An output held until the WAL reaches an LSN.
+pub struct Held {
+    /// The LSN to wait for.
+    pub after: Position,
+    /// The held output.
+    pub output: Output,
+    /// The peer requests that it responds to, if any.
+    pub asked: Vec<Asked>,
+}
+
+/// One peer, up or down.
+pub struct Node {
+    /// Display name: A, B, C…
+    pub name: String,
+    /// The peer; none while it is down.
+    pub peer: Option<Peer>,
+    /// Its member id, set at the first startup.
+    pub member: MemberId,
+    /// The actor under which it writes.
+    pub actor: Actor,
+    /// Its current or most recent generation.
+    pub start: Start,
+    /// Number of startups in this run, used to discard events addressed to an earlier process.
+    pub incarnation: u64,
+    /// Inputs queued for the next batch.
+    pub inbox: Vec<Input>,
+    /// Disk jobs in flight.
+    pub jobs: BTreeMap<u64, DiskJob>,
+    /// Outputs that wait for the log, in order.
+    pub held: Vec<Held>,
+    /// Time of the scheduled wake-up (microseconds).
+    pub wake_at: Option<u64>,
+    /// End of the current process pause (microseconds).
+    pub paused_until: u64,
+    /// Whether it is shutting down and only flushing its WAL.
+    pub stopping: bool,
+    /// It stops as soon as its forwarded requests are finished.
+    pub(crate) is_draining: bool,
+    /// Set once its counters are near their limits: how long it runs on after asking for a restart (microseconds).
+    pub(crate) restart_delay: Option<u64>,
+    /// The clocks of its machine.
+    pub clock: MachineClock,
+    /// The durability oracle's record of the data that it has acknowledged.
+    pub shadow: Shadow,
+    /// Messages that it has not answered yet.
+    pub asked: Questions,
+    /// Whether it has acknowledged bootstrap (membership change 0), which must then be durable.
+    pub has_formed: bool,
+    /// The identity files after the first startup, for `Plant::OldIdentity`.
+    first_identity: Vec<(String, Vec<u8>)>,
+    /// Disk damage from which it has not yet recovered.
+    pub hurt: Option<Hurt>,
+    /// Suppresses automatic restarts while set.
+    pub is_away: bool,
+    /// It is started with `--quarantine`.
+    pub(crate) quarantine: bool,
+    /// The snapshot for a disk rollback.
+    pub(crate) old_disk: Option<SimDisk>,
+    /// The generation in which `old_disk` was taken.
+    pub(crate) old_start: Start,
+    /// The membership oracle's state for this generation.
+    pub(crate) beliefs: Beliefs,
+    /// Time of the last wake-up on its own clock (milliseconds), and the number of wake-ups in that millisecond.
+    pub(crate) woken: (u64, u32),
+    /// Disk capacity in bytes during a full-disk fault.
+    pub(crate) capacity: Option<u64>,
+    /// A fatal I/O error was injected, so the process must exit.
+    pub(crate) has_failed: bool,
+    /// The process has exited on its own and receives no more inputs.
+    pub(crate) is_halted: bool,
+    /// Delay from the next startup to a power cut (microseconds).
+    pub(crate) cut_after_start: Option<u64>,
+    /// Whether this disk has ever been corrupted.
+    pub(crate) has_scars: bool,
+    /// Whether the last startup loaded a checkpoint.
+    pub(crate) has_images: bool,
+    zone: String,
+    tuning: Tuning,
+    pub(crate) disk: SimDisk,
+    pub(crate) files: OpenFiles<SimDisk>,
+}
+
+impl Node {
+    /// Whether the peer is repairing corrupt records from other replicas.
+    pub fn is_healing(&self) -> bool {
+        self.peer.as_ref().is_some_and(|peer| peer.load().healings > 0)
+    }
+
+    /// A peer that was never started, with an empty disk.
+    pub fn new(index: usize, zones: u64, tuning: Tuning) -> Node {
+        Node {
+            name: match index {
+                0..26 => char::from(b'A' + index as u8).to_string(),
+                _ => format!("P{index}"),
+            },
+            peer: None,
+            member: MemberId(0),
+            actor: Actor(0),
+            start: Start(0),
+            incarnation: 0,
+            inbox: Vec::new(),
+            jobs: BTreeMap::new(),
+            held: Vec::new(),
+            wake_at: None,
+            paused_until: 0,
+            stopping: false,
+            is_draining: false,
+            restart_delay: None,
+            clock: MachineClock::default(),
+            shadow: Shadow::default(),
+            asked: Questions::default(),
+            has_formed: false,
+            first_identity: Vec::new(),
+            hurt: None,
+            is_away: false,
+            quarantine: false,
+            old_disk: None,
+            old_start: Start(0),
+            beliefs: Beliefs::default(),
+            woken: (0, 0),
+            capacity: None,
+            has_failed: false,
+            is_halted: false,
+            cut_after_start: None,
+            has_scars: false,
+            has_images: false,
+            zone: format!("zone {}", index as u64 % zones),
+            tuning,
+            disk: SimDisk::new(),
+            files: OpenFiles::default(),
+        }
+    }
+
+    /// This peer's clock readings at true time `time`.
+    pub fn now(&self, time: u64) -> Now {
+        self.clock.now(time)
+    }
+
+    /// Its advertised address.
+    pub fn address(&self) -> String {
+        format!("{}:7400", self.name)
+    }
+
+    /// Its failure zone.
+    pub fn zone(&self) -> &str {
+        &self.zone
+    }
+
+    /// Turns the disk's syncs into no-ops.
+    pub fn make_disk_lie(&self) {
+        self.disk.set_faults(Faults { sync_lies: true, ..Faults::default() });
+    }
+
+    /// Options for opening the WAL at `time`.
+    pub(crate) fn open_options(&self, time: u64, dice: &mut Dice) -> OpenOptions {
+        OpenOptions {
+            segment_bytes_min: self.tuning.segment_bytes_min,
+            segment_bytes_max: self.tuning.segment_bytes_max,
+            quarantine: self.quarantine,
+            ..OpenOptions::new(self.now(time).wall_ms, dice.number())
+        }
+    }
+
+    /// Starts the peer, injecting `faults` during recovery. Fails if the store cannot be opened or a recovery check fails.
+    pub fn start(&mut self, time: u64, sync: SyncMode, faults: Faults, dice: &mut Dice) -> Result<Started, String> {
+        let now = self.now(time);
+        let log = self.open_options(time, dice);
+        let peer_seed = dice.number();
+        self.disk.set_faults(Faults { capacity: self.capacity, ..faults });
+        let options = StoreOptions { sync, cache_bytes: self.tuning.cache_bytes, log };
+        let before = self.disk.copy();
+        before.set_faults(Faults::default());
+        if self.hurt.is_none() && !self.has_scars {
+            looks_sound(&before)?;
+        }
+        let opened = Store::open(&self.disk, &options);
+        let has_met = |call: Option<u64>| call.is_some_and(|call| self.disk.calls() > call);
+        let (has_crashed, has_failed) = (has_met(faults.crash), has_met(faults.fail));
+        self.settle_disk();
+        if has_crashed {
+            self.lose_power(dice);
+            return Ok(Started::Crashed);
+        }
+        if opened.is_err() && has_failed {
+            return Ok(Started::Failed);
+        }
+        if self.capacity.is_some() && opened.as_ref().is_err_and(|error| finds_no_room(&error.to_string())) {
+            return Ok(Started::NoRoom);
+        }
+        if opened.is_err() && self.hurt == Some(Hurt::Damaged) && !self.quarantine {
+            // Act as an operator who reads the error and restarts with `--quarantine`.
+            self.quarantine = true;
+            return self.start(time, sync, Faults::default(), dice);
+        }
+        let (mut store, found) = opened.map_err(|error| error.to_string())?;
+        // A crash must not invalidate the checkpoint: once segments are freed, there is nothing to fall back on.
+        if found.is_checkpoint_hurt && !self.has_scars && !has_failed {
+            return Err("its checkpoint is not believed, though nothing has hurt the disk".to_string());
+        }
+        self.has_images = found.has_images;
+        if found.has_images {
+            comes_to_the_same(&store, &before, &options)?;
+        }
+        if found.lost_partitions > 0 {
+            // The other owners have to restore the acknowledged data of those partitions.
+            self.forget();
+        }
+        store.set_bounds(self.tuning.bounds);
+        if self.hurt.is_some_and(|hurt| hurt != Hurt::Old) {
+            // A quarantined peer may lose acknowledged data. A peer whose corruption was repaired may not.
+            if self.quarantine || self.hurt != Some(Hurt::Damaged) {
+                self.forget();
+            }
+            (self.hurt, self.quarantine) = (None, false);
+        }
+        if store.start() <= self.start && !is_broken(Rule::NoStart) {
+            return Err(format!("start {} comes after start {}", store.start().0, self.start.0));
+        }
+        (self.member, self.actor, self.start) = (store.member(), store.actor(), store.start());
+        self.incarnation += 1;
+        (self.wake_at, self.stopping) = (None, false);
+        (self.is_draining, self.restart_delay) = (false, None);
+        (self.has_failed, self.is_halted, self.beliefs) = (false, false, Beliefs::default());
+        let (name, address, zone) = (self.name.clone(), self.address(), self.zone.clone());
+        let config = PeerConfig { name, address, zone, weight: 1, hedges: self.tuning.hedges };
+        let mut peer = Peer::new(store, config, peer_seed, now);
+        if self.tuning.compare_round_ms.is_some() {
+            peer.set_comparing(self.tuning.compare_round_ms);
+        }
+        self.peer = Some(peer);
+        Ok(Started::Up)
+    }
+
+    /// Clears all disk faults except the capacity limit.
+    pub(crate) fn settle_disk(&self) {
+        self.disk.set_faults(Faults { capacity: self.capacity, ..Faults::default() });
+    }
+
+    /// Implements `Plant::OldIdentity`. The first call saves the identity files; later calls restore them, as if no update had been
+    /// synced.
+    pub fn forget_starts(&mut self) {
+        let files = self.disk.durable_files().into_iter().filter(|(path, _)| path.starts_with("NODE"));
+        if self.first_identity.is_empty() {
+            self.first_identity = files.map(|(path, bytes)| (path, bytes.to_vec())).collect();
+            return;
+        }
+        for (path, bytes) in self.first_identity.clone() {
+            self.disk.damage(&path, |now| *now = bytes);
+        }
+        self.start = Start(0);
+    }
+
+    /// Ends the process, discarding its memory and, in a power cut, some unsynced writes.
+    pub fn go_down(&mut self, how: Down, dice: &mut Dice) {
+        self.peer = None;
+        self.inbox.clear();
+        self.held.clear();
+        self.asked.clear();
+        for (_, job) in std::mem::take(&mut self.jobs) {
+            // A job in flight may have run fully, partly or not at all.
+            match job {
+                DiskJob::Read(_) => {}
+                DiskJob::Write(write) if dice.chance(0.7) => {
+                    let write = LogWrite { sync: write.sync && dice.chance(0.2), ..write };
+                    execute(&self.disk, &mut self.files, DiskJob::Write(write));
+                }
+                job if dice.chance(0.3) => {
+                    execute(&self.disk, &mut self.files, job);
+                }
+                _ => {}
+            }
+        }
+        if how == Down::PowerCut {
+            self.lose_power(dice);
+        }
+        self.files = OpenFiles::default();
+    }
+
+    /// Keeps a random subset of the unsynced writes. All-or-nothing outcomes are as likely as mixed ones.
+    pub(crate) fn lose_power(&mut self, dice: &mut Dice) {
+        let kept = *dice.pick(&[0.0, 0.0, 0.2, 0.5, 0.8, 1.0]);
+        self.disk = self.disk.after_power_cut(|_| match dice.unit() {
+            share if share >= kept => Fate::Lost,
+            share if share < kept * 0.1 => Fate::Torn((share * 1e6) as usize % 512),
+            _ => Fate::Kept,
+        });
+        self.files = OpenFiles::default();
+        self.settle_disk();
+    }
+
+    /// Runs a disk job.
+    pub fn execute(&mut self, job: DiskJob) -> DiskDone {
+        execute(&self.disk, &mut self.files, job)
+    }
+}
+
+/// Verifies that `henge check` does not report the effects of a crash as corruption.
+fn looks_sound(disk: &SimDisk) -> Result<(), String> {
+    match check(disk) {
+        Err(CheckError::NoStore) => Ok(()),
+        Err(error) => Err(format!("nobody can look at its folder: {error}")),
+        Ok(checked) => match checked.findings.first() {
+            None => Ok(()),
+            Some(Finding { file, what, .. }) => {
+                Err(format!("a look at its folder finds that {file} is damaged, though nothing has hurt the disk: {what}"))
+            }
+        },
+    }
+}
+
+/// Verifies that recovery from a checkpoint matches a full WAL replay, if one is still possible.
+fn comes_to_the_same(store: &Store, before: &SimDisk, options: &StoreOptions) -> Result<(), String> {
+    before.set_faults(Faults::default());
+    for name in before.list("checkpoint").unwrap_or_default() {
+        before.lose(&format!("checkpoint/{name}"));
+    }
+    match Store::open(before, options) {
+        Ok((all, _)) if (all.digest(), all.appended()) != (store.digest(), store.appended()) => {
+            Err("a start that reads images comes to something else than one that reads all of the log".to_string())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether a startup error means a full disk. A log rebuild has its own message for this.
+fn finds_no_room(error: &str) -> bool {
+    error.contains(NO_ROOM) || error.contains("there is no room for the new log")
+}

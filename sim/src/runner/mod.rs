@@ -1,0 +1,8 @@
+//! Runs seeds singly or in batches, shrinks failures and records results.
+
+pub mod batch;
+pub mod case;
+pub mod ledger;
+pub mod regressions;
+pub mod shrink;
+pub mod throughput;

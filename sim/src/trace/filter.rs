@@ -1,0 +1,175 @@
+//! Trace filters: all events, all but background events, or the events of one key.
+
+use crate::history::{History, KeyId, Outcome, Write, key_name};
+use bytes::Bytes;
+use henge::message::{Comparing, Message, Request};
+use henge::peer::Origin;
+use std::collections::BTreeSet;
+
+/// The category of an event, for filtering.
+pub enum About<'a> {
+    /// Faults, startups and link changes. Passes every filter that prints.
+    Everything,
+    /// Timers and disk jobs. Printed only in a full trace.
+    Routine,
+    /// A message between peers.
+    Message(&'a Message),
+    /// A client's request.
+    Request(Origin, &'a Request),
+    /// The response to a client's request.
+    Answer(Origin),
+}
+
+/// Selects the events to print.
+#[derive(Clone, Default, Debug)]
+pub enum Telling {
+    /// Nothing.
+    #[default]
+    Nothing,
+    /// All events, including timers and disk jobs.
+    All,
+    /// All but timers, disks and gossip.
+    Conversation,
+    /// The events of one key, plus faults.
+    OfKey(OfKey),
+}
+
+/// Filter state for one key. Tracks the key's requests in order to match their responses.
+#[derive(Clone, Debug)]
+pub struct OfKey {
+    name: Bytes,
+    operations: BTreeSet<u64>,
+    requests: BTreeSet<Origin>,
+}
+
+impl Telling {
+    /// A filter for `key`.
+    pub fn of_key(key: KeyId) -> Telling {
+        Telling::OfKey(OfKey { name: key_name(key), operations: BTreeSet::new(), requests: BTreeSet::new() })
+    }
+
+    /// Whether the filter prints anything.
+    pub fn tells(&self) -> bool {
+        !matches!(self, Telling::Nothing)
+    }
+
+    /// Whether an event passes the filter.
+    pub fn wants(&mut self, about: &About<'_>) -> bool {
+        match (self, about) {
+            (Telling::Nothing, _) => false,
+            (Telling::All, _) | (_, About::Everything) => true,
+            (_, About::Routine) => false,
+            (Telling::Conversation, About::Message(message)) => !matches!(message, Message::Gossip(_)),
+            (Telling::Conversation, _) => true,
+            (Telling::OfKey(of), About::Message(message)) => of.concerns(message),
+            (Telling::OfKey(of), About::Request(origin, request)) => {
+                of.names(request) && (of.requests.insert(*origin) || of.requests.contains(origin))
+            }
+            (Telling::OfKey(of), About::Answer(origin)) => of.requests.contains(origin),
+        }
+    }
+}
+
+impl OfKey {
+    fn names(&self, request: &Request) -> bool {
+        let key = match request {
+            Request::Put(put) => &put.key,
+            Request::Update(update) => &update.key,
+            Request::Remove(remove) => &remove.key,
+            Request::Get(get) => &get.key,
+            _ => return false,
+        };
+        *key == self.name
+    }
+
+    /// True if a message names the key, or answers one that did.
+    fn concerns(&mut self, message: &Message) -> bool {
+        let (names, operation) = match message {
+            Message::Apply(_) | Message::ApplyAll(_) => {
+                let of_key = message.applies().iter().filter(|apply| apply.key == self.name);
+                let operations: Vec<u64> = of_key.map(|apply| apply.operation.0).collect();
+                self.operations.extend(&operations);
+                return !operations.is_empty();
+            }
+            Message::Fetch(fetch) => (fetch.key == self.name, fetch.operation.0),
+            Message::Forward(forward) => (self.names(&forward.request), forward.operation.0),
+            Message::Comparing(comparing) => match &**comparing {
+                Comparing::FetchEntries(fetch) => (fetch.keys.contains(&self.name), fetch.pull.0),
+                Comparing::Entries(entries) => return self.operations.contains(&entries.pull.0),
+                _ => return false,
+            },
+            Message::Applied(applied) => {
+                return applied.operations.iter().any(|operation| self.operations.contains(&operation.0));
+            }
+            Message::Fetched(fetched) => return self.operations.contains(&fetched.operation.0),
+            Message::Forwarded(forwarded) => return self.operations.contains(&forwarded.operation.0),
+            _ => return false,
+        };
+        if names {
+            self.operations.insert(operation);
+        }
+        names
+    }
+}
+
+/// Describes the recorded writes of a key in invocation order, each with its causal context and outcome.
+pub fn writes_of(history: &History, key: KeyId) -> Vec<String> {
+    history.of_key(key).map(told).collect()
+}
+
+fn told(write: &Write) -> String {
+    let values: Vec<String> = write
+        .values
+        .iter()
+        .map(|(path, value)| if path.is_empty() { value.to_string() } else { format!("{path}={value}") })
+        .collect();
+    let what = if values.is_empty() { "a removal".to_string() } else { values.join(" ") };
+    let context = write.context.as_ref().map_or("without a context".to_string(), |seen| format!("having seen {seen:?}"));
+    let outcome = match write.outcome {
+        Outcome::Acked { at, w } => format!("acknowledged at {:.3} ms by {w}, covering {:?}", at as f64 / 1_000.0, write.covered),
+        Outcome::Unknown => "unknown".to_string(),
+        Outcome::Refused => "refused".to_string(),
+    };
+    let lifetime = if write.expiry.ttl_ms > 0 { format!(" for {} ms", write.expiry.ttl_ms) } else { String::new() };
+    format!("{:>12.3} ms  client {}: {what}{lifetime}, {context}: {outcome}", write.invoked as f64 / 1_000.0, write.client)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use henge::message::{Applied, Fetch, FetchMode, Get, OperationId, Quorum, SyncMode};
+    use henge::vclock::Dots;
+
+    fn fetch(operation: u64, key: u16) -> Message {
+        Message::Fetch(Fetch { operation: OperationId(operation), key: key_name(KeyId(key)), mode: FetchMode::Full, hash: 0 })
+    }
+
+    fn applied(operation: u64) -> Message {
+        let operations = [OperationId(operation)].into();
+        Message::Applied(Applied { operations, sync: SyncMode::Always, uncovered: Dots::new(), refused: None, complete: true })
+    }
+
+    #[test]
+    fn key_filter_passes_requests_for_the_key_and_their_responses() {
+        let mut telling = Telling::of_key(KeyId(3));
+        assert!(!telling.wants(&About::Message(&applied(1))));
+        assert!(telling.wants(&About::Message(&fetch(1, 3))) && telling.wants(&About::Message(&applied(1))));
+        assert!(!telling.wants(&About::Message(&fetch(2, 4))) && !telling.wants(&About::Message(&applied(2))));
+        let get = |key| {
+            let (key, r) = (key_name(KeyId(key)), Quorum::Default);
+            Request::Get(Get {
+                key,
+                path: String::new(),
+                r,
+                session: Bytes::new(),
+                last_writer_wins: false,
+                deadline_ms: 0,
+                wants_context: true,
+            })
+        };
+        let origin = |client| Origin { client, request: 1 };
+        assert!(telling.wants(&About::Request(origin(1), &get(3))) && telling.wants(&About::Answer(origin(1))));
+        assert!(!telling.wants(&About::Request(origin(2), &get(30))) && !telling.wants(&About::Answer(origin(2))));
+        assert!(telling.wants(&About::Everything) && !telling.wants(&About::Routine));
+    }
+}

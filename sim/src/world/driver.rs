@@ -1,0 +1,364 @@
+//! The simulated driver: feeds inputs to peers, holds outputs until the WAL releases them, and handles disk jobs, timers, crashes
+//! and restarts.
+
+use super::{Event, Stream, World};
+use crate::disk::Faults;
+use crate::node::requests::Asked;
+use crate::node::{Down, Held, Hurt, Started};
+use crate::oracle::Violation;
+use crate::plan::Plant;
+use crate::plan::schedule::{Kind, Strike};
+use crate::trace;
+use crate::trace::filter::About;
+use henge::message::{FetchMode, Message, Position, SyncMode};
+use henge::peer::{Input, Output};
+use henge::storage::DiskJob;
+
+impl World {
+    /// Queues a message or request for the peer's next batch, which runs immediately if there is no batching delay.
+    pub(super) fn arrive(&mut self, n: usize, input: Input) {
+        let node = &mut self.nodes[n];
+        node.inbox.push(input);
+        let Some(turn) = self.plan.tuning.turn else { return self.take_turn(n) };
+        if node.inbox.len() == 1 {
+            let (incarnation, wait) = (node.incarnation, self.turn_dice[n].below(turn));
+            self.after(wait, Event::Turn { node: n, incarnation });
+        }
+    }
+
+    /// Handles a peer's queued inputs as one batch.
+    pub(super) fn take_turn(&mut self, n: usize) {
+        let node = &mut self.nodes[n];
+        let now = node.now(self.time);
+        let inputs = std::mem::take(&mut node.inbox);
+        if node.is_halted || node.stopping || inputs.is_empty() {
+            return;
+        }
+        let mut outbox = std::mem::take(&mut self.outbox);
+        let mut have_answered = Vec::new();
+        let mut found = node.peer.as_ref().map(|peer| peer.look_ahead(inputs.iter())).unwrap_or_default();
+        for mut input in inputs {
+            let answers = if let Input::Message { from, message: Message::Applied(_), .. } = &input { Some(*from) } else { None };
+            let Some(peer) = &mut self.nodes[n].peer else { break };
+            let found = found.next_of(&input);
+            peer.take(now, &mut input, found, &mut outbox);
+            if let Some(from) = answers {
+                // Record the delivery now: a later input in this batch may store the same hint again.
+                self.note_handed_over(n, from);
+                have_answered.push(from);
+            }
+        }
+        if let Some(peer) = &mut self.nodes[n].peer {
+            peer.settle(now, &mut outbox);
+        }
+        outbox.drain(..).for_each(|output| self.route(n, output));
+        self.outbox = outbox;
+        self.settle(n);
+        // Repeat for this batch's responses, which have only now been added to `held`.
+        have_answered.into_iter().for_each(|member| self.note_handed_over(n, member));
+    }
+
+    /// Handles a running peer's queued inputs, then `input`, and dispatches the outputs.
+    pub(crate) fn step(&mut self, n: usize, input: Input) {
+        self.take_turn(n);
+        let node = &mut self.nodes[n];
+        let now = node.now(self.time);
+        let Some(peer) = node.peer.as_mut().filter(|_| !node.is_halted) else { return };
+        if node.stopping && !matches!(input, Input::Disk(_) | Input::Wake) {
+            return;
+        }
+        let mut outbox = std::mem::take(&mut self.outbox);
+        peer.step(now, input, &mut outbox);
+        outbox.drain(..).for_each(|output| self.route(n, output));
+        self.outbox = outbox;
+        self.settle(n);
+    }
+
+    pub(super) fn route(&mut self, n: usize, output: Output) {
+        match output {
+            Output::Send { to, after, message } => to.into_iter().for_each(|to| {
+                let asked = self.nodes[n].asked.answer(to, &message);
+                let output = Output::Send { to: [to].into_iter().collect(), after, message: message.clone() };
+                self.nodes[n].held.push(Held { after, output, asked });
+            }),
+            Output::Reply { after, .. } => self.nodes[n].held.push(Held { after, output, asked: Vec::new() }),
+            Output::Disk(job) => self.start_job(n, job),
+            Output::Members => self.dial_all(n),
+            Output::HangUp => self.hang_up(n),
+            Output::Refused { reason } if self.nodes[n].hurt == Some(Hurt::Old) => {
+                let incarnation = self.nodes[n].incarnation;
+                self.after(0, Event::Refused { node: n, incarnation, reason });
+            }
+            Output::StartAnew { .. } | Output::Halt { .. } if self.nodes[n].has_failed => self.halt(n),
+            Output::StartAnew { .. } if let Some(delay) = self.nodes[n].restart_delay => {
+                self.after(delay, Event::Drain { node: n, incarnation: self.nodes[n].incarnation });
+            }
+            // Corruption hit a checkpoint file that held the only local copy of some keys.
+            Output::StartAnew { .. } if self.nodes[n].has_scars => self.halt(n),
+            Output::StartAnew { reason } | Output::Halt { reason } | Output::Refused { reason } => {
+                self.violations.push(Violation::new("halt", format!("{} stops: {reason}", self.nodes[n].name)));
+            }
+        }
+    }
+
+    /// Starts the next WAL write, sends released outputs and sets the timer.
+    pub(super) fn settle(&mut self, n: usize) {
+        let node = &mut self.nodes[n];
+        let now = node.now(self.time);
+        let Some(peer) = node.peer.as_mut().filter(|_| !node.is_halted) else { return };
+        if let Some(job) = peer.take_log_write(now) {
+            self.start_job(n, job);
+        }
+        let node = &mut self.nodes[n];
+        let Some(peer) = node.peer.as_ref() else { return };
+        let released = if self.plan.plant == Plant::EarlyRelease { Position(u64::MAX) } else { peer.released() };
+        let (leave, stay) = std::mem::take(&mut node.held).into_iter().partition(|held| held.after <= released);
+        node.held = stay;
+        let is_finished = node.stopping && peer.is_drained() && node.jobs.is_empty();
+        let is_drained = node.is_draining && peer.is_ready_to_stop();
+        if let Some(wake_ms) = peer.next_wake() {
+            let at = node.clock.when(wake_ms).max(self.time + 1);
+            if node.wake_at.is_none_or(|earlier| at < earlier) {
+                node.wake_at = Some(at);
+                let incarnation = node.incarnation;
+                self.after(at - self.time, Event::Wake { node: n, incarnation, at });
+            }
+        }
+        let leave: Vec<Held> = leave;
+        leave.into_iter().for_each(|held| self.leave(n, held.output, held.asked));
+        if self.trace.events().is_multiple_of(64) {
+            self.check_bounds(n);
+        }
+        if self.disks_lost > 0 && self.nodes[n].is_healing() {
+            self.healed_at = self.time;
+        }
+        if is_finished {
+            self.go_down(n, Down::Clean);
+        } else if is_drained {
+            self.stop(n);
+        }
+    }
+
+    /// Sends a released output. From here on the oracles treat it as a guarantee about the requests in `asked`.
+    pub(super) fn leave(&mut self, n: usize, output: Output, asked: Vec<Asked>) {
+        match output {
+            Output::Send { to, message, .. } => {
+                // `route` created one output per recipient.
+                let to = to[0];
+                self.note_promise(n, &message, asked);
+                self.strike(n, to, &message);
+                self.waylay_hint(n, to, &message);
+                self.send(n, to, message);
+            }
+            Output::Reply { to, reply, .. } => {
+                self.note_receipt(n, to, &reply);
+                self.trace.event_about(&About::Answer(to), self.time, format_args!("reply {n} {to:?}"), || {
+                    format!("{} ⇒ client {}.{}: {}", self.nodes[n].name, to.client, to.request, trace::reply(&reply))
+                });
+                let usual = self.plan.network.usual_delay(self.network_dice.of(n, n));
+                let delay =
+                    self.delay(usual, |world| format!("slow: an answer of {} to client {}", world.nodes[n].name, to.client));
+                self.send_reply(delay, to, &reply);
+                self.wait_for_acknowledgement(n, &reply);
+            }
+            Output::Disk(_)
+            | Output::Members
+            | Output::HangUp
+            | Output::StartAnew { .. }
+            | Output::Halt { .. }
+            | Output::Refused { .. } => {
+                unreachable!("only what names a position is held")
+            }
+        }
+        if self.is_chaotic
+            && self.schedule.chance(Kind::CrashAtSend, self.plan.process.crash_at_send)
+            && let Some(mut strike) = self.schedule.strikes(Kind::CrashAtSend)
+        {
+            let incarnation = self.nodes[n].incarnation;
+            let delay = strike.dice.below(200);
+            self.note(strike.name, |world| format!("{} loses power just after it has sent something", world.nodes[n].name));
+            self.after(delay, Event::Down { node: n, incarnation, how: Down::PowerCut });
+        }
+    }
+
+    pub(super) fn start_job(&mut self, n: usize, job: DiskJob) {
+        self.jobs += 1;
+        let number = self.jobs;
+        // Background jobs use separate RNG streams, so that they do not shift other jobs' latencies.
+        let is_image = matches!(
+            job,
+            DiskJob::StoreImage(_) | DiskJob::StoreManifest(_) | DiskJob::Gather(_) | DiskJob::Copy(_) | DiskJob::Drop(_)
+        );
+        let dice = match &job {
+            _ if is_image => &mut self.image_dice[n],
+            DiskJob::Survey(_) | DiskJob::Scrub(_) | DiskJob::MeasureRoom => &mut self.scrub_dice[n],
+            _ => &mut self.disk_dice[n],
+        };
+        let mut latency = self.plan.disk.usual_latency(dice);
+        if is_image {
+            // These jobs sync many times in the background and can be slow.
+            latency *= self.image_dice[n].spread(1, 200);
+        } else if self.schedule.chance(Kind::SlowDisk, self.plan.disk.tail)
+            && let Some(mut strike) = self.schedule.strikes(Kind::SlowDisk)
+        {
+            latency *= strike.dice.spread(1, 100);
+            self.note(strike.name, |world| format!("the disk of {} takes {} ms", world.nodes[n].name, latency / 1_000));
+        }
+        if matches!(job, DiskJob::Write(_)) {
+            latency += self.stall(n);
+        }
+        self.nodes[n].jobs.insert(number, job);
+        let incarnation = self.nodes[n].incarnation;
+        self.after(latency, Event::Job { node: n, incarnation, job: number });
+    }
+
+    pub(super) fn on_job(&mut self, n: usize, incarnation: u64, number: u64) {
+        if self.nodes[n].incarnation != incarnation {
+            return;
+        }
+        let Some(job) = self.nodes[n].jobs.remove(&number) else { return };
+        let name = &self.nodes[n].name;
+        match &job {
+            DiskJob::Write(write) => {
+                let (last, sync, bytes) = (write.last.0, write.sync, write.bytes.len());
+                self.trace.event_about(&About::Routine, self.time, format_args!("write {n} {last} {bytes} {sync}"), || {
+                    format!("{name} disk: {bytes} bytes up to {last}{}", if sync { ", synced" } else { "" })
+                });
+            }
+            other => {
+                self.trace.event_about(&About::Routine, self.time, format_args!("job {n} {other:?}"), || {
+                    format!("{name} disk: {}", format!("{other:?}").chars().take(90).collect::<String>())
+                });
+            }
+        }
+        match &job {
+            DiskJob::Copy(_) => self.stats.count_fault("records moved"),
+            DiskJob::Drop(_) => self.stats.count_fault("segments dropped"),
+            DiskJob::Load(_) => self.stats.count_fault("keys loaded when they were asked for"),
+            DiskJob::Gather(_) if self.nodes[n].jobs.values().any(|other| matches!(other, DiskJob::Copy(_))) => {
+                self.stats.count_fault("records moved while more are looked for");
+            }
+            _ => {}
+        }
+        let is_to_fail = self.fail_job(n, &job);
+        let done = self.nodes[n].execute(job);
+        self.note_failure(n, is_to_fail);
+        self.step(n, Input::Disk(done));
+        self.expect_halt(n);
+    }
+
+    /// Takes a peer down for a random duration.
+    pub(crate) fn go_down(&mut self, n: usize, how: Down) {
+        if self.nodes[n].peer.is_some() {
+            self.go_down_and_wait(n, how, None);
+        }
+    }
+
+    /// Takes a peer down for `away` microseconds.
+    pub(crate) fn go_down_for(&mut self, n: usize, how: Down, away: u64) {
+        if self.nodes[n].peer.is_some() {
+            self.go_down_and_wait(n, how, Some(away));
+        }
+    }
+
+    fn go_down_and_wait(&mut self, n: usize, how: Down, away: Option<u64>) {
+        self.trace.event(self.time, format_args!("down {n} {how:?}"), || format!("{} goes down: {how:?}", self.nodes[n].name));
+        self.stats.count_fault(&format!("{how:?}"));
+        let mut shadow = std::mem::take(&mut self.nodes[n].shadow);
+        shadow.before_crash(|key| self.ask(n, key, FetchMode::Dots));
+        shadow.kept_before_crash(|key| self.ask_kept(n, key));
+        self.nodes[n].shadow = shadow;
+        let mut dice = self.dice_of(Stream::Downs, n);
+        self.nodes[n].go_down(how, &mut dice);
+        self.break_connections(n);
+        for other in (0..self.nodes.len()).filter(|other| *other != n) {
+            self.network.set_belief(n, other, false);
+            self.break_link(n, other, 2_000_000);
+        }
+        if self.plan.plant == Plant::OldIdentity {
+            self.nodes[n].forget_starts();
+        }
+        let away = match (away, self.is_chaotic) {
+            (Some(away), _) => away,
+            (None, true) => dice.spread(20_000, 2_000_000),
+            (None, false) => 1_000,
+        };
+        self.after(away, Event::Start { node: n });
+    }
+
+    /// Starts a peer. Up to two further crashes may interrupt its recovery.
+    pub(crate) fn start_node(&mut self, n: usize) {
+        if self.nodes[n].peer.is_some() || self.nodes[n].is_away {
+            return;
+        }
+        let (hurt, actor) = (self.nodes[n].hurt, self.nodes[n].actor);
+        let is_cut = self.is_chaotic && self.schedule.chance(Kind::CrashInRecovery, self.plan.process.crash_in_recovery);
+        let mut strike = if is_cut { self.schedule.strikes(Kind::CrashInRecovery) } else { None };
+        let cuts = strike.as_mut().map_or(0, |strike| strike.dice.between(1, 2));
+        for _ in 0..cuts {
+            let Some(Strike { name, dice }) = &mut strike else { break };
+            let faults = Faults { crash: Some(dice.below(40)), ..Faults::default() };
+            match self.nodes[n].start(self.time, self.plan.sync, faults, dice) {
+                Ok(Started::Up | Started::NoRoom) => break,
+                Ok(_) => {
+                    self.stats.count_fault("crash in recovery");
+                    self.note(*name, |world| format!("the start of {} is cut short", world.nodes[n].name));
+                }
+                Err(reason) => self.take_over(n, reason),
+            }
+        }
+        self.fail_starts(n);
+        let mut dice = self.dice_of(Stream::Starts, n);
+        while self.nodes[n].peer.is_none() && self.violations.is_empty() {
+            match self.nodes[n].start(self.time, self.plan.sync, Faults::default(), &mut dice) {
+                Ok(Started::NoRoom) => return self.wait_for_room(n),
+                Ok(started) => assert_eq!(started, Started::Up, "nothing was to go wrong"),
+                Err(reason) => self.take_over(n, reason),
+            }
+        }
+        if self.nodes[n].peer.is_none() {
+            return;
+        }
+        let node = &self.nodes[n];
+        if hurt.is_some_and(|hurt| hurt != Hurt::Old) && node.actor != actor {
+            // A new actor means partial recovery, which may also lose data received since the damage.
+            self.note_what_is_lost(n);
+        }
+        let node = &self.nodes[n];
+        if node.has_images {
+            self.stats.count_fault("start from images");
+        }
+        if hurt == Some(Hurt::Damaged) {
+            let is_healed = node.actor == actor;
+            self.stats.count_fault(if is_healed { "came up with a healed log" } else { "came up with what could be read" });
+        }
+        self.trace.event(self.time, format_args!("start {n} {:?}", node.start), || {
+            format!("{} comes up, start {}", node.name, node.start.0)
+        });
+        if self.plan.plant == Plant::LyingSync {
+            node.make_disk_lie();
+        }
+        if self.plan.plant == Plant::OldIdentity && node.incarnation == 1 {
+            self.nodes[n].forget_starts();
+        }
+        let shadow = std::mem::take(&mut self.nodes[n].shadow);
+        if self.plan.sync == SyncMode::Always {
+            let name = self.nodes[n].name.clone();
+            let broken = shadow.after_recovery(|key| self.ask(n, key, FetchMode::Dots));
+            self.violations.extend(broken.into_iter().map(|mut violation| {
+                violation.what = format!("{name}: {}", violation.what);
+                violation
+            }));
+            let broken = shadow.kept_after_recovery(|key| self.ask_kept(n, key));
+            self.violations.extend(broken);
+        }
+        self.nodes[n].shadow = shadow;
+        self.cut_after_start(n);
+        self.dial_all(n);
+        self.settle(n);
+    }
+
+    pub(super) fn cannot_start(&mut self, n: usize, reason: String) {
+        self.violations.push(Violation::new("a′", format!("{} cannot start: {reason}", self.nodes[n].name)));
+    }
+}

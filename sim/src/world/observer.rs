@@ -1,0 +1,159 @@
+//! Reports peer outputs to the oracles, and queries peers on their behalf.
+
+use super::World;
+use crate::history::{KeyId, key_name, key_of};
+use crate::node::Node;
+use crate::node::requests::Asked;
+use crate::oracle::{Violation, expiry};
+use bytes::Bytes;
+use henge::message::{Fetch, FetchMode, Message, OperationId, Reply};
+use henge::peer::{Input, Origin, Output};
+use henge::ring::MemberId;
+use henge::storage::DiskJob;
+use henge::vclock::{Dot, Entry, Seen, unpack};
+
+/// Operation id of oracle queries.
+const AUDIT: OperationId = OperationId(u64::MAX);
+
+impl World {
+    pub(super) fn note_promise(&mut self, n: usize, message: &Message, asked: Vec<Asked>) {
+        match message {
+            Message::Apply(_) | Message::ApplyAll(_) => {
+                for apply in message.applies() {
+                    if let (Ok(entry), Some(key)) = (unpack(&apply.entry), key_of(&apply.key)) {
+                        self.note_versions(key, &entry);
+                    }
+                }
+            }
+            Message::Forwarded(forwarded) => {
+                if let [Asked::Get(name)] = &asked[..]
+                    && let Some(key) = key_of(name)
+                {
+                    self.check_shown(n, key, &forwarded.reply);
+                }
+            }
+            Message::Applied(applied) if applied.refused.is_none() => asked.into_iter().for_each(|asked| match asked {
+                Asked::Apply(key, entry) => self.nodes[n].shadow.on_applied(&key, &entry),
+                Asked::Keep(key, entry, owed) => match key_of(&key).is_some_and(|key| self.owners(key).contains(&n)) {
+                    true => self.nodes[n].shadow.on_applied(&key, &entry),
+                    false => self.nodes[n].shadow.on_kept(&key, &entry, &owed),
+                },
+                _ => {}
+            }),
+            Message::Fetched(fetched) => {
+                if let ([Asked::Fetch(name)], Ok(entry)) = (&asked[..], unpack(&fetched.entry)) {
+                    // A fallback node may deliver and discard this data at any time, so its response guarantees nothing.
+                    if !key_of(name).is_some_and(|key| self.owners(key).contains(&n)) {
+                        return;
+                    }
+                    let node = &mut self.nodes[n];
+                    let known = key_of(name).and_then(|key| self.dots_of_key.get(&key));
+                    node.shadow.on_told(name, entry.dots());
+                    node.shadow.on_gone(
+                        name,
+                        known.into_iter().flat_map(dots_in).filter(|dot| entry.has_seen(*dot) && !entry.is_live(*dot)),
+                    );
+                    if let (FetchMode::Full, Some(key)) = (fetched.mode, key_of(name)) {
+                        self.note_versions(key, &entry);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn note_receipt(&mut self, n: usize, to: Origin, reply: &Reply) {
+        let Some(key) = self.key_of_request(to).filter(|key| self.owners(*key).contains(&n)) else { return };
+        // Only owners are checked; other peers just relay the coordinator's response.
+        self.check_shown(n, key, reply);
+        let Reply::Written(receipt) = reply else { return };
+        let member = self.nodes[n].member;
+        if receipt.acks.iter().any(|ack| ack.member == member) {
+            self.nodes[n].shadow.on_told(&key_name(key), receipt.dots.iter().copied());
+        }
+    }
+
+    /// Oracle x: a response contains no value that has expired on the responder's clock. Must be called as the response is sent.
+    fn check_shown(&mut self, n: usize, key: KeyId, reply: &Reply) {
+        let Reply::Found(found) = reply else { return };
+        let wall_ms = self.nodes[n].now(self.time).wall_ms;
+        let values = self.dots.values(self.partition(key).0, &found.dots);
+        self.violations.extend(expiry::shown(&self.history, (&self.nodes[n].name, wall_ms), key, &values));
+    }
+
+    /// Checks each version in a message against oracle a″ and the phantom check of oracle b.
+    pub(crate) fn note_versions(&mut self, key: KeyId, entry: &Entry) {
+        let partition = self.partition(key);
+        for version in entry.versions() {
+            self.dots_of_key.entry(key).or_default().insert(version.dot);
+            match self.dots.note_version(&self.history, partition.0, key, version) {
+                Ok(None) => {}
+                Ok(Some(value)) => {
+                    if let Err(what) = self.history.note_expiry(value, version.expiry_ms) {
+                        self.violations.push(Violation::new("x", what));
+                    }
+                }
+                Err(violation) => self.violations.push(violation),
+            }
+        }
+    }
+
+    /// Synchronously fetches a peer's entry for `key`, with its full causal context. Returns `None` if the peer gives no immediate
+    /// response, for example because it is down or waiting for its disk.
+    pub(crate) fn ask(&mut self, n: usize, key: &Bytes, mode: FetchMode) -> Option<Entry> {
+        // Try each sender: a freshly restarted peer may ignore a member that it knows only from before that member's disk was lost.
+        (1..self.nodes.len()).find_map(|next| self.ask_as((n + next) % self.nodes.len(), n, key, mode))
+    }
+
+    /// A peer's hint for `key` and its targets. Returns `None` if the peer is down or waiting for its disk.
+    pub(super) fn ask_kept(&mut self, n: usize, key: &Bytes) -> Option<(Entry, Vec<MemberId>)> {
+        let held = self.ask(n, key, FetchMode::Dots)?;
+        let partition = key_of(key).map(|key| self.partition(key))?;
+        let owed = self.nodes[n].peer.as_ref()?.store().hint_owed(partition, key);
+        Some((held, owed))
+    }
+
+    /// Stops tracking delivered hints after peer `n` receives an acknowledgement from `to`.
+    pub(super) fn note_handed_over(&mut self, n: usize, to: MemberId) {
+        let (mut shadow, mut held) = (std::mem::take(&mut self.nodes[n].shadow), std::mem::take(&mut self.nodes[n].held));
+        if let Some(peer) = &self.nodes[n].peer {
+            let partition = |key: &Bytes| key_of(key).map(|key| self.partition(key));
+            let is_owed =
+                |key: &Bytes| partition(key).is_some_and(|partition| peer.store().hint_owed(partition, key).contains(&to));
+            shadow.on_handed_over(to, is_owed);
+            held.iter_mut().flat_map(|held| &mut held.asked).for_each(|asked| asked.hand_over(to, is_owed));
+        }
+        (self.nodes[n].shadow, self.nodes[n].held) = (shadow, held);
+    }
+
+    fn ask_as(&mut self, asker: usize, n: usize, key: &Bytes, mode: FetchMode) -> Option<Entry> {
+        let Node { member: from, start, .. } = self.nodes[asker];
+        let now = self.nodes[n].now(self.time);
+        let fetch = Message::Fetch(Fetch { operation: AUDIT, key: key.clone(), mode, hash: 0 });
+        let mut inputs = vec![Input::Message { from, start, message: fetch }];
+        let mut answer = None;
+        while let Some(input) = inputs.pop() {
+            let mut outbox = Vec::new();
+            self.nodes[n].peer.as_mut()?.step(now, input, &mut outbox);
+            for output in outbox {
+                match output {
+                    Output::Send { message: Message::Fetched(fetched), .. } if fetched.operation == AUDIT => {
+                        answer = Some(unpack(&fetched.entry).unwrap_or_default());
+                    }
+                    Output::Disk(job @ (DiskJob::Read(_) | DiskJob::Load(_))) => {
+                        let done = self.nodes[n].execute(job);
+                        inputs.push(Input::Disk(done));
+                    }
+                    other => self.route(n, other),
+                }
+            }
+        }
+        answer
+    }
+}
+
+fn dots_in(seen: &Seen) -> impl Iterator<Item = Dot> {
+    seen.runs().flat_map(|(actor, intervals)| {
+        intervals.iter().flat_map(move |run| (run.first..=run.last).map(move |counter| Dot { actor, counter }))
+    })
+}
